@@ -158,7 +158,7 @@ impl Chart {
         if let Some(held) = held.filter(|held| *held > 0.0) {
             label.push(format!("{} allocated", unit.write(held)));
             drawn.push(RenderedLine {
-                name: "held".to_owned(),
+                name: "allocated".to_owned(),
                 class: "held",
                 path: format!("M0 {:.1}H600", height(held)),
                 ground: String::new(),
@@ -205,7 +205,7 @@ mod tests {
         assert!(line.ground.ends_with("L600.0 100L580.0 100z"), "{}", line.ground);
         assert_eq!((held.class, held.path.as_str()), ("held", "M0 0.0H600"));
         assert_eq!(chart.values, ["2", "1", "0"]);
-        assert_eq!(chart.label, "The last 30 minutes: in use 1 now, peak 1; 2 held");
+        assert_eq!(chart.label, "The last 30 minutes: in use 1 now, peak 1; 2 allocated");
     }
 
     #[test]

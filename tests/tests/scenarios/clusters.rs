@@ -31,7 +31,7 @@ async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::R
     agent.spec_mut().args[argument] = format!("--master={address}");
     agent.restart()?;
     let began = Instant::now();
-    while !agent.log_tail().contains("of cluster `other`") {
+    while !agent.log_tail().contains("belongs to cluster `other`") {
         anyhow::ensure!(began.elapsed() < DEADLINE, "the stranger did not refuse the agent");
         tokio::task::yield_now().await;
     }

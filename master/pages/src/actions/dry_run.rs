@@ -232,7 +232,7 @@ mod tests {
         let less = json!({ "replaces": 0, "starts": [], "without_place": 0, "ends": [3] });
         assert_eq!(
             describe_dry_run(&answered(200, &less)).unwrap(),
-            ["1 instance ends for good."]
+            ["1 instance ends permanently."]
         );
         assert_eq!(
             describe_dry_run(&answered(200, &json!({}))).unwrap(),

@@ -61,7 +61,7 @@ fn conditions_count_when_they_have_held() {
     model.masters[2].away_since = Some(NOW - 10_000);
     assert_eq!(
         sentence(&model, "no-spare-master"),
-        "10.0.0.3:5050 is away: one more failure would lose the quorum."
+        "10.0.0.3:5050 is unreachable: one more failure would lose the quorum."
     );
     // The start time is unknown.
     model.masters[2].away_since = None;
@@ -72,7 +72,7 @@ fn conditions_count_when_they_have_held() {
     let framework = &mut model.frameworks[0];
     (framework.state, framework.since, framework.tasks) = (FrameworkState::Disconnected, Some(NOW - 10_000), 4120);
     let found = &findings(&model, NOW)[0];
-    assert_eq!(found.sentence, "services is away.");
+    assert_eq!(found.sentence, "services is disconnected.");
     assert_eq!(
         found.reason,
         "Its 4,120 tasks are killed in 6 d 23 h. Restart its scheduler."
@@ -154,7 +154,7 @@ fn a_master_that_a_larger_group_can_spare_is_a_warning() {
     let mut model = healthy(2, 0);
     model.masters.extend_from_within(1..);
     model.masters[2].answers = Some(false);
-    assert_eq!(sentence(&model, "master-away"), "10.0.0.3:5050 is away.");
+    assert_eq!(sentence(&model, "master-away"), "10.0.0.3:5050 is unreachable.");
 }
 
 #[test]

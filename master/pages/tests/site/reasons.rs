@@ -18,7 +18,12 @@ fn agents_and_tasks_show_what_they_hold_and_what_they_use() {
     let model = healthy(40, 400);
     let task = &model.tasks[0];
     let (_, html) = page(&model, &links::task(&task.framework_id, &task.id));
-    for shown in ["in use", "Memory in use", "The last 30 minutes: in use ", "0.5 held"] {
+    for shown in [
+        "in use",
+        "Memory in use",
+        "The last 30 minutes: in use ",
+        "0.5 allocated",
+    ] {
         assert!(html.contains(shown), "{shown}: {html}");
     }
     let agent = model

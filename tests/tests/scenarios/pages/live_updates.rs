@@ -48,7 +48,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
             task.state = TaskState::TaskKilling;
         }
     });
-    browser.until_text("ending").await?;
+    browser.until_text("stopping").await?;
     ensure!(browser.run("return String(getSelection())").await? == "a-000");
     browser.stop().await
 }

@@ -149,6 +149,11 @@ async fn keys_and_the_search_lead_everywhere() -> anyhow::Result<()> {
             json!(links::agent(&agent.id))
         ))
         .await?;
-    ensure!(browser.text("h1").await?.starts_with(&format!("{} works", agent.host)));
+    ensure!(
+        browser
+            .text("h1")
+            .await?
+            .starts_with(&format!("{} is active", agent.host))
+    );
     browser.stop().await
 }

@@ -60,7 +60,7 @@ async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::R
 /// Copies the program with a changed comment in its style sheet. Another process writes the copy, because a fork could
 /// inherit a write descriptor of this one, which causes `ETXTBSY`.
 fn copy_with_other_style(program: &Path, copy: &Path) -> anyhow::Result<()> {
-    let script = r#"cp "$1" "$2" && at=$(LC_ALL=C grep -boaF -m 1 '/* Tokens first' "$2" | cut -d : -f 1) && [ -n "$at" ] &&
+    let script = r#"cp "$1" "$2" && at=$(LC_ALL=C grep -boaF -m 1 '/* Design tokens' "$2" | cut -d : -f 1) && [ -n "$at" ] &&
         printf '/* Values' | dd of="$2" bs=1 seek="$at" conv=notrunc status=none"#;
     let status = Command::new("sh")
         .args(["-c", script, "sh"])
