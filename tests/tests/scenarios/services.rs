@@ -161,7 +161,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
         (&["restart", "web", "--wait", "60"], 0, &["2 of 2 ready"]),
         (&["versions", "web"], 0, &["REVERTS", "2 old instances still serve"]),
         (&["ls"], 0, &["done"]),
-        (&["scale", "none", "3"], 4, &["there are: web"]),
+        (&["scale", "none", "3"], 4, &["existing services: web"]),
         (
             &["update", "web", "--set", "env.STEP=5", "--wait", "60"],
             0,

@@ -142,7 +142,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
     let mut agent = AgentClient::connect_with(&one.address, one.passes(&services)).await?;
     ensure!(read(&mut agent, one).await?.contains(WRITTEN));
     let refused = refusal(read(&mut agent, other)).await?;
-    ensure!(refused.contains("this token is for"), "{refused}");
+    ensure!(refused.contains("this token is only for"), "{refused}");
     let request = PassRequest {
         agent_id: one.agent.value.clone(),
         right: Some(Right::Read.into()),

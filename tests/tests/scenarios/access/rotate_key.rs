@@ -60,7 +60,10 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     let refused = proffer_as(&address, &token, &["access", "rotate-key"]).await?;
     ensure!(refused.status.code() == Some(5), "{refused:?}");
     let (said, _) = succeed(&address, &["access", "rotate-key"]).await?;
-    ensure!(said.contains("of it: 19") && said.contains("join token: 1"), "{said}");
+    ensure!(
+        said.contains("new certificate: 19") && said.contains("join token: 1"),
+        "{said}"
+    );
     let present = authority(&mut cluster)?;
     ensure!(present.pin() != earlier.pin());
     wait_for_agents(&mut cluster, AGENTS - 1).await?;
