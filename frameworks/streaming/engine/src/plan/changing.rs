@@ -65,6 +65,17 @@ pub enum Step {
         /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
+    /// Emits the net changes of each epoch to a sink, each row once.
+    Deliver {
+        /// The unique key, or `None` if rows may repeat.
+        keys: Option<Vec<usize>>,
+        /// True if the changes of one key are adjacent.
+        in_order: bool,
+    },
+    /// Reduces a changelog to its final rows, which are emitted at the end of the input.
+    Settle,
+    /// Turns the deletes of a table source into changelog rows.
+    Deletions,
     /// Like [`Step::Join`], for inputs without retractions of which at least one is bounded. The rows of the other input are kept only
     /// until a bounded one has ended, and keep their event time. The input opposite an outer side is bounded, so nothing is retracted.
     BoundedJoin {
@@ -77,17 +88,6 @@ pub enum Step {
         /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Emits the net changes of each epoch to a sink, each row once.
-    Deliver {
-        /// The unique key, or `None` if rows may repeat.
-        keys: Option<Vec<usize>>,
-        /// True if the changes of one key are adjacent.
-        in_order: bool,
-    },
-    /// Reduces a changelog to its final rows, which are emitted at the end of the input.
-    Settle,
-    /// Turns the deletes of a table source into changelog rows.
-    Deletions,
 }
 
 impl Node {

@@ -109,6 +109,10 @@ impl Pane {
     }
 }
 
+// The released API has these auto traits, which the delegate lacks.
+impl std::panic::UnwindSafe for TopN {}
+impl std::panic::RefUnwindSafe for TopN {}
+
 impl TopN {
     /// Creates the operator, which emits the first `n` rows of each partition and window. With `number`, it appends the
     /// row number.

@@ -74,6 +74,10 @@ pub struct UpdatingTop {
     slots: Vec<u32>,
 }
 
+// The released API has these auto traits, which the delegate lacks.
+impl std::panic::UnwindSafe for UpdatingTop {}
+impl std::panic::RefUnwindSafe for UpdatingTop {}
+
 impl UpdatingTop {
     /// Creates the operator. `schema` has the columns of `input`, with `number` the row number, and the operation
     /// column. For append-only input, a partition expires `ttl_ms` after its last row.
