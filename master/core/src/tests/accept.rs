@@ -93,7 +93,7 @@ fn an_offer_is_used_once() {
            a1 <- registered as m1-A0001
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 o1 launch=t1:cpus,2
-           answer pointless: `accept.offer_ids[1]` is \"m1-O1\" again; accepted: each offer once
+           answer pointless: `accept.offer_ids[1]` is a duplicate of \"m1-O1\"; accepted: each offer once
          > 2ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
            a1 <- launch f1/t1 cpus:4;mem:1024

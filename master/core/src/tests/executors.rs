@@ -90,7 +90,7 @@ fn an_executor_that_runs_is_described_as_before() {
 fn an_executor_and_its_task_must_fit_together() {
     go("> 1ms f1 accepts o1 launch=t1:cpus,4;mem,100 executor=e1:cpus,0.1 refuse=0
           answer accepted
-          f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` are cpus:0.1, which exceeds the offered resources that remain after the task; accepted: at most cpus:4 for the task and the executor together;mem:1024");
+          f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` are cpus:0.1, which exceeds the offered resources that remain after the task; accepted: at most cpus:4;mem:1024 for the task and the executor together");
 }
 
 #[test]

@@ -904,7 +904,7 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 3ms f1 gangs g1 t1:cpus,1 offers=o1 role=b
            answer rejected: `accept.gang.role` is \"b\", but the offers are to \"a\"; accepted: the role of the offers, or none
          > 4ms f1 gangs g1 t1:cpus,1 offers=o1,o1
-           answer rejected: `accept.offer_ids[1]` is \"m1-O1\" again; accepted: each offer once
+           answer rejected: `accept.offer_ids[1]` is a duplicate of \"m1-O1\"; accepted: each offer once
          > 5ms f1 gangs g1 t1:cpus,1 offers=o1,o2
            answer rejected: `accept.offer_ids[1]` is for a different role than the first offer; accepted: offers to one role
          > 6ms f1 gangs g1 t1:cpus,1 offers=o9

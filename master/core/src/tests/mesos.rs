@@ -114,7 +114,7 @@ fn tasks_on_offers_that_do_not_go_together_are_dropped_and_the_offers_are_free()
           f1 <- offers o3 a1 cpus:4;mem:1024, o4 a2 cpus:4;mem:1024
         > 1002ms f1 accepts o3 o3 launch=t2:cpus,1 refuse=60
           answer accepted
-          f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O3\" again; accepted: each offer once
+          f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is a duplicate of \"m1-O3\"; accepted: each offer once
         > 1003ms f1 accepts launch=t3:cpus,1
           answer accepted
           f1 <- update t3 LOST on a1 (invalid_offers): `accept.offer_ids` is empty; accepted: the ids of one or more offers");

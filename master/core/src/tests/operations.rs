@@ -463,7 +463,7 @@ fn an_agent_that_goes_takes_its_operations_with_it() {
            propose lay out a1 #1 [cpus(web){reserved}:1] by op1
          > 2ms a1 disconnects
          > 3ms commit
-           f1 <- update t1 LOST on a1 (agent_disconnected): the agent disconnected meanwhile
+           f1 <- update t1 LOST on a1 (agent_disconnected): the agent disconnected while the call was waiting
          > 4ms operator gone a1
            propose gone a1
          > 5ms commit

@@ -153,7 +153,7 @@ fn an_accept_that_is_rejected_leaves_what_it_took_to_be_offered_anew() {
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f2 accepts o2 o2 launch=t1:cpus,1;mem,32
            f1 <- rescind o1
-           answer pointless: `accept.offer_ids[1]` is \"m1-O3\" again; accepted: each offer once
+           answer pointless: `accept.offer_ids[1]` is a duplicate of \"m1-O3\"; accepted: each offer once
            f1 <- offers o4 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o5 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 2ms a1 disconnects

@@ -74,9 +74,9 @@ fn guarantees_beyond_the_cluster_and_limits_below_the_use_need_force() {
          > 5ms operator quotas ads=/cpus,2
            answer accepted
          > 6ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/
-           answer refused: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; `update_quota.quota_configs[1].guarantees[\"gpus\"]` is 1, which brings all gpus to 1, but the cluster has 0; accepted: guarantees guarantees of at most gpus of 0 in total; use `force` to set it anyway
+           answer refused: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, which brings all guarantees of cpus to 5, but the cluster has 4; accepted: cpus guarantees of at most 4 in total; `update_quota.quota_configs[1].guarantees[\"gpus\"]` is 1, which brings all guarantees of gpus to 1, but the cluster has 0; accepted: gpus guarantees of at most 0 in total; use `force` to set it anyway
          > 7ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/ dry-run=yes
-           answer UPDATE_QUOTA; ads forcible: update_quota.quota_configs[0].guarantees[\"cpus\"] is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; web forcible: update_quota.quota_configs[1].guarantees[\"gpus\"] is 1, which brings all gpus to 1, but the cluster has 0; accepted: guarantees guarantees of at most gpus of 0 in total
+           answer UPDATE_QUOTA; ads forcible: update_quota.quota_configs[0].guarantees[\"cpus\"] is 2, which brings all guarantees of cpus to 5, but the cluster has 4; accepted: cpus guarantees of at most 4 in total; web forcible: update_quota.quota_configs[1].guarantees[\"gpus\"] is 1, which brings all guarantees of gpus to 1, but the cluster has 0; accepted: gpus guarantees of at most 0 in total
          > 8ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/ force=yes
            propose quotas ads [cpus:2] to [cpus:2], web [cpus:3;gpus:1] to []
            answer accepted
@@ -296,7 +296,7 @@ fn the_older_calls_set_a_guarantee_that_is_a_limit_too_and_take_it_away() {
          > 2ms operator sets-quota web=cpus,1
            answer rejected: `set_quota.quota_request.role` is \"web\", which has quota already; accepted: a role without quota; UPDATE_QUOTA changes one
          > 3ms operator sets-quota ads=cpus,2
-           answer refused: `set_quota.quota_request.guarantees[\"cpus\"]` is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; use `force` to set it anyway
+           answer refused: `set_quota.quota_request.guarantees[\"cpus\"]` is 2, which brings all guarantees of cpus to 5, but the cluster has 4; accepted: cpus guarantees of at most 4 in total; use `force` to set it anyway
          > 4ms operator sets-quota ads=ports,[1-2]
            answer rejected: `set_quota.quota_request.guarantee` contains ports, which is not a plain scalar; accepted: unreserved scalars; use UPDATE_QUOTA to give ports and sets as counts
          > 5ms operator sets-quota ads=cpus(web),1
