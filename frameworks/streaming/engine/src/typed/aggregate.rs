@@ -114,6 +114,7 @@ pub trait Aggregates<T>: 'static {
     /// Their results.
     type Results: Record;
 
+    /// Extracts the input values from a record.
     fn arguments(&mut self, record: &T) -> Self::Arguments;
     /// Appends the plan's aggregates, whose input columns start at `first`.
     fn plan(&self, first: usize, aggregates: &mut Vec<Aggregate>);

@@ -71,6 +71,7 @@ pub trait Process<K, T>: 'static {
     /// The output record.
     type Output: Record;
 
+    /// Processes a record.
     fn record(&mut self, record: &T, state: &mut Self::State, context: &mut Context<'_, K, Self::Output>);
 
     /// How far output records may lag behind the watermark. Downstream windows wait this long for them.
@@ -78,6 +79,7 @@ pub trait Process<K, T>: 'static {
         Duration::ZERO
     }
 
+    /// Handles a timer that has fired.
     fn timer(&mut self, timer: Timer, state: &mut Self::State, context: &mut Context<'_, K, Self::Output>) {
         let _ = (timer, state, context);
     }

@@ -30,6 +30,7 @@ pub trait Record: Sized + 'static {
     fn fields(name: &str, nullable: bool, fields: &mut Vec<Field>);
     /// Creates a reader. `columns` must match its width and types.
     fn reader(columns: &[ArrayRef]) -> Self::Reader<'_>;
+    /// Reads the value in a row.
     fn read(reader: &Self::Reader<'_>, row: usize) -> Self;
     /// Reads the value in a row into `self`, reusing its memory.
     #[inline]
@@ -38,14 +39,19 @@ pub trait Record: Sized + 'static {
     }
     /// Returns true if all columns are NULL in a row.
     fn is_none(reader: &Self::Reader<'_>, row: usize) -> bool;
+    /// Appends a row.
     fn write(&self, writer: &mut Self::Writer);
     /// Appends a row whose columns are all NULL.
     fn write_none(writer: &mut Self::Writer);
+    /// The number of string bytes written so far.
     fn text_bytes(writer: &Self::Writer) -> usize;
     /// Appends the finished columns, and resets the writer.
     fn finish(writer: &mut Self::Writer, columns: &mut Vec<ArrayRef>);
+    /// Serializes the value for a snapshot.
     fn put(&self, bytes: &mut Vec<u8>);
+    /// Deserializes a value from a snapshot.
     fn get(bytes: &mut Bytes<'_>) -> Option<Self>;
+    /// The index of the event time column, if there is one.
     fn event_time() -> Option<usize> {
         None
     }
@@ -57,6 +63,7 @@ pub trait Record: Sized + 'static {
     note = "put #[record(event_time)] on a field of type Timestamp"
 )]
 pub trait Timed: Record {
+    /// The event time.
     fn time(&self) -> Timestamp;
 }
 
