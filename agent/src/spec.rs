@@ -278,23 +278,16 @@ pub struct Volume {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeSource {
     /// A host path under a directory that the operator allows.
-    Host {
-        allowed: PathBuf,
-        path: PathBuf,
-    },
+    Host { allowed: PathBuf, path: PathBuf },
     /// A directory in the sandbox, created if missing.
-    Sandbox {
-        path: PathBuf,
-    },
+    Sandbox { path: PathBuf },
     /// A directory in the pod's sandbox, which all its tasks may mount.
     Pod {
         /// The path below the pod's sandbox.
         path: PathBuf,
     },
     /// A persistent volume, a directory of the agent.
-    Persistent {
-        path: PathBuf,
-    },
+    Persistent { path: PathBuf },
     /// A file with these bytes.
     Secret(SecretBytes),
 }

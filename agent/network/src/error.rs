@@ -19,10 +19,7 @@ pub enum Error {
     },
     /// The network is currently unusable.
     #[error("network {network}: {problem}")]
-    Failed {
-        network: String,
-        problem: String,
-    },
+    Failed { network: String, problem: String },
     /// A system call failed.
     #[error("network setup: failed to {attempted}")]
     System {

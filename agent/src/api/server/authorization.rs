@@ -54,7 +54,10 @@ pub(super) enum CallerPermissions {
 enum CallTarget {
     Agent,
     /// One executor or command task.
-    Executor { framework: String, executor: String },
+    Executor {
+        framework: String,
+        executor: String,
+    },
 }
 
 impl CallerPermissions {

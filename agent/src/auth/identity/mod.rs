@@ -44,16 +44,10 @@ enum Credentials {
 pub enum Error {
     /// The certificate file is unreadable.
     #[error("failed to read {}", path.display())]
-    Read {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     /// The file is not a certificate.
     #[error("{}; without this file the agent joins again, with a new token", path.display())]
-    Damaged {
-        path: PathBuf,
-        source: NotACredential,
-    },
+    Damaged { path: PathBuf, source: NotACredential },
     /// The join token is missing or malformed.
     #[error("--join-token")]
     Token(#[from] CredentialError),

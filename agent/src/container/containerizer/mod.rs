@@ -71,9 +71,7 @@ pub struct LaunchError {
 pub enum Error {
     /// An unknown name in [`Config::isolation`].
     #[error("isolation: unknown isolator {name:?}, expected one of {ISOLATORS:?}")]
-    UnknownIsolator {
-        name: String,
-    },
+    UnknownIsolator { name: String },
     #[error("unknown container {0}")]
     UnknownContainer(ContainerId),
     /// The container has not exited.

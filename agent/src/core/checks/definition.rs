@@ -40,9 +40,7 @@ pub enum Probe {
         statuses: Vec<u16>,
     },
     /// Connects to a port.
-    Tcp {
-        address: (IpAddr, u16),
-    },
+    Tcp { address: (IpAddr, u16) },
     /// Calls the gRPC health checking service.
     Grpc {
         address: (IpAddr, u16),

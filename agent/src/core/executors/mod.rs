@@ -96,9 +96,7 @@ pub enum Phase {
         cancelled: Option<Cause>,
     },
     /// Its program runs.
-    Running {
-        pid: u32,
-    },
+    Running { pid: u32 },
     /// It is being terminated.
     Ending(Ending),
 }

@@ -54,9 +54,7 @@ pub enum Error {
     /// The file is not a journal.
     #[error("{} is not a journal of this version: it does not start with {:?}; restore it, or move it away to start \
      with a new agent ID, which kills the tasks that run here", path.display(), String::from_utf8_lossy(MAGIC))]
-    Magic {
-        path: PathBuf,
-    },
+    Magic { path: PathBuf },
     /// Durable data is damaged.
     #[error("{} is corrupt: synced data at byte {offset} is damaged; restore the file, or move it away to start with a \
      new agent ID, which kills the tasks that run here", path.display())]

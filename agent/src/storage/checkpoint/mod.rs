@@ -43,15 +43,10 @@ const FULL_LOG_INTERVAL: u32 = 20;
 pub enum Error {
     /// A directory or file could not be created.
     #[error("failed to prepare {path}")]
-    Prepare {
-        path: String,
-        source: io::Error,
-    },
+    Prepare { path: String, source: io::Error },
     /// Another process holds the work directory.
     #[error("another agent uses the work directory {path}: stop it, or give this one a --work-dir of its own")]
-    InUse {
-        path: String,
-    },
+    InUse { path: String },
     #[error(transparent)]
     Journal(#[from] journal::Error),
     /// The thread could not be started.

@@ -305,7 +305,10 @@ fn a_damaged_archive_ends_a_bounded_job() {
                 let input = dir.path().join("a.csv.gz");
                 fs::write(&input, bytes).unwrap();
                 let error = copy(&input, ", bounded = TRUE", &dir.path().join("out"), &Handle::default()).unwrap_err();
-                assert!(error.to_string().contains(&format!("a.csv.gz: the file is {why}")), "{error}");
+                assert!(
+                    error.to_string().contains(&format!("a.csv.gz: the file is {why}")),
+                    "{error}"
+                );
             });
         }
     });
