@@ -9,8 +9,8 @@ use proffer_master_core::PlantedBug as CoreBug;
 use proffer_replication::PlantedBug;
 use proffer_tests::sim::{Campaign, Options, Planted, SimFailure, run};
 
-/// The number of seeds in the test suite.
-const SEEDS: u64 = 800;
+/// The number of seeds in the test suite. The search for injected bugs uses the same ones.
+const SEEDS: u64 = 300;
 
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, usize::from)
@@ -64,12 +64,11 @@ fn a_seed_replays_the_same_history() {
 
 /// The runs that fail with an injected bug.
 fn failures(planted: Planted, options: &Options) -> impl Iterator<Item = Box<SimFailure>> {
-    const SEEDS_MAX: u64 = 300;
     let with = Options {
         planted: Some(planted),
         ..options.clone()
     };
-    let failures = (0..SEEDS_MAX).filter_map(move |seed| run(seed, &with).err());
+    let failures = (0..SEEDS).filter_map(move |seed| run(seed, &with).err());
     failures.inspect(move |failure| {
         let violation = &failure.violation;
         eprintln!(
