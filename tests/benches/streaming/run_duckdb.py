@@ -7,6 +7,8 @@ import duckdb
 
 threads, rounds, query = sys.argv[1:]
 database = duckdb.connect(config={"threads": int(threads)})
+# A slow query would draw it on standard output.
+database.execute("SET enable_progress_bar = false")
 for _ in range(int(rounds)):
     before = time.process_time()
     # The result stays in the database, as ours goes to a sink that drops it.
