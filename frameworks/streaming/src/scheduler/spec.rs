@@ -385,7 +385,7 @@ mod tests {
             "`epoch_ms` is 1; accepted: 50 to 3600000 milliseconds"
         );
         assert!(with("store: here").starts_with("`store` is \"here\"; accepted: an absolute path"));
-        assert!(with("volumes: [/a, b]").starts_with("`volumes[1]` is \"b\"; accepted: an absolute path"));
+        assert!(with("volumes: [/a, b]").starts_with("`volumes[1]` is \"b\"; accepted: unique absolute paths"));
         assert!(with("artifacts: [{uri: ftp://x}]").starts_with("`artifacts[0].uri` is"));
         assert!(with("artifacts: [{uri: /x, checksum: 'md5:1'}]").starts_with("`artifacts[0].checksum` is"));
         assert!(
