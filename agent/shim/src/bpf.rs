@@ -54,7 +54,7 @@ impl Hook {
 /// `union bpf_attr` for `BPF_PROG_LOAD`, up to `expected_attach_type`.
 #[repr(C)]
 #[derive(Default)]
-struct Load {
+struct LoadAttributes {
     prog_type: u32,
     insn_cnt: u32,
     insns: u64,
@@ -72,7 +72,7 @@ struct Load {
 /// `union bpf_attr` for `BPF_PROG_ATTACH`.
 #[repr(C)]
 #[derive(Default)]
-struct Attach {
+struct AttachAttributes {
     target_fd: u32,
     attach_bpf_fd: u32,
     attach_type: u32,
@@ -83,7 +83,7 @@ struct Attach {
 /// `union bpf_attr` for `BPF_PROG_QUERY`, up to `prog_cnt` and its padding.
 #[repr(C)]
 #[derive(Default)]
-struct Query {
+struct QueryAttributes {
     target_fd: u32,
     attach_type: u32,
     query_flags: u32,
@@ -96,7 +96,7 @@ struct Query {
 /// `union bpf_attr` for `BPF_PROG_GET_FD_BY_ID`.
 #[repr(C)]
 #[derive(Default)]
-struct ById {
+struct IdAttributes {
     prog_id: u32,
     next_id: u32,
     open_flags: u32,
@@ -104,15 +104,15 @@ struct ById {
 
 /// Loads a program of eight-byte instructions for one hook. `name` is at most 15 characters of `[A-Za-z0-9_.]`.
 pub fn load(hook: Hook, name: &str, instructions: &[[u8; 8]]) -> io::Result<OwnedFd> {
-    let mut attributes = Load {
+    let mut attributes = LoadAttributes {
         prog_type: hook.program_type(),
         insn_cnt: instructions.len() as u32,
         insns: instructions.as_ptr() as u64,
         license: c"Apache-2.0".as_ptr() as u64,
         expected_attach_type: hook.attach_type(),
-        ..Load::default()
+        ..LoadAttributes::default()
     };
-    self::name(&mut attributes.prog_name, name);
+    copy_name(&mut attributes.prog_name, name);
     // SAFETY: `insns` and `license` point to memory that outlives the call and is only read.
     let descriptor = unsafe { bpf(PROG_LOAD, &mut attributes) }?;
     // SAFETY: a successful load returns a new descriptor, which has no other owner.
@@ -132,7 +132,7 @@ pub fn attach(
     program: BorrowedFd<'_>,
     replaced: Option<BorrowedFd<'_>>,
 ) -> io::Result<()> {
-    let mut attributes = Attach {
+    let mut attributes = AttachAttributes {
         target_fd: cgroup.as_raw_fd() as u32,
         attach_bpf_fd: program.as_raw_fd() as u32,
         attach_type: hook.attach_type(),
@@ -146,39 +146,39 @@ pub fn attach(
 /// Returns the programs with this name that are attached directly to the cgroup. Other software, such as systemd,
 /// attaches its own. At most 64 are examined.
 pub fn attached(cgroup: BorrowedFd<'_>, hook: Hook, name: &str) -> io::Result<Vec<OwnedFd>> {
-    let mut wanted = [0; 16];
-    self::name(&mut wanted, name);
+    let mut encoded_name = [0; 16];
+    copy_name(&mut encoded_name, name);
     let mut ids = [0u32; 64];
-    let mut query = Query {
+    let mut query = QueryAttributes {
         target_fd: cgroup.as_raw_fd() as u32,
         attach_type: hook.attach_type(),
         prog_ids: ids.as_mut_ptr() as u64,
         prog_cnt: ids.len() as u32,
-        ..Query::default()
+        ..QueryAttributes::default()
     };
     // SAFETY: `prog_ids` points to `prog_cnt` writable u32s that outlive the call.
     unsafe { bpf(PROG_QUERY, &mut query) }?;
     let count = (query.prog_cnt as usize).min(ids.len());
-    let mut found = Vec::new();
+    let mut programs = Vec::new();
     for id in &ids[..count] {
-        let program = by_id(*id)?;
-        if map::program_name(program.as_fd())? == wanted {
-            found.push(program);
+        let program = open_program_by_id(*id)?;
+        if map::program_name(program.as_fd())? == encoded_name {
+            programs.push(program);
         }
     }
-    Ok(found)
+    Ok(programs)
 }
 
-fn name(to: &mut [u8; 16], name: &str) {
+fn copy_name(to: &mut [u8; 16], name: &str) {
     for (to, from) in to.iter_mut().take(15).zip(name.bytes()) {
         *to = from;
     }
 }
 
-fn by_id(id: u32) -> io::Result<OwnedFd> {
-    let mut attributes = ById {
+fn open_program_by_id(id: u32) -> io::Result<OwnedFd> {
+    let mut attributes = IdAttributes {
         prog_id: id,
-        ..ById::default()
+        ..IdAttributes::default()
     };
     // SAFETY: the attributes hold integers only.
     let descriptor = unsafe { bpf(PROG_GET_FD_BY_ID, &mut attributes) }?;

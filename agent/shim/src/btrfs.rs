@@ -8,20 +8,20 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 const CREATE: libc::Ioctl = 0x5000_940e_u32 as libc::Ioctl;
 const DESTROY: libc::Ioctl = 0x5000_940f_u32 as libc::Ioctl;
 const SEARCH: libc::Ioctl = 0xd000_9411_u32 as libc::Ioctl;
-const LOOK_UP: libc::Ioctl = 0xd000_9412_u32 as libc::Ioctl;
-const GROUP_CREATE: libc::Ioctl = 0x4010_942a_u32 as libc::Ioctl;
-const GROUP_LIMIT: libc::Ioctl = 0x8030_942b_u32 as libc::Ioctl;
+const INODE_LOOKUP: libc::Ioctl = 0xd000_9412_u32 as libc::Ioctl;
+const QGROUP_CREATE: libc::Ioctl = 0x4010_942a_u32 as libc::Ioctl;
+const QGROUP_LIMIT: libc::Ioctl = 0x8030_942b_u32 as libc::Ioctl;
 /// `BTRFS_QGROUP_LIMIT_MAX_RFER`
-const REFERENCED: u64 = 1;
+const LIMIT_REFERENCED: u64 = 1;
 /// `BTRFS_FIRST_FREE_OBJECTID`, which is also the number of a subvolume's root directory.
 pub const ROOT_NUMBER: u64 = 256;
 /// `BTRFS_QUOTA_TREE_OBJECTID`
 const QUOTA_TREE: u64 = 8;
 /// `BTRFS_QGROUP_INFO_KEY`
-const GROUP_INFORMATION: u32 = 242;
+const QGROUP_INFO_KEY: u32 = 242;
 const NAME_BYTES_MAX: usize = 4087;
 const BUFFER_BYTES: usize = 4096 - 104;
-/// Of `struct btrfs_ioctl_search_header`.
+/// The size of `struct btrfs_ioctl_search_header`.
 const HEADER_BYTES: usize = 32;
 
 /// `struct btrfs_ioctl_vol_args`
@@ -33,7 +33,7 @@ struct VolumeArguments {
 
 /// `struct btrfs_ioctl_ino_lookup_args`
 #[repr(C)]
-struct LookUp {
+struct InodeLookup {
     tree: u64,
     object: u64,
     name: [u8; 4080],
@@ -41,14 +41,14 @@ struct LookUp {
 
 /// `struct btrfs_ioctl_qgroup_create_args`
 #[repr(C)]
-struct GroupCreate {
+struct QgroupCreate {
     create: u64,
     group: u64,
 }
 
 /// `struct btrfs_ioctl_qgroup_limit_args`
 #[repr(C)]
-struct GroupLimit {
+struct QgroupLimit {
     group: u64,
     flags: u64,
     referenced: u64,
@@ -71,35 +71,35 @@ struct Search {
 
 /// Creates an empty subvolume, owned by the caller.
 pub fn create(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
-    let mut arguments = named(name)?;
-    control(parent, CREATE, &mut arguments)
+    let mut arguments = volume_arguments(name)?;
+    ioctl(parent, CREATE, &mut arguments)
 }
 
 /// Deletes a subvolume and its contents immediately. The kernel frees the space in the background.
 pub fn destroy(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
-    let mut arguments = named(name)?;
-    control(parent, DESTROY, &mut arguments)
+    let mut arguments = volume_arguments(name)?;
+    ioctl(parent, DESTROY, &mut arguments)
 }
 
 /// Returns the id of the subvolume that contains a directory.
 pub fn number(directory: BorrowedFd<'_>) -> io::Result<u64> {
     // SAFETY: all zeroes is a valid value of this struct.
-    let mut arguments: LookUp = unsafe { zeroed() };
+    let mut arguments: InodeLookup = unsafe { zeroed() };
     arguments.object = ROOT_NUMBER;
-    control(directory, LOOK_UP, &mut arguments)?;
+    ioctl(directory, INODE_LOOKUP, &mut arguments)?;
     Ok(arguments.tree)
 }
 
 /// Limits the bytes that a subvolume may reference. Fails if quotas are disabled.
 pub fn set_limit(directory: BorrowedFd<'_>, number: u64, bytes: u64) -> io::Result<()> {
-    let mut arguments = GroupLimit {
+    let mut arguments = QgroupLimit {
         group: number,
-        flags: REFERENCED,
+        flags: LIMIT_REFERENCED,
         referenced: bytes,
         exclusive: 0,
         reserved: [0; 2],
     };
-    control(directory, GROUP_LIMIT, &mut arguments)
+    ioctl(directory, QGROUP_LIMIT, &mut arguments)
 }
 
 /// Returns the bytes that a subvolume references as of the last transaction, or `None` if it has no quota group.
@@ -109,28 +109,28 @@ pub fn used(directory: BorrowedFd<'_>, number: u64) -> io::Result<Option<u64>> {
     arguments.tree = QUOTA_TREE;
     arguments.offsets = [number, number];
     arguments.transactions = [0, u64::MAX];
-    arguments.kinds = [GROUP_INFORMATION, GROUP_INFORMATION];
+    arguments.kinds = [QGROUP_INFO_KEY, QGROUP_INFO_KEY];
     arguments.items = 1;
-    control(directory, SEARCH, &mut arguments)?;
+    ioctl(directory, SEARCH, &mut arguments)?;
     if arguments.items == 0 {
         return Ok(None);
     }
     // The item starts with the generation, followed by the referenced bytes.
-    let at = HEADER_BYTES + 8;
-    let bytes = arguments.buffer[at..at + 8].try_into();
+    let offset = HEADER_BYTES + 8;
+    let bytes = arguments.buffer[offset..offset + 8].try_into();
     Ok(bytes.ok().map(u64::from_le_bytes))
 }
 
 /// Removes the quota group of a deleted subvolume.
 pub fn forget(directory: BorrowedFd<'_>, number: u64) -> io::Result<()> {
-    let mut arguments = GroupCreate {
+    let mut arguments = QgroupCreate {
         create: 0,
         group: number,
     };
-    control(directory, GROUP_CREATE, &mut arguments)
+    ioctl(directory, QGROUP_CREATE, &mut arguments)
 }
 
-fn named(name: &CStr) -> io::Result<VolumeArguments> {
+fn volume_arguments(name: &CStr) -> io::Result<VolumeArguments> {
     let bytes = name.to_bytes();
     if bytes.len() > NAME_BYTES_MAX {
         return Err(io::Error::from_raw_os_error(libc::ENAMETOOLONG));
@@ -143,7 +143,7 @@ fn named(name: &CStr) -> io::Result<VolumeArguments> {
     Ok(arguments)
 }
 
-fn control<T>(file: BorrowedFd<'_>, request: libc::Ioctl, arguments: &mut T) -> io::Result<()> {
+fn ioctl<T>(file: BorrowedFd<'_>, request: libc::Ioctl, arguments: &mut T) -> io::Result<()> {
     // SAFETY: each request reads or writes the structure that it is called with here, whose size is a part of its number.
     match unsafe { libc::ioctl(file.as_raw_fd(), request, arguments as *mut T) } {
         -1 => Err(io::Error::last_os_error()),
@@ -158,8 +158,8 @@ mod tests {
     #[test]
     fn structures_are_as_large_as_the_kernel_s() {
         assert_eq!(size_of::<VolumeArguments>(), 4096);
-        assert_eq!(size_of::<LookUp>(), 4096);
+        assert_eq!(size_of::<InodeLookup>(), 4096);
         assert_eq!(size_of::<Search>(), 4096);
-        assert_eq!((size_of::<GroupCreate>(), size_of::<GroupLimit>()), (16, 48));
+        assert_eq!((size_of::<QgroupCreate>(), size_of::<QgroupLimit>()), (16, 48));
     }
 }

@@ -14,8 +14,8 @@ struct Handle {
     id: u64,
 }
 
-/// Opens the directory of a cgroup. `tree` is any directory of the hierarchy. Fails with `ESTALE` for an unknown id.
-pub fn open(tree: BorrowedFd<'_>, id: u64) -> io::Result<OwnedFd> {
+/// Opens the directory of a cgroup. `hierarchy` is any directory of the hierarchy. Fails with `ESTALE` for an unknown id.
+pub fn open(hierarchy: BorrowedFd<'_>, id: u64) -> io::Result<OwnedFd> {
     let mut handle = Handle {
         bytes: 8,
         kind: KERNFS,
@@ -23,17 +23,17 @@ pub fn open(tree: BorrowedFd<'_>, id: u64) -> io::Result<OwnedFd> {
     };
     // SAFETY: the handle has the length that it declares and outlives the call; the descriptor is open while it is
     // borrowed.
-    let opened = unsafe {
+    let descriptor = unsafe {
         libc::syscall(
             libc::SYS_open_by_handle_at,
-            tree.as_raw_fd(),
+            hierarchy.as_raw_fd(),
             &raw mut handle,
             libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC,
         )
     };
-    match i32::try_from(opened) {
+    match i32::try_from(descriptor) {
         // SAFETY: the descriptor is new and has no other owner.
-        Ok(opened) if opened >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(opened) }),
+        Ok(descriptor) if descriptor >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
         _ => Err(io::Error::last_os_error()),
     }
 }

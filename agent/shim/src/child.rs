@@ -19,7 +19,7 @@ const PATH_BYTES: usize = 4096;
 const PATH_DEFAULT: &[u8] = b"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The mount that all containers share, if there is one. The program's standard error later replaces this descriptor.
-const SHARED: Descriptor = Descriptor(2);
+const SHARED_MOUNT: Descriptor = Descriptor(2);
 
 /// The child's progress, in shared memory. The child writes it while the supervisor is suspended.
 #[derive(Default)]
@@ -160,7 +160,7 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
     // SAFETY: a plain system call.
     unsafe { libc::setsid() };
     record(task)?;
-    let mut held = StepState {
+    let mut state = StepState {
         directory: None,
         rules: None,
         users: None,
@@ -168,7 +168,7 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
     };
     for (index, step) in task.plan.steps().enumerate() {
         task.stage(Stage::Step(index as u32));
-        apply(task, &step, &mut held)?;
+        apply(task, &step, &mut state)?;
     }
     task.stage(Stage::Exec);
     syscalls::unblock_signals()?;
@@ -205,7 +205,7 @@ struct StepState {
     volumes: volumes::MountSlots,
 }
 
-fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), Errno> {
+fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), Errno> {
     match *step {
         Step::JoinCgroup(procs) => syscalls::write_file(procs, b"0"),
         Step::Mount {
@@ -235,15 +235,17 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), E
         }
         // SAFETY: both are C strings.
         Step::Symlink { text, path } => check(unsafe { libc::symlink(text.as_ptr(), path.as_ptr()) }).map(drop),
-        Step::AttachShared(path) => copy(SHARED, c"", libc::AT_EMPTY_PATH).and_then(|tree| attach(tree, path)),
-        Step::Hold(path) => hold(path).map(|tree| held.directory = Some(tree)),
-        Step::Attach(path) => attach(held.directory.take().ok_or(libc::EBADF)?, path),
+        Step::AttachShared(path) => {
+            clone_mount(SHARED_MOUNT, c"", libc::AT_EMPTY_PATH).and_then(|tree| attach(tree, path))
+        }
+        Step::Hold(path) => clone_mount_tree(path).map(|tree| state.directory = Some(tree)),
+        Step::Attach(path) => attach(state.directory.take().ok_or(libc::EBADF)?, path),
         Step::HoldBeneath {
             slot,
             root,
             path,
             resolve,
-        } => volumes::hold(&mut held.volumes, slot, root, path, resolve),
+        } => volumes::clone_mount_tree(&mut state.volumes, slot, root, path, resolve),
         Step::AttachBeneath {
             slot,
             root,
@@ -253,20 +255,20 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), E
             shifted,
         } => {
             let users = if shifted {
-                Some(held.users.ok_or(libc::EBADF)?)
+                Some(state.users.ok_or(libc::EBADF)?)
             } else {
                 None
             };
-            volumes::attach(&mut held.volumes, slot, (root, path, resolve), read_only, users)
+            volumes::attach(&mut state.volumes, slot, (root, path, resolve), read_only, users)
         }
         Step::ChangeRoot(path) => change_root(path),
-        Step::HoldUsers(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| held.users = Some(users)),
-        Step::JoinUsers => syscalls::join_users(held.users.unwrap_or(task.inherited.container)),
-        Step::BoundCapabilities(kept) => sandboxing::bound_capabilities(kept),
-        Step::Capabilities(kept) => sandboxing::keep_capabilities(kept),
+        Step::HoldUsers(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| state.users = Some(users)),
+        Step::JoinUsers => syscalls::join_users(state.users.unwrap_or(task.inherited.container)),
+        Step::BoundCapabilities(mask) => sandboxing::bound_capabilities(mask),
+        Step::Capabilities(mask) => sandboxing::keep_capabilities(mask),
         // SAFETY: a plain system call with numbers.
         Step::NoNewPrivileges => check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop),
-        Step::Credentials { uid, gid, groups } => become_user(uid, gid, groups),
+        Step::Credentials { uid, gid, groups } => switch_user(uid, gid, groups),
         Step::WorkingDirectory(path) => syscalls::change_directory(path),
         Step::Stdio { descriptor, path } => redirect(descriptor, path),
         Step::Enter(namespaces) => syscalls::join(task.inherited.container, namespaces as libc::c_int),
@@ -278,7 +280,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), E
             unsafe { libc::umask(0o022) };
             syscalls::duplicate(*stream, Descriptor(descriptor as libc::c_int))
         }
-        Step::Console { rows, columns, log } => make_terminal(task.inherited.console, rows, columns, log),
+        Step::Console { rows, columns, log } => create_terminal(task.inherited.console, rows, columns, log),
         // SAFETY: a plain system call with numbers.
         Step::Terminal => check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }).map(drop),
         Step::ResourceLimit { resource, soft, hard } => {
@@ -291,9 +293,9 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), E
             check(unsafe { libc::syscall(libc::SYS_prlimit64, 0, resource, &limit, none) }).map(drop)
         }
         Step::WriteFile { path, text } => syscalls::write_file(path, text.to_bytes()),
-        Step::Rules { files, scoped } => sandboxing::rules(files, scoped).map(|rules| held.rules = Some(rules)),
-        Step::Allow { path, files } => sandboxing::allow(held.rules.ok_or(libc::EBADF)?, path, files),
-        Step::Restrict => sandboxing::restrict(held.rules.take().ok_or(libc::EBADF)?),
+        Step::Rules { files, scoped } => sandboxing::rules(files, scoped).map(|rules| state.rules = Some(rules)),
+        Step::Allow { path, files } => sandboxing::allow(state.rules.ok_or(libc::EBADF)?, path, files),
+        Step::Restrict => sandboxing::restrict(state.rules.take().ok_or(libc::EBADF)?),
         Step::FilterCalls(filter) => sandboxing::filter_calls(filter),
     }
 }
@@ -330,21 +332,21 @@ fn read_only(path: &CStr) -> Result<(), Errno> {
 /// See "pivot_root(".", ".")" in pivot_root(2): the old root is stacked on the new one until it is unmounted.
 fn change_root(path: &CStr) -> Result<(), Errno> {
     syscalls::change_directory(path)?;
-    let here = c".".as_ptr();
+    let current_dir = c".".as_ptr();
     // SAFETY: the paths are C strings.
     unsafe {
-        check(libc::syscall(libc::SYS_pivot_root, here, here))?;
-        check(libc::umount2(here, libc::MNT_DETACH))?;
+        check(libc::syscall(libc::SYS_pivot_root, current_dir, current_dir))?;
+        check(libc::umount2(current_dir, libc::MNT_DETACH))?;
     }
     syscalls::change_directory(c"/")
 }
 
-fn hold(path: &CStr) -> Result<Descriptor, Errno> {
-    copy(Descriptor(libc::AT_FDCWD), path, libc::AT_RECURSIVE)
+fn clone_mount_tree(path: &CStr) -> Result<Descriptor, Errno> {
+    clone_mount(Descriptor(libc::AT_FDCWD), path, libc::AT_RECURSIVE)
 }
 
 /// Returns a detached clone of a mount.
-fn copy(directory: Descriptor, path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
+fn clone_mount(directory: Descriptor, path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | flags as libc::c_uint;
     // SAFETY: the path is a C string.
     let tree = check(unsafe { libc::syscall(libc::SYS_open_tree, directory.0, path.as_ptr(), flags) })?;
@@ -352,9 +354,19 @@ fn copy(directory: Descriptor, path: &CStr, flags: libc::c_int) -> Result<Descri
 }
 
 fn attach(tree: Descriptor, path: &CStr) -> Result<(), Errno> {
-    let (here, flags) = (libc::AT_FDCWD, libc::MOVE_MOUNT_F_EMPTY_PATH);
+    let (current_dir, flags) = (libc::AT_FDCWD, libc::MOVE_MOUNT_F_EMPTY_PATH);
     // SAFETY: both paths are C strings.
-    check(unsafe { libc::syscall(libc::SYS_move_mount, tree.0, c"".as_ptr(), here, path.as_ptr(), flags) }).map(drop)
+    check(unsafe {
+        libc::syscall(
+            libc::SYS_move_mount,
+            tree.0,
+            c"".as_ptr(),
+            current_dir,
+            path.as_ptr(),
+            flags,
+        )
+    })
+    .map(drop)
 }
 
 fn join_network(path: &CStr) -> Result<(), Errno> {
@@ -372,7 +384,7 @@ fn detach(path: &CStr) -> Result<(), Errno> {
     }
 }
 
-fn become_user(uid: u32, gid: u32, groups: &[u8]) -> Result<(), Errno> {
+fn switch_user(uid: u32, gid: u32, groups: &[u8]) -> Result<(), Errno> {
     // SAFETY: the kernel copies `groups.len() / 4` numbers from within the slice, at any alignment; the rest are
     // numbers. Raw system calls suffice: the libc wrappers only add synchronization between threads, and there is one
     // thread.
@@ -414,8 +426,8 @@ fn open_stream(path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
 
 /// Creates a pseudo-terminal. It runs as the task's user, who then owns the terminal. The supervisor copies its output
 /// to `log`.
-fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Result<(), Errno> {
-    let kept = syscalls::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
+fn create_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Result<(), Errno> {
+    let master = syscalls::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     let size = libc::winsize {
         ws_row: rows,
@@ -425,12 +437,12 @@ fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Re
     };
     // SAFETY: the numbers and the size outlive the calls that read them.
     let terminal = unsafe {
-        check(libc::ioctl(kept.0, libc::TIOCSPTLCK, &0 as *const libc::c_int))?;
-        check(libc::ioctl(kept.0, libc::TIOCSWINSZ, &size))?;
-        Descriptor(check(libc::ioctl(kept.0, libc::TIOCGPTPEER, flags))?)
+        check(libc::ioctl(master.0, libc::TIOCSPTLCK, &0 as *const libc::c_int))?;
+        check(libc::ioctl(master.0, libc::TIOCSWINSZ, &size))?;
+        Descriptor(check(libc::ioctl(master.0, libc::TIOCGPTPEER, flags))?)
     };
     let log = open_stream(log, libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND)?;
-    syscalls::send(console, [kept, log])?;
+    syscalls::send(console, [master, log])?;
     for stream in 0..3 {
         syscalls::duplicate(terminal, Descriptor(stream))?;
     }

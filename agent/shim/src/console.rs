@@ -40,12 +40,12 @@ impl StdinSetup {
     /// Returns the descriptors for the child.
     pub(crate) fn inherited(&self) -> InheritedDescriptors {
         match self.ends {
-            Some([theirs, _]) if self.terminal => InheritedDescriptors {
-                console: theirs,
+            Some([child_end, _]) if self.terminal => InheritedDescriptors {
+                console: child_end,
                 ..InheritedDescriptors::NONE
             },
-            Some([theirs, _]) => InheritedDescriptors {
-                streams: [theirs, Descriptor(-1), Descriptor(-1)],
+            Some([child_end, _]) => InheritedDescriptors {
+                streams: [child_end, Descriptor(-1), Descriptor(-1)],
                 ..InheritedDescriptors::NONE
             },
             None => InheritedDescriptors::NONE,
@@ -54,14 +54,14 @@ impl StdinSetup {
 
     /// After `execve`, moves the supervisor's end to the descriptor number that agents expect.
     pub(crate) fn keep(self) -> Option<Console> {
-        let [theirs, ours] = self.ends?;
-        syscalls::close(theirs);
+        let [child_end, supervisor_end] = self.ends?;
+        syscalls::close(child_end);
         if !self.terminal {
-            let _ = syscalls::renumber(ours, Descriptor(CONSOLE));
+            let _ = syscalls::renumber(supervisor_end, Descriptor(CONSOLE));
             return None;
         }
-        let received = syscalls::receive(ours, &mut [0]).ok()??;
-        syscalls::close(ours);
+        let received = syscalls::receive(supervisor_end, &mut [0]).ok()??;
+        syscalls::close(supervisor_end);
         let &[terminal, log] = received.as_slice() else {
             return None;
         };

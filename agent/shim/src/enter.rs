@@ -17,27 +17,31 @@ use crate::syscalls::{self, Descriptor, Errno};
 
 /// Forks into the pid namespace of the container, and then returns the caller to its own. The new pid is reported
 /// before the child continues: the agent must always reap it, or the container's pid namespace cannot terminate.
-pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
-    let [wait, go] = syscalls::pair(true)?;
+pub(crate) fn fork(
+    container: Descriptor,
+    own_pid_namespace: Descriptor,
+    report_pipe: Descriptor,
+) -> Result<i64, Errno> {
+    let [barrier_read, barrier_write] = syscalls::pair(true)?;
     let joined = syscalls::join(container, libc::CLONE_NEWPID);
     let forked = joined.and_then(|()| syscalls::fork(libc::CLONE_PARENT));
     if forked == Ok(0) {
-        syscalls::close(go);
+        syscalls::close(barrier_write);
         // Blocks until the parent closes its end.
-        let _ = syscalls::read(wait, &mut [0]);
-        syscalls::close(wait);
+        let _ = syscalls::read(barrier_read, &mut [0]);
+        syscalls::close(barrier_read);
         return forked;
     }
     if let Ok(pid) = forked {
-        let made = Process {
+        let supervisor = Process {
             pid: pid as u32,
             start_time: 0,
         };
-        let _ = syscalls::write(report_pipe, &failure(made, Stage::Supervisor, 0).to_bytes());
+        let _ = syscalls::write(report_pipe, &failure(supervisor, Stage::Supervisor, 0).to_bytes());
     }
-    syscalls::close(wait);
-    syscalls::close(go);
-    if joined.is_ok() && syscalls::join(own_pids, libc::CLONE_NEWPID).is_err() {
+    syscalls::close(barrier_read);
+    syscalls::close(barrier_write);
+    if joined.is_ok() && syscalls::join(own_pid_namespace, libc::CLONE_NEWPID).is_err() {
         // Later forks would land in that container. Exit, and the agent starts a new starter.
         syscalls::exit(1);
     }
@@ -47,13 +51,13 @@ pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, report_pipe: Des
 /// Runs the supervisor of an exec session.
 pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: InheritedDescriptors) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
-    let failed = |report_pipe: Descriptor, stage: Stage, errno: Errno| -> ! {
+    let exit_with_error = |report_pipe: Descriptor, stage: Stage, errno: Errno| -> ! {
         let _ = syscalls::write(report_pipe, &failure(shim, stage, errno).to_bytes());
         syscalls::exit(1)
     };
     let plan = match read_plan(plan, report_pipe) {
         Ok(plan) => plan,
-        Err(errno) => failed(report_pipe, Stage::Plan, errno),
+        Err(errno) => exit_with_error(report_pipe, Stage::Plan, errno),
     };
     syscalls::close(report_pipe);
     let watch = supervise::detach().and_then(|signals| {
@@ -63,11 +67,11 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
     });
     let (watch, task) = match watch {
         Ok(ready) => ready,
-        Err(errno) => failed(crate::REPORT, Stage::Watch, errno),
+        Err(errno) => exit_with_error(crate::REPORT, Stage::Watch, errno),
     };
     let main = match child::start(&task) {
         Ok(pid) => pid,
-        Err((stage, errno)) => failed(crate::REPORT, stage, errno),
+        Err((stage, errno)) => exit_with_error(crate::REPORT, stage, errno),
     };
     // Close our copies, so that readers see end of file when the program exits.
     inherited.streams.iter().for_each(|stream| syscalls::close(*stream));

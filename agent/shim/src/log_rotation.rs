@@ -90,10 +90,10 @@ impl Logs {
             gid: plan.log_owner.1,
         };
         let [output, errors] = [syscalls::pipe()?, syscalls::pipe()?];
-        for (ours, tasks) in [output, errors] {
-            syscalls::set_nonblocking(ours)?;
+        for (read_end, write_end) in [output, errors] {
+            syscalls::set_nonblocking(read_end)?;
             // Lets the task reopen `/dev/stdout`.
-            syscalls::change_owner(tasks, limits.uid, limits.gid)?;
+            syscalls::change_owner(write_end, limits.uid, limits.gid)?;
         }
         let log = |pipe, name| -> Result<Log, Errno> {
             let mut log = Log {
@@ -147,8 +147,8 @@ impl Logs {
     pub(crate) fn timeout(&self) -> Option<libc::c_int> {
         let blocked = self.streams.iter().filter(|log| log.is_blocked());
         let lease_end = blocked.filter_map(|log| Some(log.reader?.lease_end)).min()?;
-        let left = lease_end.saturating_duration_since(Instant::now());
-        Some(libc::c_int::try_from(left.as_millis() + 1).unwrap_or(libc::c_int::MAX))
+        let remaining = lease_end.saturating_duration_since(Instant::now());
+        Some(libc::c_int::try_from(remaining.as_millis() + 1).unwrap_or(libc::c_int::MAX))
     }
 
     /// Stores a bounded amount of the available output.
@@ -197,11 +197,11 @@ pub(crate) fn lost_bytes() -> Option<u64> {
 
 /// Returns the read end, and moves the write end to the descriptor number that agents expect.
 fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
-    let (ours, agents) = syscalls::pipe()?;
-    syscalls::set_nonblocking(ours)?;
-    syscalls::set_nonblocking(agents)?;
-    syscalls::renumber(agents, Descriptor(Acknowledgement::DESCRIPTOR))?;
-    Ok(ours)
+    let (read_end, write_end) = syscalls::pipe()?;
+    syscalls::set_nonblocking(read_end)?;
+    syscalls::set_nonblocking(write_end)?;
+    syscalls::renumber(write_end, Descriptor(Acknowledgement::DESCRIPTOR))?;
+    Ok(read_end)
 }
 
 impl Log {
@@ -260,7 +260,7 @@ impl Log {
             let (length, is_full) = if self.is_full {
                 (bytes.len(), true)
             } else {
-                self.part(bytes)
+                self.split_point(bytes)
             };
             self.report_loss();
             let written = self.write(&bytes[..length]);
@@ -279,18 +279,20 @@ impl Log {
     }
 
     /// Returns how many bytes go into the current file, and whether it is full afterwards.
-    fn part(&self, bytes: &[u8]) -> (usize, bool) {
+    fn split_point(&self, bytes: &[u8]) -> (usize, bool) {
         let (limit, length) = (self.limits.bytes, bytes.len() as u64);
-        let soft = limit - MARGIN_BYTES.min(limit / 2);
-        if self.size + length <= soft {
+        let soft_limit = limit - MARGIN_BYTES.min(limit / 2);
+        if self.size + length <= soft_limit {
             return (bytes.len(), false);
         }
-        let room = limit.saturating_sub(self.size).min(length) as usize;
-        let from = (soft.saturating_sub(self.size) as usize).min(room).saturating_sub(1);
-        match bytes[from..room].iter().position(|byte| *byte == b'\n') {
-            Some(at) => (from + at + 1, true),
+        let end = limit.saturating_sub(self.size).min(length) as usize;
+        let from = (soft_limit.saturating_sub(self.size) as usize)
+            .min(end)
+            .saturating_sub(1);
+        match bytes[from..end].iter().position(|byte| *byte == b'\n') {
+            Some(index) => (from + index + 1, true),
             // No line end in range. A line that reaches the limit is split.
-            None => (room, room < bytes.len() || self.size + room as u64 >= limit),
+            None => (end, end < bytes.len() || self.size + end as u64 >= limit),
         }
     }
 
@@ -310,12 +312,12 @@ impl Log {
 
     /// Returns how much was written.
     fn write(&mut self, bytes: &[u8]) -> usize {
-        let mut done = 0;
-        while done < bytes.len() {
+        let mut written = 0;
+        while written < bytes.len() {
             let file = self.file.map_or_else(|| self.create(), Ok);
-            match file.and_then(|file| syscalls::write_some(file, &bytes[done..])) {
+            match file.and_then(|file| syscalls::write_some(file, &bytes[written..])) {
                 Ok(count) => {
-                    done += count;
+                    written += count;
                     self.size += count as u64;
                 }
                 Err(libc::EINTR) => {}
@@ -323,12 +325,12 @@ impl Log {
                 Err(_) => break,
             }
         }
-        done
+        written
     }
 
     /// Removes the oldest file, or else rotates a current file that the reader has acknowledged. False if neither is possible.
     fn free_space(&mut self) -> bool {
-        let remove = |number| syscalls::unlink(self.directory, self.numbered(number).name()).is_ok();
+        let remove = |number| syscalls::unlink(self.directory, self.rotated_name(number).name()).is_ok();
         if self.may_remove(self.start) && (1..self.limits.files).rev().any(remove) {
             return true;
         }
@@ -350,8 +352,8 @@ impl Log {
         for number in (0..self.limits.files.saturating_sub(1)).rev() {
             let renamed = syscalls::rename(
                 self.directory,
-                self.numbered(number).name(),
-                self.numbered(number + 1).name(),
+                self.rotated_name(number).name(),
+                self.rotated_name(number + 1).name(),
             );
             if number == 0 && !matches!(renamed, Ok(()) | Err(libc::ENOENT)) {
                 // The task put something in the way. Delete the file, so that it cannot grow without limit.
@@ -393,21 +395,21 @@ impl Log {
         syscalls::rename(self.directory, TEMPORARY_NAME, self.name)
     }
 
-    fn numbered(&self, number: u32) -> Numbered {
+    fn rotated_name(&self, number: u32) -> RotatedName {
         let mut text = Text::default();
         text.push(self.name.to_bytes());
         if number > 0 {
             text.push(b".").number(number.into());
         }
         text.push(b"\0");
-        Numbered(text)
+        RotatedName(text)
     }
 }
 
 /// A name such as `stdout.3`.
-struct Numbered(Text<32>);
+struct RotatedName(Text<32>);
 
-impl Numbered {
+impl RotatedName {
     fn name(&self) -> &CStr {
         CStr::from_bytes_with_nul(self.0.as_bytes()).unwrap_or(c"")
     }

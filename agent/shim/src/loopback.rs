@@ -10,11 +10,11 @@ const CONFIGURE: libc::Ioctl = 0x4c0a;
 const READ_ONLY: u32 = 1;
 const AUTOCLEAR: u32 = 4;
 /// The number of attempts when another process takes the free device first.
-const TRIES_MAX: u32 = 64;
+const ATTEMPTS_MAX: u32 = 64;
 
 /// `struct loop_info64`
 #[repr(C)]
-struct Information {
+struct LoopInfo {
     numbers: [u64; 5],
     number: u32,
     encryption: [u32; 2],
@@ -25,10 +25,10 @@ struct Information {
 
 /// `struct loop_config`
 #[repr(C)]
-struct Configuration {
+struct LoopConfig {
     descriptor: u32,
     block_bytes: u32,
-    information: Information,
+    information: LoopInfo,
     reserved: [u64; 8],
 }
 
@@ -44,7 +44,7 @@ pub struct Loopback {
 /// Attaches a file to a free loop device.
 pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         // SAFETY: a system call without further arguments.
         let number = unsafe { libc::ioctl(control.as_raw_fd(), GET_FREE) };
         let number = u32::try_from(number).map_err(|_| io::Error::last_os_error())?;
@@ -53,7 +53,7 @@ pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
             .write(!read_only)
             .open(format!("/dev/loop{number}"))?;
         // SAFETY: all zeroes is a valid value of this struct.
-        let mut configuration: Configuration = unsafe { zeroed() };
+        let mut configuration: LoopConfig = unsafe { zeroed() };
         configuration.descriptor = image.as_raw_fd().unsigned_abs();
         configuration.block_bytes = 4096;
         configuration.information.flags = AUTOCLEAR | if read_only { READ_ONLY } else { 0 };
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn structures_are_as_large_as_the_kernel_s() {
-        assert_eq!(size_of::<Information>(), 232);
-        assert_eq!(size_of::<Configuration>(), 304);
+        assert_eq!(size_of::<LoopInfo>(), 232);
+        assert_eq!(size_of::<LoopConfig>(), 304);
     }
 }

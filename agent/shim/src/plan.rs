@@ -30,7 +30,7 @@ pub const FORMAT: u64 = hash_all(&[
 /// The marker by which the shim binary declares its [`FORMAT`].
 pub const FORMAT_MARK: [u8; FORMAT_MARK_PREFIX.len() + 8] = mark();
 const FORMAT_MARK_PREFIX: &[u8; 24] = b"proffer-shim plan-format";
-/// The order to start a container in its own pid namespace.
+/// The request to the starter to start a container in its own pid namespace.
 pub const ORDER_OWN_PIDS: u8 = 1;
 /// The order to start a container in the host's pid namespace.
 pub const ORDER_HOST_PIDS: u8 = 0;
@@ -59,7 +59,7 @@ pub const LOG_START_ATTRIBUTE: &CStr = c"user.proffer.start";
 pub const PLAN_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of steps, arguments or variables.
 const COUNT_MAX: u32 = 1 << 20;
-const TEXTS: usize = 12;
+const STRING_SETTINGS: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings<'a> {
@@ -145,7 +145,7 @@ pub fn encode(
 }
 
 impl<'a> Settings<'a> {
-    fn texts(&self) -> [&'a [u8]; TEXTS] {
+    fn texts(&self) -> [&'a [u8]; STRING_SETTINGS] {
         [
             self.boot_id,
             self.state_dir,
@@ -164,34 +164,34 @@ impl<'a> Settings<'a> {
 }
 
 const fn hash_all(sources: &[&[u8]]) -> u64 {
-    let (mut all, mut at) = (0xcbf2_9ce4_8422_2325, 0);
-    while at < sources.len() {
-        all = hash(sources[at], all);
-        at += 1;
+    let (mut all, mut index) = (0xcbf2_9ce4_8422_2325, 0);
+    while index < sources.len() {
+        all = hash(sources[index], all);
+        index += 1;
     }
     all
 }
 
 /// FNV-1a.
 const fn hash(bytes: &[u8], mut hash: u64) -> u64 {
-    let mut at = 0;
-    while at < bytes.len() {
-        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x0000_0100_0000_01b3);
-        at += 1;
+    let mut index = 0;
+    while index < bytes.len() {
+        hash = (hash ^ bytes[index] as u64).wrapping_mul(0x0000_0100_0000_01b3);
+        index += 1;
     }
     hash
 }
 
 const fn mark() -> [u8; FORMAT_MARK_PREFIX.len() + 8] {
     let (mut mark, format) = ([0; FORMAT_MARK_PREFIX.len() + 8], FORMAT.to_le_bytes());
-    let mut at = 0;
-    while at < mark.len() {
-        mark[at] = if at < FORMAT_MARK_PREFIX.len() {
-            FORMAT_MARK_PREFIX[at]
+    let mut index = 0;
+    while index < mark.len() {
+        mark[index] = if index < FORMAT_MARK_PREFIX.len() {
+            FORMAT_MARK_PREFIX[index]
         } else {
-            format[at - FORMAT_MARK_PREFIX.len()]
+            format[index - FORMAT_MARK_PREFIX.len()]
         };
-        at += 1;
+        index += 1;
     }
     mark
 }
@@ -206,7 +206,7 @@ pub struct Plan<'a> {
     pub log_owner: (u32, u32),
     pub attached: bool,
     /// The other settings, in the order of [`Settings`].
-    texts: [&'a CStr; TEXTS],
+    texts: [&'a CStr; STRING_SETTINGS],
     /// The program and its arguments.
     pub argv: Texts<'a>,
     /// Entries of the form `NAME=value`.
@@ -254,7 +254,7 @@ impl<'a> Plan<'a> {
         let log_files = reader.u32()?;
         let log_owner = (reader.u32()?, reader.u32()?);
         let attached = reader.u32()? != 0;
-        let mut texts = [c""; TEXTS];
+        let mut texts = [c""; STRING_SETTINGS];
         for text in &mut texts {
             *text = reader.text()?;
         }
@@ -275,8 +275,8 @@ impl<'a> Plan<'a> {
             steps: reader,
             steps_count,
         };
-        let whole = plan.argv.count > 0 && steps_count <= COUNT_MAX && plan.steps_are_whole();
-        whole.then_some(plan)
+        let is_valid = plan.argv.count > 0 && steps_count <= COUNT_MAX && plan.steps_are_valid();
+        is_valid.then_some(plan)
     }
 
     pub fn steps(&self) -> impl Iterator<Item = Step<'a>> + use<'a> {
@@ -284,7 +284,7 @@ impl<'a> Plan<'a> {
         (0..self.steps_count).map_while(move |_| reader.step())
     }
 
-    fn steps_are_whole(&self) -> bool {
+    fn steps_are_valid(&self) -> bool {
         let mut reader = self.steps;
         (0..self.steps_count).all(|_| reader.step().is_some()) && reader.bytes.is_empty()
     }

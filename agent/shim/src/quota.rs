@@ -88,7 +88,7 @@ pub fn enforced(file: BorrowedFd<'_>) -> io::Result<bool> {
     // SAFETY: all zeroes is a valid value of this struct.
     let mut state: QuotaState = unsafe { zeroed() };
     state.version = 1;
-    call(file, GET_STATE, 0, &mut state)?;
+    quotactl(file, GET_STATE, 0, &mut state)?;
     Ok(state.flags & ENFORCED != 0)
 }
 
@@ -96,7 +96,7 @@ pub fn enforced(file: BorrowedFd<'_>) -> io::Result<bool> {
 pub fn get(file: BorrowedFd<'_>, project: u32) -> io::Result<Option<Quota>> {
     // SAFETY: all zeroes is a valid value of this struct.
     let mut quota: DiskQuota = unsafe { zeroed() };
-    match call(file, GET_QUOTA, project, &mut quota) {
+    match quotactl(file, GET_QUOTA, project, &mut quota) {
         Ok(()) => Ok(Some(Quota {
             limit_bytes: quota.blocks_hard.saturating_mul(BLOCK_BYTES),
             used_bytes: quota.blocks.saturating_mul(BLOCK_BYTES),
@@ -116,7 +116,7 @@ pub fn set_limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<(
     quota.id = project;
     quota.blocks_hard = bytes / BLOCK_BYTES;
     quota.blocks_soft = quota.blocks_hard;
-    call(file, SET_LIMIT, project, &mut quota)
+    quotactl(file, SET_LIMIT, project, &mut quota)
 }
 
 fn attributes(file: BorrowedFd<'_>) -> io::Result<Attributes> {
@@ -128,7 +128,7 @@ fn attributes(file: BorrowedFd<'_>) -> io::Result<Attributes> {
     Ok(attributes)
 }
 
-fn call<T>(file: BorrowedFd<'_>, command: u32, id: u32, structure: &mut T) -> io::Result<()> {
+fn quotactl<T>(file: BorrowedFd<'_>, command: u32, id: u32, structure: &mut T) -> io::Result<()> {
     // SAFETY: each command reads or writes the structure that it is called with here, and no more of it than its size.
     let result = unsafe {
         libc::syscall(

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use super::{ById, bpf};
+use super::{IdAttributes, bpf};
 
 const MAP_CREATE: libc::c_int = 0;
 const MAP_LOOKUP_ELEM: libc::c_int = 1;
@@ -16,7 +16,7 @@ pub const COUNTERS: usize = 4;
 /// `union bpf_attr` for `BPF_MAP_CREATE`, up to `map_name`.
 #[repr(C)]
 #[derive(Default)]
-struct Create {
+struct CreateAttributes {
     map_type: u32,
     key_size: u32,
     value_size: u32,
@@ -30,7 +30,7 @@ struct Create {
 /// `union bpf_attr` for `BPF_MAP_LOOKUP_ELEM`.
 #[repr(C)]
 #[derive(Default)]
-struct Lookup {
+struct LookupAttributes {
     map_fd: u32,
     padding: u32,
     key: u64,
@@ -67,13 +67,13 @@ struct ProgramInfo {
 
 /// Creates a map. `name` has the same limits as a program name.
 pub fn create(name: &str) -> io::Result<OwnedFd> {
-    let mut attributes = Create {
+    let mut attributes = CreateAttributes {
         map_type: MAP_TYPE_CGROUP_STORAGE,
         key_size: size_of::<u64>() as u32,
         value_size: (COUNTERS * size_of::<u64>()) as u32,
-        ..Create::default()
+        ..CreateAttributes::default()
     };
-    super::name(&mut attributes.map_name, name);
+    super::copy_name(&mut attributes.map_name, name);
     // SAFETY: the attributes hold numbers only.
     let descriptor = unsafe { bpf(MAP_CREATE, &mut attributes) }?;
     // SAFETY: the descriptor is new and has no other owner.
@@ -83,11 +83,11 @@ pub fn create(name: &str) -> io::Result<OwnedFd> {
 /// Reads the counters of a cgroup by its id.
 pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
     let mut counters = [0; COUNTERS];
-    let mut attributes = Lookup {
+    let mut attributes = LookupAttributes {
         map_fd: map.as_raw_fd() as u32,
         key: &raw const cgroup as u64,
         value: counters.as_mut_ptr() as u64,
-        ..Lookup::default()
+        ..LookupAttributes::default()
     };
     // SAFETY: key and value have the sizes of every map that `create` makes and outlive the call; of another map the kernel
     // refuses the descriptor or finds no such key, which is checked by `of_program`.
@@ -107,9 +107,9 @@ pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     if info.nr_map_ids != 1 {
         return Ok(None);
     }
-    let mut attributes = ById {
+    let mut attributes = IdAttributes {
         prog_id: ids[0],
-        ..ById::default()
+        ..IdAttributes::default()
     };
     // SAFETY: the attributes hold numbers only.
     let descriptor = unsafe { bpf(MAP_GET_FD_BY_ID, &mut attributes) }?;

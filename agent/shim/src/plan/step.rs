@@ -156,8 +156,8 @@ impl fmt::Display for Step<'_> {
             Step::Mount {
                 source, target, kind, ..
             } => {
-                let what = if kind.is_empty() { source } else { kind };
-                write!(formatter, "mount {} on {}", text(what), text(target))
+                let device = if kind.is_empty() { source } else { kind };
+                write!(formatter, "mount {} on {}", text(device), text(target))
             }
             Step::ReadOnly(path) => write!(formatter, "make {} read-only", text(path)),
             Step::Directory { path, .. } => write!(formatter, "create directory {}", text(path)),

@@ -16,7 +16,7 @@ impl Steps {
         self.count += 1;
         let bytes = &mut self.bytes;
         match *step {
-            Step::JoinCgroup(path) => tagged(bytes, 1, &[path]),
+            Step::JoinCgroup(path) => put_tagged(bytes, 1, &[path]),
             Step::Mount {
                 source,
                 target,
@@ -24,12 +24,12 @@ impl Steps {
                 flags,
                 data,
             } => {
-                tagged(bytes, 2, &[source, target, kind, data]);
+                put_tagged(bytes, 2, &[source, target, kind, data]);
                 bytes.extend(flags.to_le_bytes());
             }
-            Step::ReadOnly(path) => tagged(bytes, 3, &[path]),
+            Step::ReadOnly(path) => put_tagged(bytes, 3, &[path]),
             Step::Directory { path, mode } => {
-                tagged(bytes, 4, &[path]);
+                put_tagged(bytes, 4, &[path]);
                 put_u32(bytes, &[mode]);
             }
             Step::Device {
@@ -38,19 +38,19 @@ impl Steps {
                 major,
                 minor,
             } => {
-                tagged(bytes, 5, &[path]);
+                put_tagged(bytes, 5, &[path]);
                 put_u32(bytes, &[mode, major, minor]);
             }
-            Step::Symlink { text, path } => tagged(bytes, 6, &[text, path]),
-            Step::Hold(path) => tagged(bytes, 7, &[path]),
-            Step::Attach(path) => tagged(bytes, 8, &[path]),
+            Step::Symlink { text, path } => put_tagged(bytes, 6, &[text, path]),
+            Step::Hold(path) => put_tagged(bytes, 7, &[path]),
+            Step::Attach(path) => put_tagged(bytes, 8, &[path]),
             Step::HoldBeneath {
                 slot,
                 root,
                 path,
                 resolve,
             } => {
-                tagged(bytes, 40, &[root, path]);
+                put_tagged(bytes, 40, &[root, path]);
                 put_u32(bytes, &[slot]);
                 bytes.extend(resolve.to_le_bytes());
             }
@@ -62,40 +62,40 @@ impl Steps {
                 read_only,
                 shifted,
             } => {
-                tagged(bytes, 41, &[root, path]);
+                put_tagged(bytes, 41, &[root, path]);
                 put_u32(bytes, &[slot, u32::from(read_only), u32::from(shifted)]);
                 bytes.extend(resolve.to_le_bytes());
             }
-            Step::ChangeRoot(path) => tagged(bytes, 42, &[path]),
-            Step::HoldUsers(path) => tagged(bytes, 43, &[path]),
+            Step::ChangeRoot(path) => put_tagged(bytes, 42, &[path]),
+            Step::HoldUsers(path) => put_tagged(bytes, 43, &[path]),
             Step::JoinUsers => bytes.push(44),
-            Step::AttachShared(path) => tagged(bytes, 15, &[path]),
-            Step::BoundCapabilities(kept) => put_u64(bytes, 9, &[kept]),
-            Step::Capabilities(kept) => put_u64(bytes, 16, &[kept]),
+            Step::AttachShared(path) => put_tagged(bytes, 15, &[path]),
+            Step::BoundCapabilities(mask) => put_u64(bytes, 9, &[mask]),
+            Step::Capabilities(mask) => put_u64(bytes, 16, &[mask]),
             Step::NoNewPrivileges => bytes.push(10),
             Step::Credentials { uid, gid, groups } => {
                 bytes.push(11);
                 put_u32(bytes, &[uid, gid, groups.len() as u32]);
                 bytes.extend(groups);
             }
-            Step::WorkingDirectory(path) => tagged(bytes, 12, &[path]),
+            Step::WorkingDirectory(path) => put_tagged(bytes, 12, &[path]),
             Step::Stdio { descriptor, path } => {
-                tagged(bytes, 13, &[path]);
+                put_tagged(bytes, 13, &[path]);
                 put_u32(bytes, &[descriptor]);
             }
             Step::Enter(namespaces) => {
                 bytes.push(30);
                 bytes.extend(namespaces.to_le_bytes());
             }
-            Step::JoinNetwork(path) => tagged(bytes, 34, &[path]),
-            Step::Detach(path) => tagged(bytes, 35, &[path]),
+            Step::JoinNetwork(path) => put_tagged(bytes, 34, &[path]),
+            Step::Detach(path) => put_tagged(bytes, 35, &[path]),
             Step::Stream(descriptor) => {
                 bytes.push(31);
                 put_u32(bytes, &[descriptor]);
             }
             Step::Terminal => bytes.push(32),
             Step::Console { rows, columns, log } => {
-                tagged(bytes, 33, &[log]);
+                put_tagged(bytes, 33, &[log]);
                 put_u32(bytes, &[u32::from(rows) << 16 | u32::from(columns)]);
             }
             Step::ResourceLimit { resource, soft, hard } => {
@@ -104,10 +104,10 @@ impl Steps {
                 bytes.extend(soft.to_le_bytes());
                 bytes.extend(hard.to_le_bytes());
             }
-            Step::WriteFile { path, text } => tagged(bytes, 17, &[path, text]),
+            Step::WriteFile { path, text } => put_tagged(bytes, 17, &[path, text]),
             Step::Rules { files, scoped } => put_u64(bytes, 18, &[files, scoped]),
             Step::Allow { path, files } => {
-                tagged(bytes, 19, &[path]);
+                put_tagged(bytes, 19, &[path]);
                 bytes.extend(files.to_le_bytes());
             }
             Step::Restrict => bytes.push(20),
@@ -125,7 +125,7 @@ impl Steps {
     }
 }
 
-fn tagged(bytes: &mut Vec<u8>, tag: u8, texts: &[&CStr]) {
+fn put_tagged(bytes: &mut Vec<u8>, tag: u8, texts: &[&CStr]) {
     bytes.push(tag);
     for text in texts {
         put_u32(bytes, &[text.to_bytes().len() as u32]);
