@@ -34,12 +34,12 @@ pub(crate) fn hold(allocation: &mut Allocation, slot: AgentSlot, resources: &Res
 
 /// Marks resources as free. The task, orphan or offer that used them must already be removed from the agent.
 pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &Resources) {
-    let own = &mut allocation.agent_usage[slot];
-    if own.has_overlap || !own.used.try_subtract(resources) {
-        let (used, has_overlap) = count(allocation, slot);
-        let own = &mut allocation.agent_usage[slot];
-        own.used = used;
-        own.has_overlap = has_overlap;
+    let usage = &mut allocation.agent_usage[slot];
+    if usage.has_overlap || !usage.used.try_subtract(resources) {
+        let (used, has_overlap) = recompute_usage(allocation, slot);
+        let usage = &mut allocation.agent_usage[slot];
+        usage.used = used;
+        usage.has_overlap = has_overlap;
     }
     refresh(allocation, slot);
 }
@@ -73,9 +73,9 @@ pub(crate) fn release_for(
 /// Updates the agent's free resources in the allocator.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
-    let own = &mut allocation.agent_usage[slot];
-    if own.lends() {
-        own.add_backing(total);
+    let usage = &mut allocation.agent_usage[slot];
+    if usage.lends() {
+        usage.add_backing(total);
         allocation.revocable.lending.insert(slot);
         revocable::update_lent(allocation, slot);
     }
@@ -86,7 +86,7 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
 }
 
 /// Recomputes the agent's usage. The flag is true if a resource, such as a port, is used twice.
-pub(crate) fn count(allocation: &Allocation, slot: AgentSlot) -> (Resources, bool) {
+pub(crate) fn recompute_usage(allocation: &Allocation, slot: AgentSlot) -> (Resources, bool) {
     let mut used = Resources::new();
     let mut has_overlap = false;
     let mut add = |resources: &Resources| {
@@ -106,13 +106,13 @@ pub(crate) fn count(allocation: &Allocation, slot: AgentSlot) -> (Resources, boo
     for orphan in agent.orphans.values() {
         add(&orphan.resources);
     }
-    let own = &allocation.agent_usage[slot];
-    for offer in &own.offers {
+    let usage = &allocation.agent_usage[slot];
+    for offer in &usage.offers {
         if let Some(offer) = allocation.offers.get(offer) {
             add(&offer.resources);
         }
     }
-    for parked in &own.parked {
+    for parked in &usage.parked {
         if let Some(parked) = allocation.parked.get(parked) {
             add(&parked.resources);
         }
@@ -145,9 +145,9 @@ pub(super) fn saturating_sub(total: &Resources, used: &Resources) -> Resources {
     if let Some(free) = total.checked_sub(used) {
         return free;
     }
-    let of = |list: &Resources, key| list.filter(|entry| entry.key() == key);
+    let with_key = |list: &Resources, key| list.filter(|entry| entry.key() == key);
     total
         .iter()
-        .filter_map(|entry| of(total, entry.key()).checked_sub(&of(used, entry.key())))
+        .filter_map(|entry| with_key(total, entry.key()).checked_sub(&with_key(used, entry.key())))
         .sum()
 }

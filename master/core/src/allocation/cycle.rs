@@ -58,7 +58,7 @@ fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut NewOffers)
             framework_role,
             agent,
             decision.resources,
-            decision.used_up,
+            decision.consumed_priority,
         );
         let offer = &allocation.offers[&number];
         made.entry(offer.framework)

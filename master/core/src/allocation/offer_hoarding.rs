@@ -164,7 +164,7 @@ pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: Offe
     let framework_roles: Vec<FrameworkRoleSlot> =
         allocation.frameworks[slot].framework_roles.values().copied().collect();
     let held = [(offer.framework_role, &offer.resources)];
-    if allocation.allocator.is_wanted(agent, &held, &framework_roles) {
+    if allocation.allocator.is_contended(agent, &held, &framework_roles) {
         strike(allocation, step, slot, number, timeout);
     }
 }
@@ -342,7 +342,7 @@ pub(super) fn rescind_next(allocation: &mut Allocation, step: &mut Step<'_>, hel
             .map(|number| &allocation.offers[number])
             .map(|offer| (offer.framework_role, &offer.resources))
             .collect();
-        if !allocation.allocator.is_wanted(agent, &offers, &except) {
+        if !allocation.allocator.is_contended(agent, &offers, &except) {
             continue;
         }
         for number in numbers {

@@ -236,7 +236,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         for holder in &holders {
             with_them += holder.resources.available_to(role);
         }
-        if !holders.is_empty() && leader.allocator().suffices(slot, &with_them) {
+        if !holders.is_empty() && leader.allocator().meets_preferences(slot, &with_them) {
             detail.resources = with_them;
             detail.until = loans.until.filter(|_| kind == Kind::Lent);
             detail.holders = holders;

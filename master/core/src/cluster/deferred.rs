@@ -77,9 +77,9 @@ impl<K: Copy + Ord, T> Queues<K, T> {
     }
 
     /// Removes and returns the first matching entry.
-    pub(crate) fn find(&mut self, key: K, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
+    pub(crate) fn find(&mut self, key: K, is_contended: impl Fn(&T) -> bool) -> Option<T> {
         let queue = self.0.get_mut(&key)?;
-        let at = queue.iter().position(is_wanted)?;
+        let at = queue.iter().position(is_contended)?;
         queue.remove(at)
     }
 

@@ -244,9 +244,9 @@ struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
     /// Consumes and returns the leading fields whose numbers match.
-    fn while_tag(&mut self, is_wanted: impl Fn(u32) -> bool) -> &'a [u8] {
+    fn while_tag(&mut self, is_contended: impl Fn(u32) -> bool) -> &'a [u8] {
         let all = self.0;
-        while let Some((_, length)) = self.first().filter(|(tag, _)| is_wanted(*tag)) {
+        while let Some((_, length)) = self.first().filter(|(tag, _)| is_contended(*tag)) {
             self.0 = &self.0[length..];
         }
         &all[..all.len() - self.0.len()]

@@ -26,12 +26,12 @@ pub struct Constraints {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Constraint {
-    subject: Subject,
+    target: Field,
     condition: Condition,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Subject {
+enum Field {
     Hostname,
     Region,
     Zone,
@@ -108,28 +108,28 @@ impl Constraints {
 
     /// Returns true if the agent satisfies the constraints.
     pub fn accept(&self, agent: &AgentDescription<'_>) -> bool {
-        let holds = |constraint: &Constraint| constraint.condition.holds(&constraint.subject.find(agent));
-        self.groups.iter().any(|group| group.iter().all(holds))
+        let is_satisfied = |constraint: &Constraint| constraint.condition.is_satisfied(&constraint.target.find(agent));
+        self.groups.iter().any(|group| group.iter().all(is_satisfied))
     }
 }
 
 impl Constraint {
     fn compile(constraint: &v1::scheduler::AttributeConstraint) -> Result<Self, Rejection> {
         Ok(Constraint {
-            subject: Subject::compile(&constraint.selector).map_err(|rejection| rejection.within("selector"))?,
+            target: Field::compile(&constraint.selector).map_err(|rejection| rejection.within("selector"))?,
             condition: Condition::compile(&constraint.predicate).map_err(|rejection| rejection.within("predicate"))?,
         })
     }
 }
 
-impl Subject {
+impl Field {
     fn compile(selector: &attribute_constraint::Selector) -> Result<Self, Rejection> {
         match &selector.selector {
-            Some(Selector::AttributeName(name)) => Ok(Subject::Attribute(name.clone())),
+            Some(Selector::AttributeName(name)) => Ok(Field::Attribute(name.clone())),
             Some(Selector::PseudoattributeType(kind)) => match PseudoattributeType::try_from(*kind) {
-                Ok(PseudoattributeType::Hostname) => Ok(Subject::Hostname),
-                Ok(PseudoattributeType::Region) => Ok(Subject::Region),
-                Ok(PseudoattributeType::Zone) => Ok(Subject::Zone),
+                Ok(PseudoattributeType::Hostname) => Ok(Field::Hostname),
+                Ok(PseudoattributeType::Region) => Ok(Field::Region),
+                Ok(PseudoattributeType::Zone) => Ok(Field::Zone),
                 _ => Err(Rejection::new(
                     "pseudoattribute_type",
                     format!("is {kind}, which is unknown"),
@@ -147,10 +147,10 @@ impl Subject {
     fn find<'a>(&self, agent: &AgentDescription<'a>) -> SelectedValue<'a> {
         let text = |text: Option<&'a str>| text.map_or(SelectedValue::Nothing, SelectedValue::Text);
         match self {
-            Subject::Hostname => SelectedValue::Text(agent.hostname),
-            Subject::Region => text(agent.region()),
-            Subject::Zone => text(agent.zone()),
-            Subject::Attribute(name) => match agent.attributes.iter().find(|attribute| attribute.name == *name) {
+            Field::Hostname => SelectedValue::Text(agent.hostname),
+            Field::Region => text(agent.region()),
+            Field::Zone => text(agent.zone()),
+            Field::Attribute(name) => match agent.attributes.iter().find(|attribute| attribute.name == *name) {
                 None => SelectedValue::Nothing,
                 Some(attribute) if attribute.r#type() == v1::value::Type::Text => {
                     SelectedValue::Text(attribute.text.as_ref().map_or("", |text| &text.value))
@@ -182,13 +182,13 @@ impl Condition {
         }
     }
 
-    fn holds(&self, found: &SelectedValue<'_>) -> bool {
-        match (self, found) {
-            (Condition::Exists(wanted), found) => *wanted != matches!(found, SelectedValue::Nothing),
-            (Condition::Equals(wanted, _) | Condition::Matches(wanted, _), SelectedValue::Nothing) => !wanted,
+    fn is_satisfied(&self, selected: &SelectedValue<'_>) -> bool {
+        match (self, selected) {
+            (Condition::Exists(expected), selected) => *expected != matches!(selected, SelectedValue::Nothing),
+            (Condition::Equals(expected, _) | Condition::Matches(expected, _), SelectedValue::Nothing) => !expected,
             (_, SelectedValue::Other) => true,
-            (Condition::Equals(wanted, value), SelectedValue::Text(text)) => *wanted == (value == text),
-            (Condition::Matches(wanted, pattern), SelectedValue::Text(text)) => *wanted == pattern.0.is_match(text),
+            (Condition::Equals(expected, value), SelectedValue::Text(text)) => *expected == (value == text),
+            (Condition::Matches(expected, pattern), SelectedValue::Text(text)) => *expected == pattern.0.is_match(text),
         }
     }
 }

@@ -36,24 +36,24 @@ impl CandidateFilter {
 impl HierarchicalAllocator {
     /// Called when the framework role was chosen for the agent. If its priority is `Once` and another framework role
     /// would also take resources, demotes it to `Last` and returns true.
-    pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all: bool) -> bool {
+    pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all_roles: bool) -> bool {
         if !self.once.contains(framework_role.index()) {
             return false;
         }
-        let mut own = BitSet::default();
-        own.insert(framework_role.index());
-        let others = CandidateFilter::RegularExcept(own);
-        let used_up = self.choose_among(slot, all, &others).is_some();
-        if used_up {
+        let mut excluded = BitSet::default();
+        excluded.insert(framework_role.index());
+        let others = CandidateFilter::RegularExcept(excluded);
+        let consumed_priority = self.choose_among(slot, all_roles, &others).is_some();
+        if consumed_priority {
             self.once.remove(framework_role.index());
             self.last.insert(framework_role.index());
         }
-        used_up
+        consumed_priority
     }
 
     /// Returns true if rescinding these offers would give resources of the agent to a framework role that is neither in
     /// `except` nor served last.
-    pub fn is_wanted(
+    pub fn is_contended(
         &mut self,
         slot: AgentSlot,
         offers: &[(FrameworkRoleSlot, &Resources)],
@@ -63,8 +63,8 @@ impl HierarchicalAllocator {
         for framework_role in except {
             others.insert(framework_role.index());
         }
-        let among = CandidateFilter::RegularExcept(others);
-        if (0..self.active.words()).all(|index| self.active.word(index) & among.word(&self.last, index) == 0) {
+        let filter = CandidateFilter::RegularExcept(others);
+        if (0..self.active.words()).all_roles(|index| self.active.word(index) & filter.word(&self.last, index) == 0) {
             return false;
         }
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
@@ -74,34 +74,34 @@ impl HierarchicalAllocator {
         for (_, resources) in offers {
             free += *resources;
         }
-        self.as_if_free(slot, offers, free, |allocator| {
-            allocator.choose_among(slot, true, &among).is_some()
+        self.simulate_free(slot, offers, free, |allocator| {
+            allocator.choose_among(slot, true, &filter).is_some()
         })
     }
 
-    /// Runs `ask` as if these offers were rescinded and `free` were free on the agent, then restores the state.
-    pub(super) fn as_if_free<T>(
+    /// Runs `dry_run` as if these offers were rescinded and `free` were free on the agent, then restores the state.
+    pub(super) fn simulate_free<T>(
         &mut self,
         slot: AgentSlot,
         offers: &[(FrameworkRoleSlot, &Resources)],
         free: Resources,
-        ask: impl FnOnce(&mut Self) -> T,
+        dry_run: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let before = self.agent(slot).map(|agent| agent.free.clone()).unwrap_or_default();
-        self.demand_changed |= self.roles.take_eased(&mut self.awake);
-        let needs_grew = self.roles.take_needs_grew();
+        let previous_free = self.agent(slot).map(|agent| agent.free.clone()).unwrap_or_default();
+        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.awake);
+        let headroom_grew = self.roles.take_headroom_grew();
         for (framework_role, resources) in offers {
             self.credit(*framework_role, resources);
         }
-        self.put_free(slot, free);
-        let answer = ask(self);
-        self.put_free(slot, before);
+        self.replace_free(slot, free);
+        let result = dry_run(self);
+        self.replace_free(slot, previous_free);
         for (framework_role, resources) in offers {
             self.charge(*framework_role, resources);
         }
-        // Wake the framework roles whose limit was eased during the dry run. They will find it unchanged.
-        self.roles.take_eased(&mut self.awake);
-        self.roles.set_needs_grew(needs_grew);
-        answer
+        // Wake the framework roles whose limit was relaxed during the dry run. They will find it unchanged.
+        self.roles.take_relaxed_limits(&mut self.awake);
+        self.roles.set_headroom_grew(headroom_grew);
+        result
     }
 }

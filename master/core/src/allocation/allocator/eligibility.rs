@@ -47,13 +47,13 @@ pub(super) struct FrameworkRole {
 #[derive(Debug)]
 pub(super) struct Eligibility {
     pub(super) grant: Result<Grant, Ineligible>,
-    pub(super) by_limit: bool,
-    pub(super) by_headroom: bool,
+    pub(super) reduced_by_limit: bool,
+    pub(super) reduced_by_headroom: bool,
 }
 
 impl FrameworkRole {
     pub(super) fn new(preferences: OfferPreferences, kinds: &mut ResourceKinds) -> Self {
-        let mut dense = |quantities: &Quantities| {
+        let mut to_vector = |quantities: &Quantities| {
             let mut amounts = ResourceVector::default();
             for (name, amount) in quantities.iter() {
                 amounts.raise(kinds.intern(name), amount);
@@ -61,11 +61,11 @@ impl FrameworkRole {
             amounts
         };
         let minimum = preferences.minimum.as_ref();
-        let minimum = minimum.map(|list| list.iter().map(&mut dense).collect());
-        let mut ready = |shape: &Shape| (shape.agent, dense(&shape.resources));
+        let minimum = minimum.map(|list| list.iter().map(&mut to_vector).collect());
+        let mut to_dense_shape = |shape: &Shape| (shape.agent, to_vector(&shape.resources));
         let shapes = preferences.demand.as_ref().map(|shapes| {
             let wanted = shapes.iter().filter(|shape| shape.count > 0);
-            wanted.map(&mut ready).collect()
+            wanted.map(&mut to_dense_shape).collect()
         });
         FrameworkRole {
             preferences,
@@ -75,19 +75,21 @@ impl FrameworkRole {
     }
 
     /// Returns true if the amounts meet the minimum offer size.
-    pub(super) fn is_enough(&self, amounts: &ResourceVector) -> bool {
+    pub(super) fn meets_minimum(&self, amounts: &ResourceVector) -> bool {
         match &self.minimum {
             None => is_worth_offering(amounts),
             Some(minimum) => {
-                !amounts.is_zero() && (minimum.is_empty() || minimum.iter().any(|least| amounts.contains(least)))
+                !amounts.is_zero() && (minimum.is_empty() || minimum.iter().any(|required| amounts.contains(required)))
             }
         }
     }
 
     fn fits(&self, agent: AgentSlot, amounts: &ResourceVector) -> bool {
         let Some(shapes) = &self.shapes else { return true };
-        let mut here = shapes.iter().filter(|(at, _)| at.is_none_or(|at| at == agent));
-        here.any(|(_, shape)| amounts.contains(shape))
+        let mut local_shapes = shapes
+            .iter()
+            .filter(|(agent_slot, _)| agent_slot.is_none_or(|agent_slot| agent_slot == agent));
+        local_shapes.any(|(_, shape)| amounts.contains(shape))
     }
 
     /// Returns true if the framework role may use this reserved or revocable entry.
@@ -110,8 +112,8 @@ impl HierarchicalAllocator {
     pub(super) fn surplus(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
         // Lent resources can be preempted, so they count towards the headroom.
-        let kept = required.saturating_sub(self.lent.get(kind));
-        self.available.get(kind).saturating_sub(kept)
+        let headroom = required.saturating_sub(self.lent.get(kind));
+        self.available.get(kind).saturating_sub(headroom)
     }
 
     /// Computes what the framework role may be offered on the agent. The caller checks agent preferences, and filters
@@ -120,35 +122,35 @@ impl HierarchicalAllocator {
         &self,
         slot: FrameworkRoleSlot,
         framework_role: &FrameworkRole,
-        at: AgentSlot,
+        agent_slot: AgentSlot,
         agent: &Agent,
         stage: Stage,
     ) -> Eligibility {
-        let mut outcome = Eligibility {
+        let mut eligibility = Eligibility {
             grant: Ok(Grant::Whole),
-            by_limit: false,
-            by_headroom: false,
+            reduced_by_limit: false,
+            reduced_by_headroom: false,
         };
-        let bound = self.bound(slot, agent, stage, &mut outcome);
-        if outcome.grant.is_err() {
-            return outcome;
+        let bound = self.bound(slot, agent, stage, &mut eligibility);
+        if eligibility.grant.is_err() {
+            return eligibility;
         }
         if agent.is_plain {
-            let most = match &bound {
+            let max_amounts = match &bound {
                 None => &agent.all,
-                Some(bound) => &agent.plain.lesser(bound),
+                Some(bound) => &agent.plain.elementwise_min(bound),
             };
-            if let Err(reason) = Self::check_useful(framework_role, at, agent, most, &outcome) {
-                outcome.grant = Err(reason);
-                return outcome;
+            if let Err(reason) = Self::check_useful(framework_role, agent_slot, agent, max_amounts, &eligibility) {
+                eligibility.grant = Err(reason);
+                return eligibility;
             }
             if bound.is_none() {
-                return outcome;
+                return eligibility;
             }
         }
         let part = self.part(framework_role, agent, bound);
-        outcome.grant = self.accepts(slot, framework_role, at, agent, part, &outcome);
-        outcome
+        eligibility.grant = self.check_grant(slot, framework_role, agent_slot, agent, part, &eligibility);
+        eligibility
     }
 
     /// Returns the quota's bound on each kind of plain resource, or `None` if quota allows all that is free.
@@ -157,7 +159,7 @@ impl HierarchicalAllocator {
         framework_role: FrameworkRoleSlot,
         agent: &Agent,
         stage: Stage,
-        outcome: &mut Eligibility,
+        eligibility: &mut Eligibility,
     ) -> Option<ResourceVector> {
         if !self.roles.has_quota() {
             return None;
@@ -168,24 +170,24 @@ impl HierarchicalAllocator {
         } else {
             ResourceVector::default()
         };
-        let (mut cut, mut serves) = (false, false);
+        let (mut is_reduced, mut serves_guarantee) = (false, false);
         for (kind, free) in agent.plain.iter() {
-            let room = if stage == Stage::Guaranteed && self.roles.is_guaranteed(framework_role, kind) {
+            let allowed = if stage == Stage::Guaranteed && self.roles.is_guaranteed(framework_role, kind) {
                 entitled.get(kind)
             } else {
                 entitled.get(kind).saturating_add(self.surplus(kind))
             };
-            let bound = bound.at(kind);
-            outcome.by_limit |= *bound < free;
-            outcome.by_headroom |= room < free && stage == Stage::Fair;
-            *bound = (*bound).min(room);
-            cut |= *bound < free;
-            serves |= *bound > 0 && entitled.get(kind) > 0;
+            let bound = bound.agent_slot(kind);
+            eligibility.reduced_by_limit |= *bound < free;
+            eligibility.reduced_by_headroom |= allowed < free && stage == Stage::Fair;
+            *bound = (*bound).min(allowed);
+            is_reduced |= *bound < free;
+            serves_guarantee |= *bound > 0 && entitled.get(kind) > 0;
         }
-        if stage == Stage::Guaranteed && !serves {
-            outcome.grant = Err(Ineligible::Headroom);
+        if stage == Stage::Guaranteed && !serves_guarantee {
+            eligibility.grant = Err(Ineligible::Headroom);
         }
-        cut.then_some(bound)
+        is_reduced.then_some(bound)
     }
 
     /// Returns the free resources that the framework role may use, cut to the bound.
@@ -212,37 +214,37 @@ impl HierarchicalAllocator {
     /// Checks the amounts against the minimum offer size and the declared demand.
     fn check_useful(
         framework_role: &FrameworkRole,
-        at: AgentSlot,
+        agent_slot: AgentSlot,
         agent: &Agent,
         amounts: &ResourceVector,
-        outcome: &Eligibility,
+        eligibility: &Eligibility,
     ) -> Result<(), Ineligible> {
-        let lacking = if !framework_role.is_enough(amounts) {
+        let reason = if !framework_role.meets_minimum(amounts) {
             Ineligible::TooSmall
-        } else if !framework_role.fits(at, amounts) {
+        } else if !framework_role.fits(agent_slot, amounts) {
             Ineligible::NoShapeFits
         } else {
             return Ok(());
         };
         // Blame quota if the uncut resources would have passed.
-        let whole = framework_role.is_enough(&agent.all) && framework_role.fits(at, &agent.all);
-        Err(match whole {
-            true if outcome.by_limit => Ineligible::Limit,
-            true if outcome.by_headroom => Ineligible::Headroom,
-            _ => lacking,
+        let unreduced_passes = framework_role.meets_minimum(&agent.all) && framework_role.fits(agent_slot, &agent.all);
+        Err(match unreduced_passes {
+            true if eligibility.reduced_by_limit => Ineligible::Limit,
+            true if eligibility.reduced_by_headroom => Ineligible::Headroom,
+            _ => reason,
         })
     }
 
-    fn accepts(
+    fn check_grant(
         &self,
         slot: FrameworkRoleSlot,
         framework_role: &FrameworkRole,
-        at: AgentSlot,
+        agent_slot: AgentSlot,
         agent: &Agent,
         part: Resources,
-        outcome: &Eligibility,
+        eligibility: &Eligibility,
     ) -> Result<Grant, Ineligible> {
-        if part.is_empty() && !outcome.by_limit && !outcome.by_headroom {
+        if part.is_empty() && !eligibility.reduced_by_limit && !eligibility.reduced_by_headroom {
             return Err(Ineligible::Reserved);
         }
         let mut amounts = ResourceVector::default();
@@ -251,10 +253,10 @@ impl HierarchicalAllocator {
                 amounts.raise(kind, entry.thousandths());
             }
         }
-        Self::check_useful(framework_role, at, agent, &amounts, outcome)?;
-        let refused = self.filters.of_agent(at);
-        if refused.refuses(slot, &part) {
-            return Err(Ineligible::Refused(refused.until(slot, &part).unwrap_or_default()));
+        Self::check_useful(framework_role, agent_slot, agent, &amounts, eligibility)?;
+        let filters = self.filters.for_agent(agent_slot);
+        if filters.refuses(slot, &part) {
+            return Err(Ineligible::Refused(filters.until(slot, &part).unwrap_or_default()));
         }
         Ok(Grant::Part(part))
     }
@@ -262,8 +264,8 @@ impl HierarchicalAllocator {
     /// Returns the quota limit that leaves the least room for the agent's free resources.
     fn limit(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
         let left = self.roles.left(framework_role, self.kinds.len());
-        let short = agent.plain.iter().filter(|(kind, free)| left.get(*kind) < *free);
-        let (kind, _) = short.min_by_key(|(kind, _)| (left.get(*kind), *kind))?;
+        let limited_kinds = agent.plain.iter().filter(|(kind, free)| left.get(*kind) < *free);
+        let (kind, _) = limited_kinds.min_by_key(|(kind, _)| (left.get(*kind), *kind))?;
         Some(Reason::Limit {
             role: self.roles.tightest(framework_role, kind)?,
             resource: self.kinds.name(kind).to_owned(),
@@ -274,9 +276,9 @@ impl HierarchicalAllocator {
     ///
     /// # Errors
     /// The first [`Reason`] that applies, in the order of its variants, except that limits precede filters and sizes.
-    pub fn verdict(&self, slot: FrameworkRoleSlot, at: AgentSlot) -> Result<Resources, Reason> {
+    pub fn verdict(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot) -> Result<Resources, Reason> {
         let agent = self
-            .agent(at)
+            .agent(agent_slot)
             .filter(|agent| agent.active)
             .ok_or(Reason::AgentInactive)?;
         let framework_role = self.framework_roles.get(slot.index()).and_then(Option::as_ref);
@@ -295,10 +297,13 @@ impl HierarchicalAllocator {
         if agent.rejected_by.contains(slot.index()) {
             return Err(Reason::Constraints);
         }
-        if let Some(until) = self.filters.of_agent(at).until(slot, &agent.free) {
+        if let Some(until) = self.filters.for_agent(agent_slot).until(slot, &agent.free) {
             return Err(Reason::Refused(until));
         }
-        match self.offerable(slot, framework_role, at, agent, Stage::Fair).grant {
+        match self
+            .offerable(slot, framework_role, agent_slot, agent, Stage::Fair)
+            .grant
+        {
             Ok(Grant::Whole) => Ok(agent.free.clone()),
             Ok(Grant::Part(part)) => Ok(part),
             Err(Ineligible::Reserved) => Err(Reason::Reserved),

@@ -19,7 +19,7 @@ impl HierarchicalAllocator {
     }
 
     /// Returns true if these resources meet the framework role's minimum and declared demand, ignoring quota.
-    pub fn suffices(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
+    pub fn meets_preferences(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let Some(framework_role) = self
             .framework_roles
             .get(framework_role.index())
@@ -29,7 +29,7 @@ impl HierarchicalAllocator {
         };
         let amounts = self.amounts(resources);
         let shapes = framework_role.shapes.as_ref();
-        framework_role.is_enough(&amounts)
+        framework_role.meets_minimum(&amounts)
             && shapes.is_none_or(|shapes| shapes.iter().any(|(_, shape)| amounts.contains(shape)))
     }
 

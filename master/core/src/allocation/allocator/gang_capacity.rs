@@ -10,19 +10,23 @@ use super::{AgentSlot, FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
     /// Looks up both, if the agent is active and matches the framework role's preferences.
-    pub(super) fn open(&self, slot: FrameworkRoleSlot, at: AgentSlot) -> Option<(&FrameworkRole, &Agent)> {
-        let agent = self.agent(at).filter(|agent| agent.active)?;
+    pub(super) fn find_eligible(
+        &self,
+        slot: FrameworkRoleSlot,
+        agent_slot: AgentSlot,
+    ) -> Option<(&FrameworkRole, &Agent)> {
+        let agent = self.agent(agent_slot).filter(|agent| agent.active)?;
         let framework_role = self.framework_roles.get(slot.index()).and_then(Option::as_ref)?;
-        let fit = (!agent.gpus || framework_role.preferences.gpus)
+        let matches_preferences = (!agent.gpus || framework_role.preferences.gpus)
             && (!agent.remote || framework_role.preferences.regions)
             && !agent.rejected_by.contains(slot.index());
-        fit.then_some((framework_role, agent))
+        matches_preferences.then_some((framework_role, agent))
     }
 
     /// Returns the part of these free resources that quota, reservations and agent preferences allow the framework role
     /// to use. Ignores the minimum offer size and offer filters.
-    pub fn room(&self, slot: FrameworkRoleSlot, at: AgentSlot, resources: &Resources) -> Resources {
-        let Some((framework_role, _)) = self.open(slot, at) else {
+    pub fn room(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot, resources: &Resources) -> Resources {
+        let Some((framework_role, _)) = self.find_eligible(slot, agent_slot) else {
             return Resources::new();
         };
         let (mut all, mut plain) = (ResourceVector::default(), ResourceVector::default());
@@ -37,12 +41,12 @@ impl HierarchicalAllocator {
             }
         }
         let free = Agent::from_free(resources.clone(), all, plain);
-        let mut outcome = Eligibility {
+        let mut eligibility = Eligibility {
             grant: Ok(Grant::Whole),
-            by_limit: false,
-            by_headroom: false,
+            reduced_by_limit: false,
+            reduced_by_headroom: false,
         };
-        let bound = self.bound(slot, &free, Stage::Fair, &mut outcome);
+        let bound = self.bound(slot, &free, Stage::Fair, &mut eligibility);
         if bound.is_none() && free.is_plain {
             return free.free;
         }

@@ -69,7 +69,7 @@ pub(super) struct Agent {
     /// Framework roles with an offer filter that covers all free resources.
     refused: BitSet,
     /// True if `refused` is up to date for `free`.
-    refused_is_current: bool,
+    filter_cache_valid: bool,
 }
 
 impl Agent {
@@ -158,7 +158,7 @@ impl HierarchicalAllocator {
     #[cfg(test)]
     pub(super) fn pending_visits(&mut self) -> usize {
         self.prepare();
-        let count = self.visits();
+        let count = self.plan_visits();
         self.visited.clear();
         count
     }
@@ -180,13 +180,13 @@ impl HierarchicalAllocator {
 
     fn is_remote(&self, description: &AgentDescription<'_>) -> bool {
         match (&self.region, description.region()) {
-            (Some(home), Some(region)) => home != region,
+            (Some(local_region), Some(region)) => local_region != region,
             _ => false,
         }
     }
 
     /// Subtracts an agent from the cluster totals.
-    fn forget(&mut self, agent: &Agent) {
+    fn subtract_from_totals(&mut self, agent: &Agent) {
         self.total.subtract(&agent.scalars);
         if agent.active {
             self.available.subtract(&agent.plain);
@@ -204,10 +204,10 @@ impl HierarchicalAllocator {
     }
 
     /// Evaluates a framework role's offer constraints for every agent.
-    fn constrain(&mut self, framework_role: FrameworkRoleSlot) {
+    fn evaluate_constraints(&mut self, framework_role: FrameworkRoleSlot) {
         let index = framework_role.index();
-        let known = self.framework_roles.get(index).and_then(Option::as_ref);
-        let constraints = known.and_then(|framework_role| framework_role.preferences.constraints.clone());
+        let existing = self.framework_roles.get(index).and_then(Option::as_ref);
+        let constraints = existing.and_then(|framework_role| framework_role.preferences.constraints.clone());
         let before = self.constrained.contains(index);
         self.constrained.set(index, constraints.is_some());
         if !before && constraints.is_none() {
@@ -223,9 +223,9 @@ impl HierarchicalAllocator {
     /// Refreshes derived state before an allocation.
     fn prepare(&mut self) {
         self.roles.refresh();
-        self.demand_changed |= self.roles.take_eased(&mut self.awake);
-        let needs_grew = self.roles.take_needs_grew();
-        if self.withheld && (needs_grew || self.surplus_grew()) {
+        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.awake);
+        let headroom_grew = self.roles.take_headroom_grew();
+        if self.withheld && (headroom_grew || self.surplus_grew()) {
             self.withheld = false;
             self.dirty.extend(&self.idle);
         }
@@ -237,15 +237,15 @@ impl HierarchicalAllocator {
 
     /// Fills `visited` with the agents to visit, in order, and returns their number. An agent's flag is true if all
     /// framework roles are candidates, and false if only the awake ones are.
-    fn visits(&mut self) -> usize {
+    fn plan_visits(&mut self) -> usize {
         let (active, awake) = (&self.active, &self.awake);
-        let anyone = (0..awake.words()).any(|index| awake.word(index) & active.word(index) != 0);
+        let any_awake = (0..awake.words()).any(|index| awake.word(index) & active.word(index) != 0);
         let slot = |index: usize| AgentSlot::from_index(index as u32);
-        if anyone {
+        if any_awake {
             let dirty = &self.dirty;
-            let both = self.idle.iter();
+            let idle_agents = self.idle.iter();
             self.visited
-                .extend(both.map(|index| (0, slot(index), dirty.contains(index))));
+                .extend(idle_agents.map(|index| (0, slot(index), dirty.contains(index))));
         } else {
             self.visited
                 .extend(self.dirty.iter().map(|index| (0, slot(index), true)));
@@ -279,19 +279,19 @@ impl HierarchicalAllocator {
             // Quota may now cut other ports or set items for the other framework roles, which their filters do not
             // cover.
             all |= self.roles.has_quota();
-            let used_up = self.consume_once(slot, framework_role, all);
+            let consumed_priority = self.consume_once(slot, framework_role, all);
             let decision = Decision {
-                used_up,
+                consumed_priority,
                 ..self.grant(slot, framework_role, grant)
             };
-            self.note(stage, &decision);
+            self.record_grant(stage, &decision);
             match decisions[first..]
                 .iter_mut()
-                .find(|made| made.framework_role == framework_role)
+                .find(|earlier| earlier.framework_role == framework_role)
             {
-                Some(made) => {
-                    made.resources += decision.resources;
-                    made.used_up |= decision.used_up;
+                Some(earlier) => {
+                    earlier.resources += decision.resources;
+                    earlier.consumed_priority |= decision.consumed_priority;
                 }
                 None => decisions.push(decision),
             }
@@ -300,7 +300,7 @@ impl HierarchicalAllocator {
 
     /// Records a grant for tests.
     #[cfg_attr(not(test), allow(unused_variables, clippy::unused_self))]
-    fn note(&mut self, stage: Stage, decision: &Decision) {
+    fn record_grant(&mut self, stage: Stage, decision: &Decision) {
         #[cfg(test)]
         self.grants.push((stage, decision.clone()));
     }
@@ -319,19 +319,19 @@ impl HierarchicalAllocator {
         &mut self,
         slot: AgentSlot,
         all: bool,
-        among: &CandidateFilter,
+        filter: &CandidateFilter,
     ) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
         let guaranteed = if self.roles.under_guarantee().is_empty() {
             None
         } else {
-            self.choose_in(slot, Stage::Guaranteed, all, among)
+            self.choose_in(slot, Stage::Guaranteed, all, filter)
         };
         let stage = if guaranteed.is_some() {
             Stage::Guaranteed
         } else {
             Stage::Fair
         };
-        let (framework_role, grant) = guaranteed.or_else(|| self.choose_in(slot, Stage::Fair, all, among))?;
+        let (framework_role, grant) = guaranteed.or_else(|| self.choose_in(slot, Stage::Fair, all, filter))?;
         Some((stage, framework_role, grant))
     }
 
@@ -340,25 +340,25 @@ impl HierarchicalAllocator {
         slot: AgentSlot,
         stage: Stage,
         all: bool,
-        among: &CandidateFilter,
+        filter: &CandidateFilter,
     ) -> Option<(FrameworkRoleSlot, Grant)> {
         let mut candidates = std::mem::take(&mut self.candidates);
-        let count = self.find_candidates(slot, stage, all, among, &mut candidates);
+        let count = self.find_candidates(slot, stage, all, filter, &mut candidates);
         let mut chosen = None;
         if count > 0 {
             let mut limited = Vec::new();
             let mut withheld = false;
             let agent = self.agents[slot.index()].as_ref()?;
-            let framework_role = self.roles.first(&candidates, count, |at| {
-                let Some(framework_role) = &self.framework_roles[at.index()] else {
+            let framework_role = self.roles.first(&candidates, count, |candidate| {
+                let Some(framework_role) = &self.framework_roles[candidate.index()] else {
                     return false;
                 };
-                let outcome = self.offerable(at, framework_role, slot, agent, stage);
-                if outcome.by_limit {
-                    limited.push(at);
+                let eligibility = self.offerable(candidate, framework_role, slot, agent, stage);
+                if eligibility.reduced_by_limit {
+                    limited.push(candidate);
                 }
-                withheld |= outcome.by_headroom;
-                chosen = outcome.grant.ok();
+                withheld |= eligibility.reduced_by_headroom;
+                chosen = eligibility.grant.ok();
                 chosen.is_some()
             });
             for framework_role in limited {
@@ -378,30 +378,30 @@ impl HierarchicalAllocator {
         slot: AgentSlot,
         stage: Stage,
         all: bool,
-        among: &CandidateFilter,
+        filter: &CandidateFilter,
         candidates: &mut BitSet,
     ) -> usize {
-        let short = self.roles.has_quota() && self.surplus(CPUS) < CPUS_MIN && self.surplus(MEM) < MEM_MIN;
+        let no_surplus = self.roles.has_quota() && self.surplus(CPUS) < CPUS_MIN && self.surplus(MEM) < MEM_MIN;
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return 0;
         };
         if !agent.active || agent.free.is_empty() {
             return 0;
         }
-        if !agent.refused_is_current {
-            let refusals = self.filters.of_agent(slot);
-            refusals.refusing(&agent.free, &mut agent.refused);
-            agent.refused_is_current = true;
+        if !agent.filter_cache_valid {
+            let agent_filters = self.filters.for_agent(slot);
+            agent_filters.collect_filtered_roles(&agent.free, &mut agent.refused);
+            agent.filter_cache_valid = true;
         }
         let (gpus, remote, is_plain) = (agent.gpus, agent.remote, agent.is_plain);
-        let small = !is_worth_offering(&agent.all);
+        let below_minimum = !is_worth_offering(&agent.all);
         let lent = !is_plain && agent.free.iter().all(|entry| entry.key().is_revocable());
         let (under_guarantee, exhausted) = (self.roles.under_guarantee(), self.roles.exhausted());
         let quota = self.roles.has_quota();
         let mut count = 0;
         let mut withheld = false;
         candidates.fill(self.active.words(), |index| {
-            let mut word = self.active.word(index) & !agent.refused.word(index) & among.word(&self.last, index);
+            let mut word = self.active.word(index) & !agent.refused.word(index) & filter.word(&self.last, index);
             if word == 0 {
                 return 0;
             }
@@ -421,16 +421,16 @@ impl HierarchicalAllocator {
             if stage == Stage::Guaranteed {
                 word &= under_guarantee.word(index);
             }
-            if small {
+            if below_minimum {
                 word &= self.with_minimum.word(index);
             }
             if quota && is_plain {
                 let with_minimum = self.with_minimum.word(index);
                 word &= !exhausted.word(index) | with_minimum;
-                if short {
-                    let open = under_guarantee.word(index) | with_minimum;
-                    withheld |= word & !open != 0;
-                    word &= open;
+                if no_surplus {
+                    let find_eligible = under_guarantee.word(index) | with_minimum;
+                    withheld |= word & !find_eligible != 0;
+                    word &= find_eligible;
                 }
             }
             count += word.count_ones() as usize;
@@ -460,19 +460,19 @@ impl HierarchicalAllocator {
                 (part, all, plain)
             }
         };
-        agent.refused_is_current = false;
+        agent.filter_cache_valid = false;
         self.available.subtract(&plain);
         self.roles.charge(framework_role, &all, &plain);
         Decision {
             agent: slot,
             framework_role,
             resources,
-            used_up: false,
+            consumed_priority: false,
         }
     }
 }
 
-fn put<T>(list: &mut Vec<Option<T>>, index: usize, entry: T) -> Option<T> {
+fn insert_at<T>(list: &mut Vec<Option<T>>, index: usize, entry: T) -> Option<T> {
     if list.len() <= index {
         list.resize_with(index + 1, || None);
     }
@@ -505,12 +505,12 @@ impl HierarchicalAllocator {
         if self.agent(slot).is_some_and(|agent| agent.properties == properties) {
             return;
         }
-        let known = self.agents.get_mut(slot.index()).and_then(Option::take);
-        if let Some(known) = &known {
-            self.forget(known);
+        let existing = self.agents.get_mut(slot.index()).and_then(Option::take);
+        if let Some(existing) = &existing {
+            self.subtract_from_totals(existing);
         }
         let total = description.total;
-        let mut agent = known.unwrap_or_else(|| Agent {
+        let mut agent = existing.unwrap_or_else(|| Agent {
             is_plain: true,
             ..Agent::default()
         });
@@ -520,13 +520,15 @@ impl HierarchicalAllocator {
             let Some(role) = entry.key().reservation_role() else {
                 continue;
             };
-            if entry.key().is_revocable() || agent.reserved.iter().any(|(known, _)| known == role) {
+            if entry.key().is_revocable() || agent.reserved.iter().any(|(existing, _)| existing == role) {
                 continue;
             }
-            let of_role = |entry: &proffer_proto::resources::Entry| {
+            let is_reserved_for_role = |entry: &proffer_proto::resources::Entry| {
                 entry.key().reservation_role() == Some(role) && !entry.key().is_revocable()
             };
-            agent.reserved.push((role.to_owned(), self.kinds.sum(total, of_role)));
+            agent
+                .reserved
+                .push((role.to_owned(), self.kinds.sum(total, is_reserved_for_role)));
         }
         agent.gpus = !total.gpus().is_zero();
         agent.remote = self.is_remote(description);
@@ -545,7 +547,7 @@ impl HierarchicalAllocator {
         for (role, amounts) in &agent.reserved {
             self.roles.reserve(role, amounts);
         }
-        put(&mut self.agents, slot.index(), agent);
+        insert_at(&mut self.agents, slot.index(), agent);
         self.demand_changed = true;
         self.roles.set_total(self.total.clone());
         self.dirty.insert(slot.index());
@@ -554,12 +556,12 @@ impl HierarchicalAllocator {
 
     /// Removes an agent. The caller has already credited the resources held on it.
     pub fn remove_agent(&mut self, slot: AgentSlot) {
-        let known = self.agents.get_mut(slot.index()).and_then(Option::take);
-        if let Some(known) = known {
-            self.forget(&known);
+        let existing = self.agents.get_mut(slot.index()).and_then(Option::take);
+        if let Some(existing) = existing {
+            self.subtract_from_totals(&existing);
             self.roles.set_total(self.total.clone());
         }
-        self.filters.forget_agent(slot);
+        self.filters.remove_agent(slot);
         self.update_idle(slot);
     }
 
@@ -597,7 +599,7 @@ impl HierarchicalAllocator {
         if self.roles.has_quota() || !agent.free.contains(&free) {
             self.dirty.insert(slot.index());
         }
-        self.put_free(slot, free);
+        self.replace_free(slot, free);
         self.update_idle(slot);
     }
 
@@ -613,13 +615,13 @@ impl HierarchicalAllocator {
         self.borrowers.set(index, preferences.revocable);
         self.with_minimum.set(index, preferences.minimum.is_some());
         let role = preferences.role.clone();
-        let ready = FrameworkRole::new(preferences, &mut self.kinds);
-        match put(&mut self.framework_roles, index, ready) {
+        let compiled = FrameworkRole::new(preferences, &mut self.kinds);
+        match insert_at(&mut self.framework_roles, index, compiled) {
             None => self.roles.insert(framework_role, &role),
             Some(_) => self.awake.insert(index),
         }
         self.demand_changed = true;
-        self.constrain(framework_role);
+        self.evaluate_constraints(framework_role);
     }
 
     /// Removes a framework role. The caller has already credited its resources.
@@ -629,7 +631,7 @@ impl HierarchicalAllocator {
         if let Some(entry) = self.framework_roles.get_mut(framework_role.index()) {
             *entry = None;
         }
-        self.constrain(framework_role);
+        self.evaluate_constraints(framework_role);
         self.roles.remove(framework_role);
         let preferences = [
             &mut self.gpus,
@@ -637,11 +639,11 @@ impl HierarchicalAllocator {
             &mut self.with_minimum,
             &mut self.awake,
         ];
-        for row in preferences
+        for set in preferences
             .into_iter()
             .chain([&mut self.last, &mut self.once, &mut self.borrowers])
         {
-            row.remove(framework_role.index());
+            set.remove(framework_role.index());
         }
     }
 
@@ -686,7 +688,7 @@ impl HierarchicalAllocator {
         resources: &Resources,
     ) -> Option<Resources> {
         let held = held.map(|holder| (holder, resources));
-        self.as_if_free(agent, held.as_slice(), resources.clone(), |allocator| {
+        self.simulate_free(agent, held.as_slice(), resources.clone(), |allocator| {
             allocator.verdict(framework_role, agent).ok()
         })
     }
@@ -695,7 +697,7 @@ impl HierarchicalAllocator {
     /// preempted.
     pub fn set_lent(&mut self, agent: AgentSlot, lent: &Resources) {
         let (_, plain) = self.kinds.sum_all_and_plain(lent);
-        self.put_lent(agent, plain);
+        self.replace_lent(agent, plain);
     }
 
     /// Charges resources that `allocate` did not grant, such as a task that a reregistering agent reports.
@@ -712,7 +714,7 @@ impl HierarchicalAllocator {
 
     /// Returns the framework role's allocation.
     pub fn held(&self, framework_role: FrameworkRoleSlot) -> Quantities {
-        self.named(&self.roles.held(framework_role))
+        self.to_quantities(&self.roles.held(framework_role))
     }
 
     /// Sets a role's weight in thousandths, at least 1. `None` restores the default, 1000.
@@ -736,7 +738,7 @@ impl HierarchicalAllocator {
 
     /// Returns a role's quota consumption. Roles without quota have one too, since it counts for their ancestors.
     pub fn consumed(&self, role: &str) -> Quantities {
-        self.named(&self.roles.consumed(role))
+        self.to_quantities(&self.roles.consumed(role))
     }
 
     /// Adds an offer filter: the framework role is not offered these resources of the agent, or a subset, before
@@ -762,7 +764,7 @@ impl HierarchicalAllocator {
 
     /// Removes all offer filters of the framework role.
     pub fn revive(&mut self, framework_role: FrameworkRoleSlot) {
-        let agents = self.filters.forget_framework_role(framework_role);
+        let agents = self.filters.remove_framework_role(framework_role);
         for agent in &agents {
             if let Some(agent) = self.agents.get_mut(agent.index()).and_then(Option::as_mut) {
                 agent.refused.remove(framework_role.index());
@@ -789,7 +791,7 @@ impl HierarchicalAllocator {
     /// and agent.
     pub fn allocate(&mut self, decisions: &mut Vec<Decision>) {
         self.prepare();
-        self.visits();
+        self.plan_visits();
         if !self.visited.is_empty() {
             self.demand_changed = true;
             let visited = std::mem::take(&mut self.visited);
@@ -804,7 +806,7 @@ impl HierarchicalAllocator {
         self.awake.clear();
         if self.withheld {
             for kind in 0..self.kinds.len() {
-                *self.surplus_when_withheld.at(kind) = self.surplus(kind);
+                *self.surplus_when_withheld.candidate(kind) = self.surplus(kind);
             }
         }
     }
@@ -815,12 +817,12 @@ impl HierarchicalAllocator {
 
     /// Returns true if the agent is active and matches the framework role's preferences.
     pub fn is_open(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
-        self.open(framework_role, agent).is_some()
+        self.find_eligible(framework_role, agent).is_some()
     }
 
     /// Returns true if an offer filter of the framework role covers these resources of the agent.
     pub fn refuses(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
-        self.filters.of_agent(agent).refuses(framework_role, resources)
+        self.filters.for_agent(agent).refuses(framework_role, resources)
     }
 
     /// Checks the allocator's internal invariants.
@@ -845,8 +847,10 @@ impl HierarchicalAllocator {
                 lent.add(&agent.lent);
             }
             let mut refused = BitSet::default();
-            self.filters.of_agent(slot).refusing(&agent.free, &mut refused);
-            if agent.refused_is_current && !refused.iter().eq(agent.refused.iter()) {
+            self.filters
+                .for_agent(slot)
+                .collect_filtered_roles(&agent.free, &mut refused);
+            if agent.filter_cache_valid && !refused.iter().eq(agent.refused.iter()) {
                 return Err(format!("the cached offer filters of {slot:?} are stale"));
             }
         }
@@ -863,7 +867,7 @@ impl HierarchicalAllocator {
 
 impl HierarchicalAllocator {
     /// Replaces an agent's free resources without marking it dirty.
-    pub(super) fn put_free(&mut self, slot: AgentSlot, free: Resources) {
+    pub(super) fn replace_free(&mut self, slot: AgentSlot, free: Resources) {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
         };
@@ -875,24 +879,24 @@ impl HierarchicalAllocator {
         (agent.all, agent.plain) = (all, plain);
         agent.is_plain = free.iter().all(is_plain);
         agent.free = free;
-        agent.refused_is_current = false;
+        agent.filter_cache_valid = false;
     }
 
     /// Marks an agent dirty after offer filters on it were removed.
     fn invalidate_filters(&mut self, slot: AgentSlot) {
         self.demand_changed = true;
         if let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) {
-            agent.refused_is_current = false;
+            agent.filter_cache_valid = false;
             self.dirty.insert(slot.index());
             self.update_idle(slot);
         }
     }
 
-    fn named(&self, amounts: &ResourceVector) -> Quantities {
-        let mut named = Quantities::default();
+    fn to_quantities(&self, amounts: &ResourceVector) -> Quantities {
+        let mut to_quantities = Quantities::default();
         for (kind, amount) in amounts.iter() {
-            named.raise(self.kinds.name(kind), amount);
+            to_quantities.raise(self.kinds.name(kind), amount);
         }
-        named
+        to_quantities
     }
 }

@@ -26,7 +26,7 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the headroom of a resource kind that is not yet lent.
-    fn kept(&self, kind: usize) -> u64 {
+    fn unlent_headroom(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
         required.saturating_sub(self.lent.get(kind))
     }
@@ -34,14 +34,14 @@ impl HierarchicalAllocator {
     /// Returns the agent's free resources that are set aside but unwanted: reservations and guarantee headroom. A
     /// framework role counts as wanting them if its filter on the agent expires before `until`, or if it is in
     /// `returning`.
-    pub fn lendable(&self, at: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
-        let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
+    pub fn lendable(&self, slot: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
+        let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Resources::new();
         };
-        let mut soon = self.filters.of_agent(at).ending_before(until);
-        soon.retain(|framework_role| self.roles.is_active(*framework_role));
-        soon.extend(returning);
-        let wanted = soon
+        let mut interested = self.filters.for_agent(slot).expiring_before(until);
+        interested.retain(|framework_role| self.roles.is_active(*framework_role));
+        interested.extend(returning);
+        let wanted = interested
             .iter()
             .any(|framework_role| !self.roles.entitled(*framework_role).is_zero());
         let owns = |framework_role: &FrameworkRoleSlot, role: &str| {
@@ -59,24 +59,24 @@ impl HierarchicalAllocator {
                 return Some(0);
             }
             if let Some(role) = entry.key().reservation_role() {
-                return soon
+                return interested
                     .iter()
                     .any(|framework_role| owns(framework_role, role))
                     .then_some(0);
             }
             let kind = self.kinds.find(entry.name()).filter(|_| !wanted && is_plain(entry));
             let Some(kind) = kind else { return Some(0) };
-            let left = self.kept(kind).saturating_sub(used.get(kind));
-            used.raise(kind, entry.thousandths().min(left));
-            Some(left)
+            let remaining = self.unlent_headroom(kind).saturating_sub(used.get(kind));
+            used.raise(kind, entry.thousandths().min(remaining));
+            Some(remaining)
         })
     }
 
     /// Returns the first framework role that would accept these revocable resources of the agent, and its part of them.
-    pub fn borrower(&mut self, at: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
-        self.agent(at).filter(|agent| agent.active)?;
-        self.as_if_free(at, &[], resources.clone(), |allocator| {
-            let (_, framework_role, grant) = allocator.choose(at, true)?;
+    pub fn borrower(&mut self, slot: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
+        self.agent(slot).filter(|agent| agent.active)?;
+        self.simulate_free(slot, &[], resources.clone(), |allocator| {
+            let (_, framework_role, grant) = allocator.choose(slot, true)?;
             let part = match grant {
                 Grant::Whole => resources.clone(),
                 Grant::Part(part) => part,
@@ -86,17 +86,17 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the grants, in order, that would be made on the agent if its lent resources were free.
-    pub fn reclaim(&mut self, at: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
-        let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
+    pub fn reclaim(&mut self, slot: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
+        let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Vec::new();
         };
         let free = agent.free.clone() + lent;
-        let before = agent.lent.clone();
-        self.put_lent(at, ResourceVector::default());
-        let grants = self.as_if_free(at, &[], free, |allocator| {
+        let previous_lent = agent.lent.clone();
+        self.replace_lent(slot, ResourceVector::default());
+        let grants = self.simulate_free(slot, &[], free, |allocator| {
             let mut grants = Vec::new();
-            while let Some((_, framework_role, grant)) = allocator.choose_among(at, true, &CandidateFilter::Regular) {
-                let decision = allocator.grant(at, framework_role, grant);
+            while let Some((_, framework_role, grant)) = allocator.choose_among(slot, true, &CandidateFilter::Regular) {
+                let decision = allocator.grant(slot, framework_role, grant);
                 grants.push((framework_role, decision.resources));
             }
             for (framework_role, resources) in &grants {
@@ -105,12 +105,12 @@ impl HierarchicalAllocator {
             }
             grants
         });
-        self.put_lent(at, before);
+        self.replace_lent(slot, previous_lent);
         grants
     }
 
-    pub(super) fn put_lent(&mut self, at: AgentSlot, lent: ResourceVector) {
-        let Some(agent) = self.agents.get_mut(at.index()).and_then(Option::as_mut) else {
+    pub(super) fn replace_lent(&mut self, slot: AgentSlot, lent: ResourceVector) {
+        let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
         };
         if agent.active {

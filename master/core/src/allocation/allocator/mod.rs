@@ -73,7 +73,7 @@ pub struct Decision {
     /// The resources, without an allocation role.
     pub resources: Resources,
     /// True if this used up the priority `Once`, because another framework role would have taken some of the resources.
-    pub used_up: bool,
+    pub consumed_priority: bool,
 }
 
 /// The properties of an agent that allocation depends on.

@@ -28,23 +28,23 @@ struct FilterGroup {
 
 #[derive(Debug, Default)]
 pub(super) struct AgentFilters {
-    refused: Vec<FilterGroup>,
+    group: Vec<FilterGroup>,
     /// A lower bound for the next expiry.
-    soonest: Option<Timestamp>,
+    earliest_expiry: Option<Timestamp>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct OfferFilters {
     agents: Vec<AgentFilters>,
     /// Agents with filters, ordered by their earliest possible expiry.
-    ends: BTreeSet<(Timestamp, AgentSlot)>,
+    expiries: BTreeSet<(Timestamp, AgentSlot)>,
     /// The number of filters of each framework role.
     counts: Vec<u32>,
 }
 
 static NO_FILTERS: AgentFilters = AgentFilters {
-    refused: Vec::new(),
-    soonest: None,
+    group: Vec::new(),
+    earliest_expiry: None,
 };
 
 fn hash(resources: &Resources) -> u64 {
@@ -76,7 +76,7 @@ impl FilterGroup {
     }
 
     /// Returns true if the framework role had a filter in this group.
-    fn drop_framework_role(&mut self, framework_role: FrameworkRoleSlot) -> bool {
+    fn remove_role(&mut self, framework_role: FrameworkRoleSlot) -> bool {
         let Some(position) = self.position(framework_role) else {
             return false;
         };
@@ -90,45 +90,45 @@ impl AgentFilters {
     /// Returns true if a filter of the framework role covers these resources.
     pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let mut by_framework_role = self
-            .refused
+            .group
             .iter()
-            .filter(|refused| refused.framework_roles.contains(framework_role.index()));
-        by_framework_role.any(|refused| refused.resources.contains(resources))
+            .filter(|group| group.framework_roles.contains(framework_role.index()));
+        by_framework_role.any(|group| group.resources.contains(resources))
     }
 
     /// Returns the latest expiry of the framework role's filters that cover these resources.
     pub(super) fn until(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> Option<Timestamp> {
-        let covering = self
-            .refused
-            .iter()
-            .filter(|refused| refused.resources.contains(resources));
-        covering.filter_map(|refused| refused.until(framework_role)).max()
+        let covering = self.group.iter().filter(|group| group.resources.contains(resources));
+        covering.filter_map(|group| group.until(framework_role)).max()
     }
 
     /// Returns the framework roles with a filter that expires before `until`.
-    pub(super) fn ending_before(&self, until: Timestamp) -> Vec<FrameworkRoleSlot> {
-        if self.soonest.is_none_or(|soonest| soonest >= until) {
+    pub(super) fn expiring_before(&self, until: Timestamp) -> Vec<FrameworkRoleSlot> {
+        if self
+            .earliest_expiry
+            .is_none_or(|earliest_expiry| earliest_expiry >= until)
+        {
             return Vec::new();
         }
-        let all = self.refused.iter().flat_map(|refused| &refused.until);
-        all.filter(|(_, end)| *end < until)
+        let all = self.group.iter().flat_map(|group| &group.until);
+        all.filter(|(_, expiry)| *expiry < until)
             .map(|(framework_role, _)| *framework_role)
             .collect()
     }
 
     /// Fills the set with the framework roles whose filters cover these resources.
-    pub(super) fn refusing(&self, resources: &Resources, framework_roles: &mut BitSet) {
+    pub(super) fn collect_filtered_roles(&self, resources: &Resources, framework_roles: &mut BitSet) {
         framework_roles.clear();
-        for refused in &self.refused {
-            if refused.resources.contains(resources) {
-                framework_roles.extend(&refused.framework_roles);
+        for group in &self.group {
+            if group.resources.contains(resources) {
+                framework_roles.extend(&group.framework_roles);
             }
         }
     }
 
     fn first_expiry(&self) -> Option<Timestamp> {
-        let ends = self.refused.iter().flat_map(|refused| &refused.until);
-        ends.map(|entry| entry.1).min()
+        let expiries = self.group.iter().flat_map(|group| &group.until);
+        expiries.map(|entry| entry.1).min()
     }
 }
 
@@ -144,48 +144,50 @@ impl OfferFilters {
         if self.agents.len() <= agent.index() {
             self.agents.resize_with(agent.index() + 1, AgentFilters::default);
         }
-        let of_agent = &mut self.agents[agent.index()];
+        let for_agent = &mut self.agents[agent.index()];
         let covers = |old: &FilterGroup| {
-            let covered = old.until(framework_role).is_some_and(|end| end >= until);
+            let covered = old.until(framework_role).is_some_and(|expiry| expiry >= until);
             covered && old.resources.contains(&resources)
         };
-        if of_agent.refused.iter().any(covers) {
+        if for_agent.group.iter().any(covers) {
             return false;
         }
         let (mut dropped, mut kept, mut first) = (0, 0, None);
-        for (index, old) in of_agent.refused.iter_mut().enumerate() {
-            let Some(end) = old.until(framework_role) else { continue };
-            if end <= until && resources.contains(&old.resources) {
-                old.drop_framework_role(framework_role);
+        for (index, old) in for_agent.group.iter_mut().enumerate() {
+            let Some(expiry) = old.until(framework_role) else {
+                continue;
+            };
+            if expiry <= until && resources.contains(&old.resources) {
+                old.remove_role(framework_role);
                 dropped += 1;
                 continue;
             }
             kept += 1;
-            if first.is_none_or(|(_, least)| end < least) {
-                first = Some((index, end));
+            if first.is_none_or(|(_, earliest)| expiry < earliest) {
+                first = Some((index, expiry));
             }
         }
         let evicted = first.filter(|_| kept >= FILTERS_PER_PAIR_MAX);
         if let Some((first, _)) = evicted {
-            of_agent.refused[first].drop_framework_role(framework_role);
+            for_agent.group[first].remove_role(framework_role);
             dropped += 1;
         }
         if dropped > 0 {
-            of_agent.refused.retain(|refused| !refused.until.is_empty());
+            for_agent.group.retain(|group| !group.until.is_empty());
         }
         let hash = hash(&resources);
-        let mut same = of_agent.refused.iter_mut();
-        match same.find(|refused| refused.hash == hash && refused.resources == resources) {
-            Some(refused) => refused.put(framework_role, until),
+        let mut groups = for_agent.group.iter_mut();
+        match groups.find(|group| group.hash == hash && group.resources == resources) {
+            Some(group) => group.put(framework_role, until),
             None => {
-                let mut refused = FilterGroup {
+                let mut group = FilterGroup {
                     resources,
                     hash,
                     framework_roles: BitSet::default(),
                     until: Vec::new(),
                 };
-                refused.put(framework_role, until);
-                of_agent.refused.push(refused);
+                group.put(framework_role, until);
+                for_agent.group.push(group);
             }
         }
         if self.counts.len() <= framework_role.index() {
@@ -193,35 +195,35 @@ impl OfferFilters {
         }
         self.counts[framework_role.index()] = self.counts[framework_role.index()] + 1 - dropped;
         // A full scan is needed only if a removed filter may have been the first to expire.
-        let soonest = of_agent.soonest;
+        let earliest_expiry = for_agent.earliest_expiry;
         if dropped > 0 {
-            let first = of_agent.first_expiry();
-            self.set_soonest(agent, first);
-        } else if soonest.is_none_or(|soonest| until < soonest) {
-            self.set_soonest(agent, Some(until));
+            let first = for_agent.first_expiry();
+            self.set_earliest_expiry(agent, first);
+        } else if earliest_expiry.is_none_or(|earliest_expiry| until < earliest_expiry) {
+            self.set_earliest_expiry(agent, Some(until));
         }
         evicted.is_some()
     }
 
-    fn set_soonest(&mut self, agent: AgentSlot, soonest: Option<Timestamp>) {
-        let of_agent = &mut self.agents[agent.index()];
-        if of_agent.soonest == soonest {
+    fn set_earliest_expiry(&mut self, agent: AgentSlot, earliest_expiry: Option<Timestamp>) {
+        let for_agent = &mut self.agents[agent.index()];
+        if for_agent.earliest_expiry == earliest_expiry {
             return;
         }
-        if let Some(before) = std::mem::replace(&mut of_agent.soonest, soonest) {
-            self.ends.remove(&(before, agent));
+        if let Some(before) = std::mem::replace(&mut for_agent.earliest_expiry, earliest_expiry) {
+            self.expiries.remove(&(before, agent));
         }
-        if let Some(soonest) = soonest {
-            self.ends.insert((soonest, agent));
+        if let Some(earliest_expiry) = earliest_expiry {
+            self.expiries.insert((earliest_expiry, agent));
         }
     }
 
-    pub(super) fn of_agent(&self, agent: AgentSlot) -> &AgentFilters {
+    pub(super) fn for_agent(&self, agent: AgentSlot) -> &AgentFilters {
         self.agents.get(agent.index()).unwrap_or(&NO_FILTERS)
     }
 
     /// Removes the filters of a framework role, and returns the affected agents.
-    pub(super) fn forget_framework_role(&mut self, framework_role: FrameworkRoleSlot) -> Vec<AgentSlot> {
+    pub(super) fn remove_framework_role(&mut self, framework_role: FrameworkRoleSlot) -> Vec<AgentSlot> {
         let mut agents = Vec::new();
         let Some(count) = self.counts.get_mut(framework_role.index()) else {
             return agents;
@@ -230,37 +232,37 @@ impl OfferFilters {
             return agents;
         }
         for index in 0..self.agents.len() {
-            let of_agent = &mut self.agents[index];
+            let for_agent = &mut self.agents[index];
             let mut found = false;
-            for refused in &mut of_agent.refused {
-                found |= refused.drop_framework_role(framework_role);
+            for group in &mut for_agent.group {
+                found |= group.remove_role(framework_role);
             }
             if !found {
                 continue;
             }
-            of_agent.refused.retain(|refused| !refused.until.is_empty());
+            for_agent.group.retain(|group| !group.until.is_empty());
             let agent = AgentSlot::from_index(index as u32);
             agents.push(agent);
-            if self.agents[index].refused.is_empty() {
-                self.set_soonest(agent, None);
+            if self.agents[index].group.is_empty() {
+                self.set_earliest_expiry(agent, None);
             }
         }
         agents
     }
 
-    pub(super) fn forget_agent(&mut self, agent: AgentSlot) {
-        let Some(of_agent) = self.agents.get_mut(agent.index()) else {
+    pub(super) fn remove_agent(&mut self, agent: AgentSlot) {
+        let Some(for_agent) = self.agents.get_mut(agent.index()) else {
             return;
         };
-        for (framework_role, _) in of_agent.refused.drain(..).flat_map(|refused| refused.until) {
+        for (framework_role, _) in for_agent.group.drain(..).flat_map(|group| group.until) {
             self.counts[framework_role.index()] -= 1;
         }
-        self.set_soonest(agent, None);
+        self.set_earliest_expiry(agent, None);
     }
 
     #[cfg(test)]
     pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
-        self.of_agent(agent).refuses(framework_role, resources)
+        self.for_agent(agent).refuses(framework_role, resources)
     }
 
     #[cfg(test)]
@@ -270,33 +272,33 @@ impl OfferFilters {
 
     /// Returns a lower bound for the next expiry.
     pub(super) fn next_expiry(&self) -> Option<Timestamp> {
-        self.ends.first().map(|(until, _)| *until)
+        self.expiries.first().map(|(until, _)| *until)
     }
 
     /// Removes expired filters, and returns the affected agents.
     pub(super) fn expire(&mut self, now: Timestamp) -> Vec<AgentSlot> {
         let mut agents = Vec::new();
-        while let Some(&(until, agent)) = self.ends.first()
+        while let Some(&(until, agent)) = self.expiries.first()
             && until <= now
         {
-            let of_agent = &mut self.agents[agent.index()];
-            let mut ended = false;
-            for refused in &mut of_agent.refused {
-                let (framework_roles, counts) = (&mut refused.framework_roles, &mut self.counts);
-                refused.until.retain(|(framework_role, until)| {
-                    let over = *until <= now;
-                    if over {
+            let for_agent = &mut self.agents[agent.index()];
+            let mut any_expired = false;
+            for group in &mut for_agent.group {
+                let (framework_roles, counts) = (&mut group.framework_roles, &mut self.counts);
+                group.until.retain(|(framework_role, until)| {
+                    let is_expired = *until <= now;
+                    if is_expired {
                         framework_roles.remove(framework_role.index());
                         counts[framework_role.index()] -= 1;
-                        ended = true;
+                        any_expired = true;
                     }
-                    !over
+                    !is_expired
                 });
             }
-            of_agent.refused.retain(|refused| !refused.until.is_empty());
-            let first = of_agent.first_expiry();
-            self.set_soonest(agent, first);
-            if ended {
+            for_agent.group.retain(|group| !group.until.is_empty());
+            let first = for_agent.first_expiry();
+            self.set_earliest_expiry(agent, first);
+            if any_expired {
                 agents.push(agent);
             }
         }
@@ -305,25 +307,25 @@ impl OfferFilters {
 
     pub(super) fn check(&self) -> Result<(), String> {
         let mut counts = vec![0; self.counts.len()];
-        for (index, of_agent) in self.agents.iter().enumerate() {
+        for (index, for_agent) in self.agents.iter().enumerate() {
             let agent = AgentSlot::from_index(index as u32);
-            let first = of_agent.first_expiry();
-            if first.is_some() != of_agent.soonest.is_some() || first < of_agent.soonest {
+            let first = for_agent.first_expiry();
+            if first.is_some() != for_agent.earliest_expiry.is_some() || first < for_agent.earliest_expiry {
                 return Err(format!(
                     "offer filters of {agent:?} expire before their scheduled expiry"
                 ));
             }
-            if of_agent
-                .soonest
-                .is_some_and(|soonest| !self.ends.contains(&(soonest, agent)))
+            if for_agent
+                .earliest_expiry
+                .is_some_and(|earliest_expiry| !self.expiries.contains(&(earliest_expiry, agent)))
             {
                 return Err(format!("offer filters of {agent:?} have no scheduled expiry"));
             }
-            for refused in &of_agent.refused {
-                if refused.framework_roles.len() != refused.until.len() {
+            for group in &for_agent.group {
+                if group.framework_roles.len() != group.until.len() {
                     return Err(format!("an offer filter group of {agent:?} has an inconsistent size"));
                 }
-                for (framework_role, _) in &refused.until {
+                for (framework_role, _) in &group.until {
                     counts[framework_role.index()] += 1;
                 }
             }

@@ -28,14 +28,14 @@ impl Quantities {
         }
     }
 
-    pub(super) fn raise(&mut self, name: &str, by: u64) {
-        if by == 0 {
+    pub(super) fn raise(&mut self, name: &str, delta: u64) {
+        if delta == 0 {
             return;
         }
         match self.0.get_mut(name) {
-            Some(sum) => *sum = sum.saturating_add(by),
+            Some(sum) => *sum = sum.saturating_add(delta),
             None => {
-                self.0.insert(name.to_owned(), by);
+                self.0.insert(name.to_owned(), delta);
             }
         }
     }
@@ -52,7 +52,7 @@ impl Quantities {
     /// Returns true if `self` has at least as much of every kind as `other`.
     pub fn contains(&self, other: &Self) -> bool {
         let mut amounts = other.iter();
-        amounts.all(|(name, amount)| self.0.get(name).is_some_and(|own| *own >= amount))
+        amounts.all(|(name, amount)| self.0.get(name).is_some_and(|available| *available >= amount))
     }
 
     /// The amount of one kind.

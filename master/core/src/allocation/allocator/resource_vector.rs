@@ -12,7 +12,7 @@ use proffer_proto::resources::{Entry, Resources};
 pub(super) const CPUS: usize = 0;
 /// The index of memory.
 pub(super) const MEM: usize = 1;
-const KNOWN: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
+const BUILTIN_KINDS: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
 /// The number of kinds that are stored without a heap allocation.
 pub(super) const INLINE_KINDS: usize = 6;
 
@@ -20,14 +20,14 @@ pub(super) const INLINE_KINDS: usize = 6;
 #[derive(Debug)]
 pub(super) struct ResourceKinds {
     names: Vec<Arc<str>>,
-    others: BTreeMap<Arc<str>, usize>,
+    custom: BTreeMap<Arc<str>, usize>,
 }
 
 impl Default for ResourceKinds {
     fn default() -> Self {
         ResourceKinds {
-            names: KNOWN.iter().map(|name| Arc::from(*name)).collect(),
-            others: BTreeMap::new(),
+            names: BUILTIN_KINDS.iter().map(|name| Arc::from(*name)).collect(),
+            custom: BTreeMap::new(),
         }
     }
 }
@@ -42,8 +42,8 @@ impl ResourceKinds {
     }
 
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        let known = KNOWN.iter().position(|known| *known == name);
-        known.or_else(|| self.others.get(name).copied())
+        let builtin = BUILTIN_KINDS.iter().position(|builtin| *builtin == name);
+        builtin.or_else(|| self.custom.get(name).copied())
     }
 
     pub(super) fn intern(&mut self, name: &str) -> usize {
@@ -51,16 +51,16 @@ impl ResourceKinds {
             return kind;
         }
         let name: Arc<str> = Arc::from(name);
-        self.others.insert(Arc::clone(&name), self.names.len());
+        self.custom.insert(Arc::clone(&name), self.names.len());
         self.names.push(name);
         self.names.len() - 1
     }
 
     /// Sums the entries that match the predicate.
-    pub(super) fn sum(&mut self, resources: &Resources, mut wanted: impl FnMut(&Entry) -> bool) -> ResourceVector {
+    pub(super) fn sum(&mut self, resources: &Resources, mut predicate: impl FnMut(&Entry) -> bool) -> ResourceVector {
         let mut sum = ResourceVector::default();
         for entry in resources {
-            if wanted(entry) {
+            if predicate(entry) {
                 sum.raise(self.intern(entry.name()), entry.thousandths());
             }
         }
@@ -120,14 +120,14 @@ impl ResourceVector {
         &mut self.overflow[kind]
     }
 
-    pub(super) fn raise(&mut self, kind: usize, by: u64) {
+    pub(super) fn raise(&mut self, kind: usize, delta: u64) {
         let amount = self.at(kind);
-        *amount = amount.saturating_add(by);
+        *amount = amount.saturating_add(delta);
     }
 
-    pub(super) fn lower(&mut self, kind: usize, by: u64) {
+    pub(super) fn lower(&mut self, kind: usize, delta: u64) {
         let amount = self.at(kind);
-        *amount = amount.saturating_sub(by);
+        *amount = amount.saturating_sub(delta);
     }
 
     // The compiler vectorizes these simple loops over the inline array.
@@ -145,8 +145,8 @@ impl ResourceVector {
         for kind in 0..INLINE_KINDS {
             self.inline[kind] = self.inline[kind].saturating_sub(other.inline[kind]);
         }
-        for (own, other) in self.overflow.iter_mut().zip(&other.overflow) {
-            *own = own.saturating_sub(*other);
+        for (amount, other) in self.overflow.iter_mut().zip(&other.overflow) {
+            *amount = amount.saturating_sub(*other);
         }
     }
 
@@ -164,15 +164,15 @@ impl ResourceVector {
     }
 
     /// Returns the element-wise minimum.
-    pub(super) fn lesser(&self, other: &ResourceVector) -> ResourceVector {
-        let mut lesser = self.clone();
+    pub(super) fn elementwise_min(&self, other: &ResourceVector) -> ResourceVector {
+        let mut elementwise_min = self.clone();
         for kind in 0..INLINE_KINDS {
-            lesser.inline[kind] = lesser.inline[kind].min(other.inline[kind]);
+            elementwise_min.inline[kind] = elementwise_min.inline[kind].min(other.inline[kind]);
         }
-        for (kind, own) in lesser.overflow.iter_mut().enumerate() {
-            *own = (*own).min(other.get(kind + INLINE_KINDS));
+        for (kind, amount) in elementwise_min.overflow.iter_mut().enumerate() {
+            *amount = (*amount).min(other.get(kind + INLINE_KINDS));
         }
-        lesser
+        elementwise_min
     }
 
     /// Iterates over the non-zero amounts.

@@ -149,7 +149,7 @@ fn lend_on(
         .into_iter()
         .find_map(|framework_role| {
             let part = allocation.allocator.room(framework_role, agent, &held);
-            let wanted = allocation.allocator.suffices(framework_role, &part)
+            let wanted = allocation.allocator.meets_preferences(framework_role, &part)
                 && !allocation.allocator.refuses(framework_role, agent, &part);
             wanted.then_some((framework_role, part))
         });
@@ -159,7 +159,7 @@ fn lend_on(
             agent,
             framework_role,
             resources,
-            used_up: false,
+            consumed_priority: false,
         };
         let (framework, offer) = offers::lend(allocation, step, decision, backfill);
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));

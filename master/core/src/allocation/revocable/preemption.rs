@@ -103,7 +103,7 @@ pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents:
             continue;
         };
         let is_done = preemption.left(allocation).is_empty();
-        if is_done || (!preemption.killed && !is_wanted(allocation, *agent, preemption)) {
+        if is_done || (!preemption.killed && !is_contended(allocation, *agent, preemption)) {
             end(allocation, step, *agent, is_done);
             ended = true;
         } else if !preemption.killed {
@@ -113,7 +113,7 @@ pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents:
     ended
 }
 
-fn is_wanted(allocation: &Allocation, agent: AgentSlot, preemption: &Preemption) -> bool {
+fn is_contended(allocation: &Allocation, agent: AgentSlot, preemption: &Preemption) -> bool {
     let wants = |framework_role: FrameworkRoleSlot| {
         let state = &allocation.framework_roles[framework_role];
         let framework = &allocation.frameworks[state.framework];

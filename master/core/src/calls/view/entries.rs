@@ -54,8 +54,8 @@ impl Entry {
 impl View {
     pub fn entries(&self, list: List) -> Vec<Entry> {
         let allocation = &self.allocation;
-        let agents = |is_wanted: fn(&Phase) -> bool| -> Vec<Entry> {
-            let wanted = allocation.agents.iter().filter(|(_, agent)| is_wanted(&agent.phase));
+        let agents = |is_contended: fn(&Phase) -> bool| -> Vec<Entry> {
+            let wanted = allocation.agents.iter().filter(|(_, agent)| is_contended(&agent.phase));
             wanted.map(|(slot, _)| Entry(EntryKind::Agent(slot))).collect()
         };
         match list {
@@ -106,8 +106,8 @@ impl View {
             let unreachable = tasks.filter(|(_, task)| task.state() == TaskState::TaskUnreachable);
             unreachable.map(|(slot, _)| slot).collect()
         });
-        let is_wanted = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
-        let wanted = framework.tasks.iter().filter(is_wanted);
+        let is_contended = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
+        let wanted = framework.tasks.iter().filter(is_contended);
         let entries = wanted.map(|task| Entry(EntryKind::Task(task)));
         entries.filter(|entry| self.shows(*entry)).collect()
     }

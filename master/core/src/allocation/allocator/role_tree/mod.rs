@@ -94,8 +94,8 @@ pub(super) struct RoleTree {
     exhausted: BitSet,
     /// Framework roles that were held back by a limit which now has more room.
     eased: BitSet,
-    /// True if an unmet guarantee grew since the last `take_needs_grew`.
-    needs_grew: bool,
+    /// True if an unmet guarantee grew since the last `take_headroom_grew`.
+    headroom_grew: bool,
 }
 
 impl Default for RoleTree {
@@ -123,7 +123,7 @@ impl RoleTree {
             under_guarantee: BitSet::default(),
             exhausted: BitSet::default(),
             eased: BitSet::default(),
-            needs_grew: false,
+            headroom_grew: false,
         }
     }
 

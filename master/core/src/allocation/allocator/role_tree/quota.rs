@@ -194,7 +194,7 @@ impl RoleTree {
     }
 
     /// Moves the framework roles whose limit was eased into `into`. Returns true if there were any.
-    pub(crate) fn take_eased(&mut self, into: &mut BitSet) -> bool {
+    pub(crate) fn take_relaxed_limits(&mut self, into: &mut BitSet) -> bool {
         let any = !self.eased.is_empty();
         if any {
             into.extend(&self.eased);
@@ -204,13 +204,13 @@ impl RoleTree {
     }
 
     /// Returns true if an unmet guarantee grew since the last call.
-    pub(crate) fn take_needs_grew(&mut self) -> bool {
-        std::mem::take(&mut self.needs_grew)
+    pub(crate) fn take_headroom_grew(&mut self) -> bool {
+        std::mem::take(&mut self.headroom_grew)
     }
 
     /// Restores the flag after a dry run.
-    pub(crate) fn set_needs_grew(&mut self, grew: bool) {
-        self.needs_grew = grew;
+    pub(crate) fn set_headroom_grew(&mut self, grew: bool) {
+        self.headroom_grew = grew;
     }
 
     /// Recomputes quota state after the consumption of a node and its ancestors changed.
@@ -234,7 +234,7 @@ impl RoleTree {
         let ease = fell && (quota_state.limited || quota_state.exhausted);
         let has_own = !own.is_zero();
         let remark = has_own != quota_state.has_own || exhausted != quota_state.exhausted;
-        self.needs_grew |= own.iter().any(|(kind, amount)| amount > quota_state.own.get(kind));
+        self.headroom_grew |= own.iter().any(|(kind, amount)| amount > quota_state.own.get(kind));
         quota_state.has_own = has_own;
         quota_state.exhausted = exhausted;
         quota_state.own = own;

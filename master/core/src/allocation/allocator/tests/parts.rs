@@ -76,7 +76,7 @@ fn what_is_added_to_amounts_can_be_taken_away() {
     assert_eq!(named, expected.map(|(name, amount)| (name.to_owned(), amount)));
     let part = kinds.sum(&resources("cpus:2;c:{w}"), |_| true);
     assert!(sum.contains(&part) && !part.contains(&sum));
-    assert_eq!(sum.lesser(&part), part);
+    assert_eq!(sum.elementwise_min(&part), part);
     sum.subtract(&kinds.sum(&resources("cpus:2;a:1;b:2;c:{x,y,z,u};mem:64;ports:[5-9]"), |_| true));
     assert!(sum.is_zero());
     assert_eq!(sum, ResourceVector::default());
@@ -202,7 +202,7 @@ fn refusals_end_in_order_and_are_bounded() {
     assert_eq!(filters.len(), 8);
     assert!(!refused(&filters, "x1:1"), "the one that ends first made room");
     assert!(refused(&filters, "x100:1"));
-    assert_eq!(filters.forget_framework_role(framework_role(1)), [agent(1)]);
+    assert_eq!(filters.remove_framework_role(framework_role(1)), [agent(1)]);
     assert_eq!((filters.next_expiry(), filters.len()), (None, 0));
     for count in 1..=100u64 {
         let larger = format!("cpus:{count}");

@@ -257,7 +257,7 @@ impl Pair {
         }
     }
 
-    /// Checks `is_wanted` against the result of really freeing the resources.
+    /// Checks `is_contended` against the result of really freeing the resources.
     fn check_wanted(&mut self) {
         for on in self.twin.agents.keys().copied().collect::<Vec<u32>>() {
             let held: Vec<&Decision> = self
@@ -270,7 +270,7 @@ impl Pair {
                 continue;
             };
             let offers: Vec<_> = held.iter().map(|held| (held.framework_role, &held.resources)).collect();
-            let ours = self.ours.is_wanted(agent(on), &offers, &[framework_role(first)]);
+            let ours = self.ours.is_contended(agent(on), &offers, &[framework_role(first)]);
             let before = self.twin.agents[&on].free.clone();
             for (by, resources) in &offers {
                 let held = &mut self
@@ -407,15 +407,18 @@ impl Pair {
                 !is_last(by) || others.is_empty(),
                 "agent {on} went to {by}, not to {others:?}"
             );
-            let used_up = twin.once.contains(&by) && !others.is_empty();
-            assert_eq!(grant.used_up, used_up, "of claim {by} on agent {on}, beside {others:?}");
+            let consumed_priority = twin.once.contains(&by) && !others.is_empty();
+            assert_eq!(
+                grant.consumed_priority, consumed_priority,
+                "of claim {by} on agent {on}, beside {others:?}"
+            );
             let best = twin.best(on, stage, alike);
             assert!(
                 best.contains(&by),
                 "agent {on} went to claim {by}, not to one of {best:?}"
             );
             assert_eq!(Some(&grant.resources), self.twin.part(by, on, stage).as_ref());
-            if used_up {
+            if consumed_priority {
                 self.twin.once.remove(&by);
                 self.twin.last.insert(by);
             }
@@ -433,7 +436,7 @@ impl Pair {
             match same {
                 Some(made) => {
                     made.resources += grant.resources;
-                    made.used_up |= grant.used_up;
+                    made.consumed_priority |= grant.consumed_priority;
                 }
                 None => merged.push(grant),
             }
