@@ -16,11 +16,11 @@ use super::compressed::log_name;
 use crate::connect::Outlook;
 
 /// The quiet period of a file that was rotated or renamed after its last write.
-const QUIET_RENAMED: Duration = Duration::from_secs(1);
+const QUIET_AFTER_RENAME: Duration = Duration::from_secs(1);
 /// The quiet period of other files, once a new file has appeared while the job runs.
-const QUIET_LANDING: Duration = Duration::from_secs(5);
+const QUIET_AFTER_NEW_FILE: Duration = Duration::from_secs(5);
 /// The quiet period without any evidence that complete files arrive.
-const QUIET: Duration = Duration::from_secs(60);
+const QUIET_DEFAULT: Duration = Duration::from_secs(60);
 
 /// A date in a file name, with the time of day that may follow it.
 static DATE: LazyLock<Regex> = LazyLock::new(|| {
@@ -32,7 +32,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
 pub(super) struct ArrivalTracker {
     files: HashMap<String, TrackedFile>,
     /// The splits of the first listing, or of the snapshot. `None` before the first listing of a new job.
-    known: Option<HashSet<String>>,
+    initial_splits: Option<HashSet<String>>,
     has_new_files: bool,
 }
 
@@ -47,27 +47,27 @@ struct TrackedFile {
 impl ArrivalTracker {
     /// Records the splits that earlier attempts have read.
     pub(super) fn restore(&mut self, splits: HashSet<String>) {
-        self.known = Some(splits).filter(|splits| !splits.is_empty());
+        self.initial_splits = Some(splits).filter(|splits| !splits.is_empty());
     }
 
     /// Classifies the files of a listing.
     pub(super) fn update(&mut self, files: &[(String, PathBuf, Metadata)]) {
         let splits = || files.iter().map(|(split, ..)| split);
-        match &self.known {
+        match &self.initial_splits {
             _ if self.has_new_files => {}
-            Some(known) => self.has_new_files = splits().any(|split| !known.contains(split)),
-            None => self.known = Some(splits().cloned().collect()),
+            Some(previous) => self.has_new_files = splits().any(|split| !previous.contains(split)),
+            None => self.initial_splits = Some(splits().cloned().collect()),
         }
         let rotated = rotated(files.iter().map(|(_, path, _)| path.as_path()).collect());
-        let mut before = std::mem::take(&mut self.files);
+        let mut previous_files = std::mem::take(&mut self.files);
         for (split, path, metadata) in files {
-            let known = before.remove(split).filter(|known| known.size > 0);
-            let size = known.as_ref().map_or(metadata.len(), |known| known.size);
-            let has_grown = size != metadata.len() || known.is_some_and(|known| known.has_grown);
+            let previous = previous_files.remove(split).filter(|previous| previous.size > 0);
+            let size = previous.as_ref().map_or(metadata.len(), |previous| previous.size);
+            let has_grown = size != metadata.len() || previous.is_some_and(|previous| previous.has_grown);
             let age = metadata.modified().ok().and_then(|at| at.elapsed().ok());
             let age = age.unwrap_or_default();
             let outlook = match rotated.contains(path.as_path()) {
-                true if age >= QUIET_RENAMED => Outlook::Rotated,
+                true if age >= QUIET_AFTER_RENAME => Outlook::Rotated,
                 false if !has_grown && age >= self.quiet_period(metadata) => Outlook::Landed,
                 _ => Outlook::Open,
             };
@@ -88,9 +88,9 @@ impl ArrivalTracker {
         // A rename updates ctime, unless it happens in the same clock tick as the last write.
         let was_renamed = (metadata.ctime(), metadata.ctime_nsec()) > (metadata.mtime(), metadata.mtime_nsec());
         match (was_renamed, self.has_new_files) {
-            (true, _) => QUIET_RENAMED,
-            (false, true) => QUIET_LANDING,
-            (false, false) => QUIET,
+            (true, _) => QUIET_AFTER_RENAME,
+            (false, true) => QUIET_AFTER_NEW_FILE,
+            (false, false) => QUIET_DEFAULT,
         }
     }
 }

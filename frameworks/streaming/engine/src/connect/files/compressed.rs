@@ -11,13 +11,13 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// The attributes that survive compression: base name, modification time, and size modulo 2^32.
-type Stamp = (PathBuf, i64, i64, u32);
+type LogSignature = (PathBuf, i64, i64, u32);
 
 /// Tracks the files of a source to recognize compressed copies.
 #[derive(Debug, Default)]
 pub(super) struct CompressedLogs {
     /// Uncompressed files by split, including deleted ones.
-    plain: HashMap<String, Stamp>,
+    uncompressed: HashMap<String, LogSignature>,
     /// For each compressed file, whether it is a copy.
     classified: HashMap<String, bool>,
 }
@@ -36,7 +36,7 @@ pub(super) fn is_gzip(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "gz")
 }
 
-fn stamp(path: &Path, metadata: &Metadata, size: u32) -> Stamp {
+fn log_signature(path: &Path, metadata: &Metadata, size: u32) -> LogSignature {
     (log_name(path), metadata.mtime(), metadata.mtime_nsec(), size)
 }
 
@@ -50,10 +50,10 @@ pub(super) fn log_name(path: &Path) -> PathBuf {
 impl CompressedLogs {
     /// Records an uncompressed file.
     pub(super) fn observe(&mut self, split: &str, path: &Path, metadata: &Metadata) {
-        let now = stamp(path, metadata, metadata.len() as u32);
-        match self.plain.get_mut(split) {
-            Some(known) => *known = now,
-            None => drop(self.plain.insert(split.to_owned(), now)),
+        let signature = log_signature(path, metadata, metadata.len() as u32);
+        match self.uncompressed.get_mut(split) {
+            Some(stored) => *stored = signature,
+            None => drop(self.uncompressed.insert(split.to_owned(), signature)),
         }
     }
 
@@ -65,19 +65,22 @@ impl CompressedLogs {
         metadata: &Metadata,
         paths: &BTreeSet<PathBuf>,
     ) -> io::Result<Classification> {
-        let copy = match self.classified.get(split) {
-            Some(copy) => *copy,
+        let is_copy = match self.classified.get(split) {
+            Some(is_copy) => *is_copy,
             None if paths.contains(&path.with_extension("")) => return Ok(Classification::Wait),
             None => {
                 let mut size = [0; 4];
                 File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
-                let stamp = stamp(path, metadata, u32::from_le_bytes(size));
-                let copy = self.plain.values().any(|plain| *plain == stamp);
-                self.classified.insert(split.to_owned(), copy);
-                copy
+                let log_signature = log_signature(path, metadata, u32::from_le_bytes(size));
+                let is_copy = self
+                    .uncompressed
+                    .values()
+                    .any(|uncompressed| *uncompressed == log_signature);
+                self.classified.insert(split.to_owned(), is_copy);
+                is_copy
             }
         };
-        Ok(if copy {
+        Ok(if is_copy {
             Classification::Copy
         } else {
             Classification::Read

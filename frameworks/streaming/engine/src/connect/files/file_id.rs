@@ -17,13 +17,15 @@ pub(super) struct FileId {
 
 impl FileId {
     pub(super) fn new(path: &Path, metadata: &Metadata) -> FileId {
-        let born = metadata
+        let created = metadata
             .created()
             .ok()
             .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         FileId {
             directory: path.parent().unwrap_or(path).to_owned(),
-            created_ns: born.and_then(|born| u64::try_from(born.as_nanos()).ok()).unwrap_or(0),
+            created_ns: created
+                .and_then(|created| u64::try_from(created.as_nanos()).ok())
+                .unwrap_or(0),
             inode: metadata.ino(),
         }
     }

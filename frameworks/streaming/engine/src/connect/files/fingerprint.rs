@@ -18,11 +18,11 @@ pub(super) struct Fingerprint {
 
 impl Fingerprint {
     /// Computes the fingerprint. Returns `None` if `offset` is zero or past the end of the file.
-    pub(super) fn of(file: &File, offset: u64) -> io::Result<Option<Fingerprint>> {
-        let first = offset.min(SAMPLE_BYTES);
-        let last = (offset - first).min(SAMPLE_BYTES);
-        let mut bytes = vec![0; (first + last) as usize];
-        let (head, tail) = bytes.split_at_mut(first as usize);
+    pub(super) fn compute(file: &File, offset: u64) -> io::Result<Option<Fingerprint>> {
+        let head_length = offset.min(SAMPLE_BYTES);
+        let last = (offset - head_length).min(SAMPLE_BYTES);
+        let mut bytes = vec![0; (head_length + last) as usize];
+        let (head, tail) = bytes.split_at_mut(head_length as usize);
         let read = file
             .read_exact_at(head, 0)
             .and_then(|()| file.read_exact_at(tail, offset - last));
@@ -39,7 +39,7 @@ impl Fingerprint {
 
     /// Returns true if `file` has the same fingerprint at this offset.
     pub(super) fn matches_file(self, file: &File) -> io::Result<bool> {
-        Ok(Fingerprint::of(file, self.offset)? == Some(self))
+        Ok(Fingerprint::compute(file, self.offset)? == Some(self))
     }
 
     pub(super) fn to_bytes(self) -> [u8; 16] {

@@ -23,13 +23,13 @@ const DEPTH_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
     root: PathBuf,
-    parts: Vec<Segment>,
+    segments: Vec<Segment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Segment {
-    Plain(String),
-    Wild(String),
+    Literal(String),
+    Wildcard(String),
     AnyDepth,
 }
 
@@ -40,38 +40,40 @@ impl Pattern {
         if !path.is_absolute() {
             return Err("an absolute path, optionally with the wildcards *, ? and **");
         }
-        let mut parts = Vec::new();
+        let mut segments = Vec::new();
         for component in path.components() {
             match component {
                 Component::Normal(name) => {
                     let name = name.to_str().unwrap_or_default();
-                    parts.push(match name {
+                    segments.push(match name {
                         "**" => Segment::AnyDepth,
-                        _ if name.contains(['*', '?']) => Segment::Wild(name.to_owned()),
-                        _ => Segment::Plain(name.to_owned()),
+                        _ if name.contains(['*', '?']) => Segment::Wildcard(name.to_owned()),
+                        _ => Segment::Literal(name.to_owned()),
                     });
                 }
                 Component::RootDir => {}
                 _ => return Err("a path without `..`"),
             }
         }
-        if !matches!(parts.last(), Some(Segment::Plain(_) | Segment::Wild(_))) {
+        if !matches!(segments.last(), Some(Segment::Literal(_) | Segment::Wildcard(_))) {
             return Err("a path that ends with a file name");
         }
         Ok(Pattern {
-            root: PathBuf::from("/"),
-            parts,
+            root: PathBuf::name_index("/"),
+            segments,
         })
     }
 
     /// Returns true if it has no wildcards.
     pub(super) fn is_plain(&self) -> bool {
-        self.parts.iter().all(|part| matches!(part, Segment::Plain(_)))
+        self.segments
+            .iter()
+            .all(|segment| matches!(segment, Segment::Literal(_)))
     }
 
     /// Returns true if it could match both a log and its rotated copies, whose names end with a number or a date.
     pub(super) fn may_match_copies(&self) -> bool {
-        let Some(Segment::Wild(last)) = self.parts.last() else {
+        let Some(Segment::Wildcard(last)) = self.segments.last() else {
             return false;
         };
         last.ends_with(|c: char| matches!(c, '*' | '?') || c.is_ascii_digit())
@@ -79,70 +81,72 @@ impl Pattern {
 
     /// The deepest directory that contains all possible matches.
     pub(super) fn directory(&self) -> PathBuf {
-        let names = self.parts[..self.parts.len() - 1].iter().map_while(|part| match part {
-            Segment::Plain(name) => Some(name),
-            Segment::Wild(_) | Segment::AnyDepth => None,
-        });
+        let names = self.segments[..self.segments.len() - 1]
+            .iter()
+            .map_while(|segment| match segment {
+                Segment::Literal(name) => Some(name),
+                Segment::Wildcard(_) | Segment::AnyDepth => None,
+            });
         let mut directory = self.root.clone();
         directory.extend(names);
         directory
     }
 
     pub(super) fn find(&self) -> GlobMatches {
-        let mut found = GlobMatches::default();
-        walk(&self.root, &self.parts, &mut found);
-        found
+        let mut result = GlobMatches::default();
+        walk(&self.root, &self.segments, &mut result);
+        result
     }
 }
 
-fn walk(at: &Path, parts: &[Segment], found: &mut GlobMatches) {
-    // Plain components need no listing of their directory.
-    let plain = parts
+fn walk(directory: &Path, segments: &[Segment], result: &mut GlobMatches) {
+    // Literal segments need no directory listing.
+    let literal_count = segments
         .iter()
-        .take_while(|part| matches!(part, Segment::Plain(_)))
+        .take_while(|segment| matches!(segment, Segment::Literal(_)))
         .count();
-    let mut path = at.to_path_buf();
-    path.extend(parts[..plain].iter().map(|part| match part {
-        Segment::Plain(name) => name.as_str(),
-        Segment::Wild(_) | Segment::AnyDepth => unreachable!("counted as plain"),
+    let mut path = directory.to_path_buf();
+    path.extend(segments[..literal_count].iter().map(|segment| match segment {
+        Segment::Literal(name) => name.as_str(),
+        Segment::Wildcard(_) | Segment::AnyDepth => unreachable!("leading literal segments were consumed"),
     }));
-    match parts[plain..].split_first() {
+    match segments[literal_count..].split_first() {
         None => {
             if path.exists() {
-                found.paths.insert(path);
+                result.paths.insert(path);
             }
         }
-        Some((Segment::AnyDepth, rest)) => descend(&path, rest, DEPTH_MAX, found),
-        Some((Segment::Wild(pattern), rest)) => {
-            for entry in entries(&path, found) {
+        Some((Segment::AnyDepth, rest)) => descend(&path, rest, DEPTH_MAX, result),
+        Some((Segment::Wildcard(pattern), rest)) => {
+            for entry in entries(&path, result) {
                 if entry.file_name().to_str().is_some_and(|name| matches(pattern, name)) {
-                    walk(&entry.path(), rest, found);
+                    walk(&entry.path(), rest, result);
                 }
             }
         }
-        Some((Segment::Plain(_), _)) => unreachable!("counted as plain"),
+        Some((Segment::Literal(_), _)) => unreachable!("leading literal segments were consumed"),
     }
 }
 
-fn descend(at: &Path, rest: &[Segment], depth: usize, found: &mut GlobMatches) {
-    walk(at, rest, found);
+fn descend(directory: &Path, rest: &[Segment], depth: usize, result: &mut GlobMatches) {
+    walk(directory, rest, result);
     if depth == 0 {
         return;
     }
-    for entry in entries(at, found) {
+    for entry in entries(directory, result) {
         let hidden = entry.file_name().as_encoded_bytes().first() == Some(&b'.');
         if !hidden && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            descend(&entry.path(), rest, depth - 1, found);
+            descend(&entry.path(), rest, depth - 1, result);
         }
     }
 }
 
 /// Lists a directory. A missing one is empty.
-fn entries(at: &Path, found: &mut GlobMatches) -> impl Iterator<Item = fs::DirEntry> + use<> {
-    let entries = fs::read_dir(at).map_err(|error| {
+fn entries(directory: &Path, result: &mut GlobMatches) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    let entries = fs::read_dir(directory).map_err(|error| {
         if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
-            let named = io::Error::new(error.kind(), format!("{}: {error}", at.display()));
-            found.error.get_or_insert(named);
+            let with_path = io::Error::new(error.kind(), format!("{}: {error}", directory.display()));
+            result.error.get_or_insert(with_path);
         }
     });
     entries.into_iter().flatten().flatten()
@@ -155,17 +159,17 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
     let (mut p, mut n) = (0, 0);
-    let mut retry: Option<(usize, usize)> = None;
+    let mut last_star: Option<(usize, usize)> = None;
     while n < name.len() {
         if p < pattern.len() && pattern[p] == '*' {
-            retry = Some((p, n));
+            last_star = Some((p, n));
             p += 1;
         } else if p < pattern.len() && (pattern[p] == '?' || pattern[p] == name[n]) {
             (p, n) = (p + 1, n + 1);
-        } else if let Some((star, from)) = retry {
+        } else if let Some((star, name_index)) = last_star {
             // Backtrack: the last star consumes one more character.
-            retry = Some((star, from + 1));
-            (p, n) = (star + 1, from + 1);
+            last_star = Some((star, name_index + 1));
+            (p, n) = (star + 1, name_index + 1);
         } else {
             return false;
         }

@@ -21,27 +21,27 @@ use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader}
 /// The number of bytes to read before yielding, however few rows they contain.
 const BYTES_PER_READ: u64 = 4 << 20;
 /// A file whose name no longer matches is closed after it has not grown for this long.
-const LINGER: Duration = Duration::from_secs(10);
+const CLOSE_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// With more open files than this, read-ahead buffers are released after each read.
 const READ_AHEAD_FILES_MAX: usize = 16;
 /// A buffer of this size is kept anyway, because it holds part of a long line.
-const AHEAD_BYTES_MAX: usize = 256 << 10;
+const RELEASE_BYTES_MAX: usize = 256 << 10;
 
 /// The stored value for an unknown line count.
-const UNCOUNTED: u64 = u64::MAX;
+const UNKNOWN_LINE_COUNT: u64 = u64::MAX;
 
 /// Encodes a position: the offset, the skipping flag and the line count, all in decompressed terms, and the fingerprint
 /// of a followed file.
-fn write_position(mark: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
+fn encode_position(mark: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     let mut bytes = mark.offset.to_le_bytes().to_vec();
     bytes.push(u8::from(mark.skipping));
-    let newlines = mark.newlines.or(fingerprint.map(|_| UNCOUNTED));
+    let newlines = mark.newlines.or(fingerprint.map(|_| UNKNOWN_LINE_COUNT));
     bytes.extend(newlines.iter().flat_map(|newlines| newlines.to_le_bytes()));
     bytes.extend(fingerprint.into_iter().flat_map(Fingerprint::to_bytes));
     bytes
 }
 
-fn read_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> {
+fn decode_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> {
     let (offset, rest) = bytes.split_first_chunk()?;
     let (skipping, rest) = rest.split_first()?;
     // Older positions lack the line count or the fingerprint.
@@ -59,14 +59,14 @@ fn read_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> {
     let mark = LinePosition {
         offset: u64::from_le_bytes(*offset),
         skipping: *skipping == 1,
-        newlines: newlines.filter(|newlines| *newlines != UNCOUNTED),
+        newlines: newlines.filter(|newlines| *newlines != UNKNOWN_LINE_COUNT),
     };
     Some((mark, fingerprint))
 }
 
 /// The fingerprint in a stored position, if it has one.
-pub(super) fn fingerprint_of(position: &[u8]) -> Option<Fingerprint> {
-    read_position(position)?.1
+pub(super) fn stored_fingerprint(position: &[u8]) -> Option<Fingerprint> {
+    decode_position(position)?.1
 }
 
 enum Input {
@@ -145,19 +145,19 @@ pub(super) struct FileLines {
     decoding: Decoding,
     bounded: bool,
     /// True if the job is draining, so the file ends at its current size.
-    drains: bool,
+    is_draining: bool,
     /// `None` after the end, or if it must be reopened.
     input: Option<Input>,
     reader: LineReader,
     ended: bool,
-    /// Since when it has not grown.
-    quiet_since: Option<Instant>,
+    /// The time since which the file has not grown.
+    idle_since: Option<Instant>,
     /// The fingerprint at the last read or open. Only used for followed files.
     fingerprint: Option<Fingerprint>,
     /// True if the file was truncated, and `input` is its copy.
-    in_copy: bool,
+    is_reading_copy: bool,
     /// True if the file may have been truncated and rewritten since the last check.
-    unchecked: bool,
+    needs_truncation_check: bool,
 }
 
 impl FileLines {
@@ -167,9 +167,9 @@ impl FileLines {
         bounded: bool,
         position: Option<&[u8]>,
     ) -> Result<FileLines, ConnectError> {
-        let (begin, fingerprint) = match position {
+        let (start, fingerprint) = match position {
             None => (LinePosition::BEGINNING, None),
-            Some(position) => read_position(position).ok_or_else(|| {
+            Some(position) => decode_position(position).ok_or_else(|| {
                 ConnectError::gone("failed to restore a file source: its stored position is truncated")
             })?,
         };
@@ -177,22 +177,22 @@ impl FileLines {
             source_file,
             decoding: decoding.clone(),
             bounded,
-            drains: false,
+            is_draining: false,
             input: None,
             reader: LineReader::new(decoding),
             ended: false,
-            quiet_since: None,
+            idle_since: None,
             fingerprint,
-            in_copy: false,
-            unchecked: false,
+            is_reading_copy: false,
+            needs_truncation_check: false,
         };
-        file.reader.lines.seek(begin);
+        file.reader.lines.seek(start);
         file.reopen()?;
         Ok(file)
     }
 
     /// Reports an unusable header, and rewinds, so that the file is read again if it is repaired.
-    fn wrong_header(&mut self, decode_error: DecodeError) -> ConnectError {
+    fn header_error(&mut self, decode_error: DecodeError) -> ConnectError {
         self.input = None;
         self.reader.lines.seek(LinePosition::BEGINNING);
         self.source_file.mismatch("invalid header", decode_error, self.bounded)
@@ -220,20 +220,20 @@ impl FileLines {
             mark.newlines = None;
         }
         if self.is_truncated(&input) {
-            (self.input, self.unchecked) = (Some(input), true);
+            (self.input, self.needs_truncation_check) = (Some(input), true);
             return Ok(());
         }
         if mark.offset > 0 {
             self.read_head(&mut input, mark)?;
             match self.find()? {
-                Some(again) => input = again,
+                Some(reopened) => input = reopened,
                 None => return self.gone(),
             }
         }
         input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
         self.input = Some(input);
-        self.unchecked = true;
+        self.needs_truncation_check = true;
         if self.fingerprint.is_none() {
             let length = || {
                 self.plain()
@@ -258,18 +258,18 @@ impl FileLines {
             return false;
         };
         // Ignore I/O errors here: the next read reports them.
-        let has = |fingerprint: Fingerprint| fingerprint.matches_file(file).unwrap_or(true);
-        !self.in_copy && self.fingerprint.is_some_and(|fingerprint| !has(fingerprint))
+        let is_match = |fingerprint: Fingerprint| fingerprint.matches_file(file).unwrap_or(true);
+        !self.is_reading_copy && self.fingerprint.is_some_and(|fingerprint| !is_match(fingerprint))
     }
 
     /// Returns true if the file was truncated and rewritten. Checks once, and only if there is new data.
     fn is_rewritten(&mut self) -> bool {
         let read_to = self.reader.lines.read_to();
         let has_more = |file: &File| file.metadata().is_ok_and(|metadata| metadata.len() > read_to);
-        if !self.unchecked || !self.plain().is_some_and(has_more) {
+        if !self.needs_truncation_check || !self.plain().is_some_and(has_more) {
             return false;
         }
-        self.unchecked = false;
+        self.needs_truncation_check = false;
         self.input.as_ref().is_some_and(|input| self.is_truncated(input))
     }
 
@@ -278,7 +278,7 @@ impl FileLines {
         if let Some(file) = self.plain()
             && !self.bounded
             && self.fingerprint.is_none_or(|fingerprint| fingerprint.offset != offset)
-            && let Ok(Some(fingerprint)) = Fingerprint::of(file, offset)
+            && let Ok(Some(fingerprint)) = Fingerprint::compute(file, offset)
         {
             self.fingerprint = Some(fingerprint);
         }
@@ -321,31 +321,31 @@ impl FileLines {
         Ok(())
     }
 
-    fn read_rows(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read_rows(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         if let Some(Input::Empty(file)) = &self.input
             && file.metadata().is_ok_and(|metadata| metadata.len() > 0)
         {
             self.reopen()?;
         }
-        let mut left = rows_max;
+        let mut remaining = rows_max;
         loop {
             let path = &self.source_file.path;
-            let place = |mark| format!("{}:{mark}", path.display());
-            let taken = match self.reader.take(left, place, intake) {
+            let location = |mark| format!("{}:{mark}", path.display());
+            let taken = match self.reader.take(remaining, location, result) {
                 Ok(taken) => taken,
-                Err(decode_error) => return Err(self.wrong_header(decode_error)),
+                Err(decode_error) => return Err(self.header_error(decode_error)),
             };
-            left -= taken;
-            if left == 0 || intake.bytes >= BYTES_PER_READ {
+            remaining -= taken;
+            if remaining == 0 || result.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
             if self.is_rewritten() {
-                self.restart(intake)?;
+                self.restart(result)?;
                 return Ok(Progress::More);
             }
             match self.fill() {
-                Ok(0) => return self.at_end(intake),
-                Ok(read) => intake.bytes += read as u64,
+                Ok(0) => return self.handle_eof(result),
+                Ok(read) => result.bytes += read as u64,
                 Err(error) => {
                     // A decompressor cannot continue after an error.
                     self.input = None;
@@ -363,88 +363,88 @@ impl FileLines {
             Some(input) => self.reader.lines.fill(input.reader())?,
         };
         if read > 0 {
-            self.quiet_since = None;
+            self.idle_since = None;
         }
         Ok(read)
     }
 
-    fn at_end(&mut self, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn handle_eof(&mut self, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         let Some(Input::Plain(file) | Input::Empty(file)) = &mut self.input else {
-            return self.end(intake);
+            return self.end(result);
         };
         let size = file.metadata().map(|metadata| metadata.len());
         let fingerprint = self
             .fingerprint
             .map_or(0, |fingerprint| fingerprint.offset)
             .max(self.reader.lines.read_to());
-        if self.in_copy || size.map_err(|error| self.unreadable(error))? < fingerprint {
-            self.restart(intake)?;
+        if self.is_reading_copy || size.map_err(|error| self.unreadable(error))? < fingerprint {
+            self.restart(result)?;
             return Ok(Progress::More);
         }
-        if self.bounded || self.drains {
-            return self.end(intake);
+        if self.bounded || self.is_draining {
+            return self.end(result);
         }
-        self.unchecked = true;
+        self.needs_truncation_check = true;
         self.reader.lines.rest();
-        let quiet = self.quiet_since.get_or_insert_with(Instant::now).elapsed();
-        if quiet < LINGER {
+        let idle = self.idle_since.get_or_insert_with(Instant::now).elapsed();
+        if idle < CLOSE_AFTER_IDLE {
             return Ok(Progress::Waiting);
         }
         match self.source_file.is_matched() {
             true => Ok(Progress::Waiting),
-            false => self.end(intake),
+            false => self.end(result),
         }
     }
 
     /// Handles a truncation: finishes reading in the copy if there is one, and then restarts the file. Unread data
     /// without a copy is lost.
-    fn restart(&mut self, intake: &mut ReadResult) -> Result<(), ConnectError> {
-        let copy = self.fingerprint.filter(|_| !self.in_copy);
+    fn restart(&mut self, result: &mut ReadResult) -> Result<(), ConnectError> {
+        let copy = self.fingerprint.filter(|_| !self.is_reading_copy);
         if let Some((path, file)) = copy.and_then(|fingerprint| find_copy(&self.source_file.path, fingerprint)) {
             tracing::info!(path = %path.display(), "log was copied and truncated; reading the rest from the copy");
-            return self.enter_copy(file);
+            return self.switch_to_copy(file);
         }
         let lines = &self.reader.lines;
-        if !self.in_copy {
+        if !self.is_reading_copy {
             tracing::warn!(path = %self.source_file.path.display(), offset = lines.read_to(), "file was truncated; reading it from the start");
         }
         if !lines.partial().is_empty() {
-            let place = format!("{}:{}", self.source_file.path.display(), lines.mark());
+            let location = format!("{}:{}", self.source_file.path.display(), lines.mark());
             let decode_error = DecodeError::new("incomplete line: the file was truncated");
-            intake
+            result
                 .rejected
-                .push(Rejected::new(&decode_error, place, lines.partial()));
+                .push(Rejected::new(&decode_error, location, lines.partial()));
         }
         self.reader.restart(&self.decoding);
-        (self.input, self.fingerprint, self.in_copy) = (None, None, false);
+        (self.input, self.fingerprint, self.is_reading_copy) = (None, None, false);
         Ok(())
     }
 
-    fn enter_copy(&mut self, file: File) -> Result<(), ConnectError> {
+    fn switch_to_copy(&mut self, file: File) -> Result<(), ConnectError> {
         let (mut input, mark) = (Input::Plain(file), self.reader.lines.mark());
         if mark.offset > 0 {
             self.read_head(&mut input, mark)?;
         }
         input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
-        (self.input, self.in_copy) = (Some(input), true);
+        (self.input, self.is_reading_copy) = (Some(input), true);
         Ok(())
     }
 
-    fn end(&mut self, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn end(&mut self, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         self.reader.lines.end();
         let path = &self.source_file.path;
-        let place = |mark| format!("{}:{mark}", path.display());
+        let location = |mark| format!("{}:{mark}", path.display());
         // The buffered rest may be several lines; see [`Lines`](crate::format::Lines).
         loop {
-            match self.reader.read(ROWS_MAX, place, intake) {
+            match self.reader.read(ROWS_MAX, location, result) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(decode_error) => return Err(self.wrong_header(decode_error)),
+                Err(decode_error) => return Err(self.header_error(decode_error)),
             }
         }
         if let Some(decode_error) = self.reader.skipped_everything() {
-            intake
+            result
                 .rejected
                 .push(Rejected::new(&decode_error, path.display().to_string(), b""));
         }
@@ -457,7 +457,7 @@ impl FileLines {
     /// Releases the read-ahead buffer. The data is still in the page cache.
     fn release_read_ahead(&mut self) -> io::Result<()> {
         if let Some(Input::Plain(file)) = &mut self.input
-            && (1..AHEAD_BYTES_MAX).contains(&self.reader.lines.partial().len())
+            && (1..RELEASE_BYTES_MAX).contains(&self.reader.lines.partial().len())
         {
             let mark = self.reader.lines.mark();
             file.seek(SeekFrom::Start(mark.offset))?;
@@ -469,7 +469,7 @@ impl FileLines {
 }
 
 impl Split for FileLines {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.ended {
             return Ok(Progress::End);
         }
@@ -479,8 +479,8 @@ impl Split for FileLines {
                 return Ok(Progress::End);
             }
         }
-        let progress = self.read_rows(rows_max, intake);
-        self.reader.finish(intake);
+        let progress = self.read_rows(rows_max, result);
+        self.reader.finish(result);
         match self.reader.lines.mark().offset {
             0 => {}
             offset => self.update_fingerprint(offset),
@@ -493,10 +493,10 @@ impl Split for FileLines {
 
     /// A last line without a newline is read too.
     fn drain(&mut self) {
-        self.drains = true;
+        self.is_draining = true;
     }
 
     fn position(&self) -> Vec<u8> {
-        write_position(self.reader.lines.mark(), self.fingerprint)
+        encode_position(self.reader.lines.mark(), self.fingerprint)
     }
 }

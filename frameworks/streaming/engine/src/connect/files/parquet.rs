@@ -27,12 +27,12 @@ use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Rejected, 
 use crate::format::{Columns, DecodeError, check_types};
 
 /// The columns of a file, with the SQL types that hold their values.
-pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
+pub(crate) fn parquet_fields(file: &File) -> Result<Fields, BoxError> {
     catch_panic(|| {
         let footer = Footer::read(file)?;
         let column = |(root, field): (usize, &FieldRef)| {
             let (bytes, text) = (sql_type(field, &DataType::Binary), sql_type(field, &DataType::Utf8));
-            let is_text = bytes != text && !footer.marks_text() && begins_with(file, &footer, root, &text)?;
+            let is_text = bytes != text && !footer.annotates_strings() && sample_converts(file, &footer, root, &text)?;
             Ok(Field::new(field.name(), if is_text { text } else { bytes }, true))
         };
         footer.fields.iter().enumerate().map(column).collect()
@@ -40,7 +40,7 @@ pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
 }
 
 /// Returns true if the first rows of a column convert to `data_type`.
-fn begins_with(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, Failure> {
+fn sample_converts(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, BoxError> {
     const BATCHES_MAX: usize = 16;
     let mut failed = Vec::new();
     for batch in reader(file.try_clone()?, footer, &[root].into(), 0)?.take(BATCHES_MAX) {
@@ -55,24 +55,24 @@ fn reader(
     footer: &Footer,
     roots: &BTreeSet<usize>,
     rows: u64,
-) -> Result<ParquetRecordBatchReader, Failure> {
+) -> Result<ParquetRecordBatchReader, BoxError> {
     let mask = ProjectionMask::roots(&footer.descriptor, roots.iter().copied());
     check_compression(&footer.metadata, &mask)?;
     let levels = parquet_to_arrow_field_levels(&footer.descriptor, mask, Some(&footer.fields))?;
     let rows = usize::try_from(rows)?;
     let rest = usize::try_from(footer.metadata.file_metadata().num_rows())?.saturating_sub(rows);
-    let behind = RowSelection::from(vec![RowSelector::skip(rows), RowSelector::select(rest)]);
+    let after_skip = RowSelection::from(vec![RowSelector::skip(rows), RowSelector::select(rest)]);
     let pages = Pages {
         metadata: Arc::clone(&footer.metadata),
         file: Arc::new(file),
     };
-    let selection = (rows > 0).then_some(behind);
+    let selection = (rows > 0).then_some(after_skip);
     Ok(ParquetRecordBatchReader::try_new_with_row_groups(
         &levels, &pages, ROWS_MAX, selection,
     )?)
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Checks that the types of the used columns are supported.
 pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
@@ -101,9 +101,9 @@ impl std::fmt::Debug for ParquetRows {
     }
 }
 
-/// Runs `what`, and turns a panic into an error. The decoder can panic on malformed files.
-fn catch_panic<T>(what: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(what)).unwrap_or_else(|_| Err("the file is damaged".into()))
+/// Runs `operation`, and turns a panic into an error. The decoder can panic on malformed files.
+fn catch_panic<T>(operation: impl FnOnce() -> Result<T, BoxError>) -> Result<T, BoxError> {
+    catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| Err("the Parquet file is corrupt".into()))
 }
 
 impl ParquetRows {
@@ -132,33 +132,33 @@ impl ParquetRows {
             ended: false,
         };
         match file.source_file.open()? {
-            Some(opened) => file.reader = Some(file.begin(opened)?),
+            Some(opened) => file.reader = Some(file.open_reader(opened)?),
             None if bounded => return Err(file.source_file.gone(&format!("{rows} rows"))),
             None => file.ended = true,
         }
         Ok(file)
     }
 
-    fn begin(&mut self, file: File) -> Result<ParquetRecordBatchReader, ConnectError> {
+    fn open_reader(&mut self, file: File) -> Result<ParquetRecordBatchReader, ConnectError> {
         let (columns, rows) = (&self.columns, self.rows);
-        let begun = catch_panic(|| {
+        let opened = catch_panic(|| {
             let footer = Footer::read(&file)?;
             let roots = columns.places(footer.fields.iter().map(|field| field.name().as_str()))?;
             for (field, root) in columns.wanted().fields().iter().zip(&roots) {
                 root.map_or(Ok(()), |root| check_column(field, &footer.fields[root]))?;
             }
-            let chosen: BTreeSet<_> = roots.iter().flatten().copied().collect();
-            let source = |root: usize| (chosen.range(..root).count(), Arc::clone(&footer.fields[root]));
+            let selected: BTreeSet<_> = roots.iter().flatten().copied().collect();
+            let source = |root: usize| (selected.range(..root).count(), Arc::clone(&footer.fields[root]));
             let sources = roots.iter().map(|root| root.map(source)).collect();
-            Ok((reader(file, &footer, &chosen, rows)?, sources))
+            Ok((reader(file, &footer, &selected, rows)?, sources))
         });
-        let (reader, sources) = begun.map_err(|error| match error.downcast::<DecodeError>() {
+        let (reader, sources) = opened.map_err(|error| match error.downcast::<DecodeError>() {
             Ok(decode_error) => {
                 self.source_file
                     .mismatch("the columns do not match the declaration", *decode_error, self.bounded)
             }
             Err(error) => match error.downcast_ref() {
-                Some(ParquetError::EOF(why)) => self.source_file.incomplete(why.clone(), self.bounded),
+                Some(ParquetError::EOF(reason)) => self.source_file.incomplete(reason.clone(), self.bounded),
                 _ => self.source_file.damaged(error, self.bounded),
             },
         })?;
@@ -168,14 +168,14 @@ impl ParquetRows {
 
     /// Converts a batch to the declared types. Rejects rows with a value that does not fit, or with NULL in a NOT NULL
     /// column.
-    fn rows_of(&self, found: &RecordBatch, intake: &mut ReadResult) -> Result<RecordBatch, Failure> {
+    fn convert_batch(&self, actual: &RecordBatch, result: &mut ReadResult) -> Result<RecordBatch, BoxError> {
         let mut reasons: BTreeMap<usize, DecodeError> = BTreeMap::new();
         let mut columns = Vec::new();
         for (field, source) in self.columns.wanted().fields().iter().zip(&self.sources) {
             let (name, mut failed) = (field.name(), Vec::new());
             let column = match source {
-                Some((index, decoded)) => convert(found.column(*index), decoded, field.data_type(), &mut failed)?,
-                None => new_null_array(field.data_type(), found.num_rows()),
+                Some((index, decoded)) => convert(actual.column(*index), decoded, field.data_type(), &mut failed)?,
+                None => new_null_array(field.data_type(), actual.num_rows()),
             };
             for row in failed {
                 reasons.entry(row).or_insert_with(|| mistyped(field));
@@ -188,23 +188,23 @@ impl ParquetRows {
             }
             columns.push(column);
         }
-        let kept: Option<BooleanArray> = (!reasons.is_empty()).then(|| {
-            (0..found.num_rows())
+        let valid: Option<BooleanArray> = (!reasons.is_empty()).then(|| {
+            (0..actual.num_rows())
                 .map(|row| Some(!reasons.contains_key(&row)))
                 .collect()
         });
-        if let Some(kept) = &kept {
+        if let Some(valid) = &valid {
             columns = columns
                 .iter()
-                .map(|column| filter(column, kept))
+                .map(|column| filter(column, valid))
                 .collect::<Result<_, _>>()?;
         }
-        let rows = kept.map_or(found.num_rows(), |kept| kept.true_count());
+        let rows = valid.map_or(actual.num_rows(), |valid| valid.true_count());
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch = RecordBatch::try_new_with_options(Arc::clone(self.columns.wanted()), columns, &options)?;
         for (row, reason) in &reasons {
-            let place = format!("{}: row {}", self.source_file.path.display(), self.rows + *row as u64);
-            intake.rejected.push(Rejected::new(reason, place, b""));
+            let location = format!("{}: row {}", self.source_file.path.display(), self.rows + *row as u64);
+            result.rejected.push(Rejected::new(reason, location, b""));
         }
         Ok(batch)
     }
@@ -219,18 +219,18 @@ fn mistyped(field: &Field) -> DecodeError {
 }
 
 /// Rejects a column that cannot be converted to its declared type.
-fn check_column(declared: &Field, found: &Field) -> Result<(), DecodeError> {
+fn check_column(declared: &Field, actual: &Field) -> Result<(), DecodeError> {
     let converted = convert(
-        &new_empty_array(found.data_type()),
-        found,
+        &new_empty_array(actual.data_type()),
+        actual,
         declared.data_type(),
         &mut Vec::new(),
     );
     converted.map(drop).map_err(|_| {
         DecodeError::new(format!(
             "column {} is {}, which cannot be read as {}",
-            found.name(),
-            type_name(&sql_type(found, &DataType::Binary)),
+            actual.name(),
+            type_name(&sql_type(actual, &DataType::Binary)),
             type_name(declared.data_type())
         ))
     })
@@ -252,7 +252,7 @@ fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Resul
 }
 
 impl Split for ParquetRows {
-    fn read(&mut self, _rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read(&mut self, _rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.ended {
             return Ok(Progress::End);
         }
@@ -260,23 +260,23 @@ impl Split for ParquetRows {
             Some(reader) => reader,
             // Reopen after an error.
             None => match self.source_file.open()? {
-                Some(file) => self.begin(file)?,
+                Some(file) => self.open_reader(file)?,
                 None => return Err(self.source_file.gone(&format!("{} rows", self.rows))),
             },
         };
         let next = catch_panic(|| {
-            let found = reader.next().transpose()?;
-            found
-                .map(|found| Ok((found.num_rows(), self.rows_of(&found, intake)?)))
+            let actual = reader.next().transpose()?;
+            actual
+                .map(|actual| Ok((actual.num_rows(), self.convert_batch(&actual, result)?)))
                 .transpose()
         });
         let Some((count, batch)) = next.map_err(|error| self.source_file.damaged(error, self.bounded))? else {
             self.ended = true;
             return Ok(Progress::End);
         };
-        intake.bytes += batch.get_array_memory_size() as u64;
+        result.bytes += batch.get_array_memory_size() as u64;
         if batch.num_rows() > 0 {
-            intake.batches.push(batch);
+            result.batches.push(batch);
         }
         self.rows += count as u64;
         self.reader = Some(reader);
@@ -301,12 +301,12 @@ impl std::fmt::Debug for ParquetBuffer {
 }
 
 /// Timestamps are annotated as UTC, or other programs would read them as local times.
-const INSTANT: &str = "UTC";
+const TIME_ZONE: &str = "UTC";
 
-fn instants(schema: &SchemaRef) -> SchemaRef {
+fn with_utc(schema: &SchemaRef) -> SchemaRef {
     let fields = schema.fields().iter().map(|field| match field.data_type() {
         DataType::Timestamp(unit, None) => {
-            let kind = DataType::Timestamp(*unit, Some(INSTANT.into()));
+            let kind = DataType::Timestamp(*unit, Some(TIME_ZONE.into()));
             field.as_ref().clone().with_data_type(kind)
         }
         _ => field.as_ref().clone(),
@@ -321,7 +321,7 @@ fn write_error(error: ParquetError) -> ConnectError {
 impl ParquetBuffer {
     pub(super) fn new(schema: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
         let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-        let schema = instants(schema);
+        let schema = with_utc(schema);
         let writer = ArrowWriter::try_new(Vec::new(), Arc::clone(&schema), Some(properties));
         let writer = writer.map_err(write_error)?;
         Ok(ParquetBuffer { writer, schema })
@@ -330,8 +330,8 @@ impl ParquetBuffer {
     pub(super) fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let columns = batch.columns().iter().map(|column| match column.data_type() {
             DataType::Timestamp(TimeUnit::Millisecond, None) => {
-                let instants = column.as_primitive::<TimestampMillisecondType>().clone();
-                Arc::new(instants.with_timezone(INSTANT)) as ArrayRef
+                let with_utc = column.as_primitive::<TimestampMillisecondType>().clone();
+                Arc::new(with_utc.with_timezone(TIME_ZONE)) as ArrayRef
             }
             _ => Arc::clone(column),
         });
@@ -390,9 +390,9 @@ mod tests {
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mut source = open_source(schema, &options.into(), &context)?;
         let split = source.discover()?.splits.remove(0);
-        let mut intake = ReadResult::default();
-        source.open(&split, None)?.read(10, &mut intake)?;
-        Ok(intake.batches.remove(0))
+        let mut result = ReadResult::default();
+        source.open(&split, None)?.read(10, &mut result)?;
+        Ok(result.batches.remove(0))
     }
 
     /// A file with the columns `At` (INT96, as Spark and Hive write it) and `n`.
@@ -421,7 +421,7 @@ mod tests {
 
     #[test]
     fn columns_that_are_not_there_or_of_another_kind_are_told() {
-        for (columns, why) in [
+        for (columns, reason) in [
             (
                 &[("id", DataType::Int64)][..],
                 r#"expected the columns "id", found "At", "n""#,
@@ -434,7 +434,7 @@ mod tests {
             let error = read(&old_times(), &schema(columns)).unwrap_err();
             assert!(matches!(error, ConnectError::Hopeless { .. }), "{error}");
             assert!(
-                proffer_errors::with_causes(&error).ends_with(why),
+                proffer_errors::with_causes(&error).ends_with(reason),
                 "{}",
                 proffer_errors::with_causes(&error)
             );

@@ -31,9 +31,9 @@ impl Footer {
     pub(super) fn read(file: &File) -> Result<Footer> {
         let mut bytes = footer_bytes(file)?;
         let metadata = ParquetMetaDataReader::decode_metadata(&bytes).or_else(|error| {
-            let repaired = Thrift {
+            let repaired = FooterRepair {
                 bytes: &mut bytes,
-                at: 0,
+                offset: 0,
             }
             .skip_struct(&mut Vec::new());
             let decoded = repaired.and_then(|()| ParquetMetaDataReader::decode_metadata(&bytes).ok());
@@ -56,7 +56,7 @@ impl Footer {
     }
 
     /// Returns true if the writer annotates strings. Old versions of Impala and Hive write them as plain bytes.
-    pub(super) fn marks_text(&self) -> bool {
+    pub(super) fn annotates_strings(&self) -> bool {
         let mut pairs = self.metadata.file_metadata().key_value_metadata().into_iter().flatten();
         let mut leaves = self.descriptor.columns().iter();
         pairs.any(|pair| pair.key == parquet::arrow::ARROW_SCHEMA_META_KEY)
@@ -125,9 +125,9 @@ fn annotate_leaf(field: &FieldRef, leaf: &ColumnDescPtr) -> FieldRef {
     };
     let field = field.as_ref().clone().with_data_type(data_type.clone());
     Arc::new(match (leaf.logical_type_ref(), leaf.converted_type()) {
-        (Some(LogicalType::Uuid), _) => LogicalText::Uuid.mark(field),
-        (Some(LogicalType::Enum), _) | (_, ConvertedType::ENUM) => LogicalText::Enum.mark(field),
-        (_, ConvertedType::INTERVAL) => LogicalText::Interval.mark(field),
+        (Some(LogicalType::Uuid), _) => LogicalText::Uuid.annotate_field(field),
+        (Some(LogicalType::Enum), _) | (_, ConvertedType::ENUM) => LogicalText::Enum.annotate_field(field),
+        (_, ConvertedType::INTERVAL) => LogicalText::Interval.annotate_field(field),
         _ => field,
     })
 }
@@ -136,20 +136,20 @@ fn annotate_leaf(field: &FieldRef, leaf: &ColumnDescPtr) -> FieldRef {
 ///
 /// Some writers put a list into field 15 of `ColumnMetaData`, which later became the number `bloom_filter_length`. Thrift's own
 /// readers skip a field of the wrong type; the `parquet` crate does so only for an unknown id, which the walk gives it.
-struct Thrift<'a> {
+struct FooterRepair<'a> {
     bytes: &'a mut [u8],
-    at: usize,
+    offset: usize,
 }
 
-impl Thrift<'_> {
+impl FooterRepair<'_> {
     /// `FileMetaData.row_groups`, `RowGroup.columns`, `ColumnChunk.meta_data`, `ColumnMetaData.bloom_filter_length`.
     const REUSED_FIELD: [u64; 4] = [4, 1, 3, 15];
     const DEPTH_MAX: usize = 32;
     const I32: u8 = 5;
 
     fn byte(&mut self) -> Option<u8> {
-        self.at += 1;
-        self.bytes.get(self.at - 1).copied()
+        self.offset += 1;
+        self.bytes.get(self.offset - 1).copied()
     }
 
     fn varint(&mut self) -> Option<u64> {
@@ -165,8 +165,8 @@ impl Thrift<'_> {
     }
 
     fn skip_bytes(&mut self, count: u64) -> Option<()> {
-        let end = self.at.checked_add(usize::try_from(count).ok()?)?;
-        (end <= self.bytes.len()).then(|| self.at = end)
+        let end = self.offset.checked_add(usize::try_from(count).ok()?)?;
+        (end <= self.bytes.len()).then(|| self.offset = end)
     }
 
     /// `path` has the ids of the enclosing fields.
@@ -182,7 +182,7 @@ impl Thrift<'_> {
             };
             path.push(id);
             if *path == Self::REUSED_FIELD && kind != Self::I32 && delta > 0 {
-                self.bytes[self.at - 1] |= 0xf0;
+                self.bytes[self.offset - 1] |= 0xf0;
             }
             // A boolean field has its value in the header.
             if kind > 2 {
@@ -223,9 +223,9 @@ mod tests {
     proptest! {
         #[test]
         fn no_footer_stops_the_walk(mut bytes in prop::collection::vec(prop_oneof![Just(0x1c), Just(0x19), any::<u8>()], 0..200)) {
-            let mut walk = Thrift { bytes: &mut bytes, at: 0 };
+            let mut walk = FooterRepair { bytes: &mut bytes, offset: 0 };
             let ended = walk.skip_struct(&mut Vec::new());
-            prop_assert!(ended.is_none() || walk.bytes[walk.at - 1] == 0);
+            prop_assert!(ended.is_none() || walk.bytes[walk.offset - 1] == 0);
         }
     }
 }

@@ -29,7 +29,7 @@ impl RowGroups for Pages {
     }
 
     fn column_chunks(&self, column: usize) -> Result<Box<dyn PageIterator>> {
-        Ok(Box::new(Chunks {
+        Ok(Box::new(ColumnChunks {
             file: Arc::clone(&self.file),
             metadata: Arc::clone(&self.metadata),
             column,
@@ -47,14 +47,14 @@ impl RowGroups for Pages {
 }
 
 /// The chunks of one column, one for each row group.
-struct Chunks {
+struct ColumnChunks {
     file: Arc<File>,
     metadata: Arc<ParquetMetaData>,
     column: usize,
     groups: Range<usize>,
 }
 
-impl Chunks {
+impl ColumnChunks {
     fn open(&self, group: usize) -> Result<Box<dyn PageReader>> {
         let group = self.metadata.row_group(group);
         let (chunk, rows) = (group.column(self.column), group.num_rows() as usize);
@@ -69,11 +69,11 @@ impl Chunks {
         // Declare the chunk uncompressed, to get its raw pages.
         let chunk = chunk.set_compression(Compression::UNCOMPRESSED);
         let compressed = SerializedPageReader::new(file, &chunk.build()?, rows, None)?;
-        Ok(Box::new(Zstandard(compressed)))
+        Ok(Box::new(ZstdPageReader(compressed)))
     }
 }
 
-impl Iterator for Chunks {
+impl Iterator for ColumnChunks {
     type Item = Result<Box<dyn PageReader>>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -81,12 +81,12 @@ impl Iterator for Chunks {
     }
 }
 
-impl PageIterator for Chunks {}
+impl PageIterator for ColumnChunks {}
 
 /// Decompresses Zstandard pages.
-struct Zstandard(SerializedPageReader<File>);
+struct ZstdPageReader(SerializedPageReader<File>);
 
-impl Iterator for Zstandard {
+impl Iterator for ZstdPageReader {
     type Item = Result<Page>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -94,7 +94,7 @@ impl Iterator for Zstandard {
     }
 }
 
-impl PageReader for Zstandard {
+impl PageReader for ZstdPageReader {
     fn get_next_page(&mut self) -> Result<Option<Page>> {
         self.0.get_next_page()?.map(decompress).transpose()
     }
@@ -121,7 +121,7 @@ impl PageReader for Zstandard {
 }
 
 fn decompress(mut page: Page) -> Result<Page> {
-    let (bytes, plain) = match &mut page {
+    let (bytes, levels) = match &mut page {
         Page::DataPageV2 {
             is_compressed: false, ..
         } => return Ok(page),
@@ -134,17 +134,17 @@ fn decompress(mut page: Page) -> Result<Page> {
         } => (buf, *def_levels_byte_len as usize + *rep_levels_byte_len as usize),
         Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. } => (buf, 0),
     };
-    let damaged =
+    let corrupt =
         |error: &dyn std::fmt::Display| ParquetError::General(format!("failed to decompress a page: {error}"));
-    let (plain, compressed) = bytes
-        .split_at_checked(plain)
-        .ok_or_else(|| damaged(&"the page is truncated"))?;
-    let mut unpacked = plain.to_vec();
+    let (levels, compressed) = bytes
+        .split_at_checked(levels)
+        .ok_or_else(|| corrupt(&"the page is truncated"))?;
+    let mut decompressed = levels.to_vec();
     if !compressed.is_empty() {
-        let decoder = StreamingDecoder::new(compressed).map_err(|error| damaged(&error))?;
-        let read = decoder.take(PAGE_BYTES_MAX).read_to_end(&mut unpacked);
-        read.map_err(|error| damaged(&error))?;
+        let decoder = StreamingDecoder::new(compressed).map_err(|error| corrupt(&error))?;
+        let read = decoder.take(PAGE_BYTES_MAX).read_to_end(&mut decompressed);
+        read.map_err(|error| corrupt(&error))?;
     }
-    *bytes = unpacked.into();
+    *bytes = decompressed.into();
     Ok(page)
 }

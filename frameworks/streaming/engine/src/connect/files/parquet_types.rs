@@ -23,12 +23,12 @@ pub(super) enum LogicalText {
 impl LogicalText {
     const KEY: &str = "proffer.logical_type";
 
-    pub(super) fn mark(self, field: Field) -> Field {
+    pub(super) fn annotate_field(self, field: Field) -> Field {
         let pair = (LogicalText::KEY.to_owned(), format!("{self:?}"));
         field.with_metadata(std::collections::HashMap::from([pair]))
     }
 
-    fn of(field: &Field) -> Option<LogicalText> {
+    fn from_field(field: &Field) -> Option<LogicalText> {
         let name = field.metadata().get(LogicalText::KEY)?;
         let all = [LogicalText::Uuid, LogicalText::Enum, LogicalText::Interval];
         all.into_iter().find(|logical| format!("{logical:?}") == *name)
@@ -39,7 +39,7 @@ impl LogicalText {
 pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     let inner = |field: &Field, name: &str| Field::new(name, sql_type(field, bytes), true);
     match field.data_type() {
-        _ if LogicalText::of(field).is_some() => DataType::Utf8,
+        _ if LogicalText::from_field(field).is_some() => DataType::Utf8,
         DataType::Boolean => DataType::Boolean,
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => DataType::Int32,
         DataType::Int64 | DataType::UInt32 => DataType::Int64,
@@ -60,37 +60,37 @@ pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     }
 }
 
-/// Converts a column that was decoded as `found`. Rows with a value that does not fit are appended to `failed`.
+/// Converts a column that was decoded as `actual`. Rows with a value that does not fit are appended to `failed`.
 ///
 /// # Errors
 /// If the types are incompatible, regardless of the values.
 pub(super) fn convert(
     array: &ArrayRef,
-    found: &Field,
-    wanted: &DataType,
+    actual: &Field,
+    target: &DataType,
     failed: &mut Vec<usize>,
 ) -> Result<ArrayRef, ArrowError> {
-    match (found.data_type(), wanted) {
-        (DataType::Null, _) => Ok(new_null_array(wanted, array.len())),
-        (DataType::List(item), DataType::List(wanted)) => {
+    match (actual.data_type(), target) {
+        (DataType::Null, _) => Ok(new_null_array(target, array.len())),
+        (DataType::List(item), DataType::List(target)) => {
             let list = array.as_list::<i32>();
-            let values = within(list.offsets(), failed, |failed| {
-                convert(list.values(), item, wanted.data_type(), failed)
+            let values = convert_elements(list.offsets(), failed, |failed| {
+                convert(list.values(), item, target.data_type(), failed)
             })?;
             let list = ListArray::try_new(
-                Arc::clone(wanted),
+                Arc::clone(target),
                 list.offsets().clone(),
                 values,
                 list.nulls().cloned(),
             );
             Ok(Arc::new(list?))
         }
-        (DataType::Struct(found), DataType::Struct(wanted)) => row(array.as_struct(), found, wanted, failed),
+        (DataType::Struct(actual), DataType::Struct(target)) => row(array.as_struct(), actual, target, failed),
         (DataType::List(_) | DataType::Struct(_) | DataType::Map(..), DataType::Utf8) => {
-            Ok(Arc::new(json(array, found, failed)?))
+            Ok(Arc::new(json(array, actual, failed)?))
         }
         _ => {
-            let converted = scalar(array, found, wanted)?;
+            let converted = convert_scalar(array, actual, target)?;
             if converted.null_count() > array.null_count() {
                 failed.extend((0..array.len()).filter(|row| converted.is_null(*row) && array.is_valid(*row)));
             }
@@ -100,7 +100,11 @@ pub(super) fn convert(
 }
 
 /// Converts the elements of lists or maps, and appends the rows of those that fail to `failed`.
-fn within<T>(offsets: &OffsetBuffer<i32>, failed: &mut Vec<usize>, convert: impl FnOnce(&mut Vec<usize>) -> T) -> T {
+fn convert_elements<T>(
+    offsets: &OffsetBuffer<i32>,
+    failed: &mut Vec<usize>,
+    convert: impl FnOnce(&mut Vec<usize>) -> T,
+) -> T {
     let mut elements = Vec::new();
     let converted = convert(&mut elements);
     let row = |element: usize| {
@@ -113,31 +117,31 @@ fn within<T>(offsets: &OffsetBuffer<i32>, failed: &mut Vec<usize>, convert: impl
 }
 
 /// Converts a struct. Fields are matched by name or, if no name matches and their numbers are equal, by position.
-fn row(array: &StructArray, found: &Fields, wanted: &Fields, failed: &mut Vec<usize>) -> Result<ArrayRef, ArrowError> {
+fn row(array: &StructArray, actual: &Fields, target: &Fields, failed: &mut Vec<usize>) -> Result<ArrayRef, ArrowError> {
     let position = |name: &str| {
-        let exact = found.iter().position(|field| field.name() == name);
-        exact.or_else(|| found.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
+        let exact = actual.iter().position(|field| field.name() == name);
+        exact.or_else(|| actual.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
     };
-    let mut positions: Vec<_> = wanted.iter().map(|field| position(field.name())).collect();
+    let mut positions: Vec<_> = target.iter().map(|field| position(field.name())).collect();
     if positions.iter().all(Option::is_none) {
-        if found.len() != wanted.len() {
+        if actual.len() != target.len() {
             return Err(ArrowError::CastError(
-                "no field of the struct matches by name".to_owned(),
+                "no field of the Parquet struct has the name of a field of the declared ROW".to_owned(),
             ));
         }
-        positions = (0..found.len()).map(Some).collect();
+        positions = (0..actual.len()).map(Some).collect();
     }
-    let columns = wanted.iter().zip(positions).map(|(field, position)| match position {
-        Some(position) => convert(array.column(position), &found[position], field.data_type(), failed),
+    let columns = target.iter().zip(positions).map(|(field, position)| match position {
+        Some(position) => convert(array.column(position), &actual[position], field.data_type(), failed),
         None => Ok(new_null_array(field.data_type(), array.len())),
     });
     let columns = columns.collect::<Result<_, _>>()?;
-    let row = StructArray::try_new_with_length(wanted.clone(), columns, array.nulls().cloned(), array.len());
+    let row = StructArray::try_new_with_length(target.clone(), columns, array.nulls().cloned(), array.len());
     Ok(Arc::new(row?))
 }
 
 /// Converts scalars. Values that do not fit become NULL.
-fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef, ArrowError> {
+fn convert_scalar(array: &ArrayRef, actual: &Field, target: &DataType) -> Result<ArrayRef, ArrowError> {
     let texts = |text: fn(&[u8]) -> Option<String>| {
         let values = array.as_fixed_size_binary_opt().into_iter().flatten();
         Arc::new(values.map(|value| text(value?)).collect::<StringArray>()) as ArrayRef
@@ -149,20 +153,20 @@ fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef
             number.div_euclid(per_ms)
         })))
     };
-    match (array.data_type(), LogicalText::of(found), wanted) {
-        (found, _, wanted) if found == wanted => Ok(Arc::clone(array)),
+    match (array.data_type(), LogicalText::from_field(actual), target) {
+        (actual, _, target) if actual == target => Ok(Arc::clone(array)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Uuid), DataType::Utf8) => Ok(texts(uuid)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Interval), DataType::Utf8) => Ok(texts(interval)),
-        (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, wanted),
+        (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, target),
         // A cast would round times before 1970 up.
         (DataType::Timestamp(TimeUnit::Microsecond, _), _, &EVENT_TIME) => milliseconds(1_000),
         (DataType::Timestamp(TimeUnit::Nanosecond, _), _, &EVENT_TIME) => milliseconds(1_000_000),
         // The values are UTC, regardless of the zone annotation.
-        (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, wanted),
+        (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, target),
         (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(
-            nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), wanted),
+            nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), target),
         ),
-        _ => cast(array, wanted),
+        _ => cast(array, target),
     }
 }
 
@@ -180,7 +184,7 @@ fn interval(bytes: &[u8]) -> Option<String> {
 }
 
 /// Formats values as JSON. A map becomes an object.
-fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
+fn json(array: &ArrayRef, actual: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
     let value = |values: &StringArray, index| {
         if values.is_valid(index) {
             values.value(index)
@@ -199,10 +203,10 @@ fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<Stri
         let elements = offsets[row] as usize..offsets[row + 1] as usize;
         elements.map(element).collect::<Vec<_>>().join(",")
     };
-    Ok(match found.data_type() {
+    Ok(match actual.data_type() {
         DataType::List(item) => {
             let list = array.as_list::<i32>();
-            let values = within(list.offsets(), failed, |failed| json(list.values(), item, failed))?;
+            let values = convert_elements(list.offsets(), failed, |failed| json(list.values(), item, failed))?;
             texts(&|row| format!("[{}]", joined(list.offsets(), row, &|index| value(&values, index))))
         }
         DataType::Struct(fields) => {
@@ -216,18 +220,20 @@ fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<Stri
         }
         DataType::Map(entries, _) => {
             let (map, DataType::Struct(fields)) = (array.as_map(), entries.data_type()) else {
-                return Err(ArrowError::CastError("the map has no entries".to_owned()));
+                return Err(ArrowError::CastError(
+                    "the Parquet map has no key and value fields".to_owned(),
+                ));
             };
-            let keys = within(map.offsets(), failed, |failed| {
+            let keys = convert_elements(map.offsets(), failed, |failed| {
                 convert(map.keys(), &fields[0], &DataType::Utf8, failed)
             })?;
-            let values = within(map.offsets(), failed, |failed| json(map.values(), &fields[1], failed))?;
+            let values = convert_elements(map.offsets(), failed, |failed| json(map.values(), &fields[1], failed))?;
             let entry = |index| member(keys.as_string::<i32>().value(index), value(&values, index));
             texts(&|row| format!("{{{}}}", joined(map.offsets(), row, &entry)))
         }
         _ => {
             // Each value is written as the only element of an array.
-            let values = convert(array, found, &sql_type(found, &DataType::Binary), failed)?;
+            let values = convert(array, actual, &sql_type(actual, &DataType::Binary), failed)?;
             let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
             let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
             let lists = nested_texts(&ListArray::try_new(item, offsets, values, None)?);

@@ -20,8 +20,8 @@ impl Partitions {
             return Ok(Partitions(Vec::new()));
         };
         let columns = names.split(',').map(str::trim).map(|name| {
-            let place = schema.fields().iter().position(|field| field.name() == name);
-            place.map(|place| (place, name.to_owned()))
+            let index = schema.fields().iter().position(|field| field.name() == name);
+            index.map(|index| (index, name.to_owned()))
         });
         let columns: Option<Vec<_>> = columns.collect();
         let names = || {

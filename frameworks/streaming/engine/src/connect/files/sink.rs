@@ -83,14 +83,14 @@ impl SinkConfig {
     pub(in crate::connect) fn open(self, context: &SinkContext) -> FileSink {
         let started = proffer_units::unix_time::now();
         let (job, uid) = job_id::split(&context.job);
-        let owner = format!("{}.{}.", sanitize(job), sanitize(&context.sink));
+        let name_prefix = format!("{}.{}.", sanitize(job), sanitize(&context.sink));
         let (extension, encoder) = match &self.content {
             Content::Lines(encoding) => (encoding.extension(), Some(encoding.encoder())),
             Content::Parquet(_) => ("parquet", None),
         };
         FileSink {
-            stem: format!("{owner}{}.{}", started.as_millis(), context.index),
-            owner,
+            stem: format!("{name_prefix}{}.{}", started.as_millis(), context.index),
+            name_prefix,
             uid: uid.map(|uid| format!(".{uid}")).unwrap_or_default(),
             extension,
             attempt: context.attempt,
@@ -130,7 +130,7 @@ fn sanitize(name: &str) -> String {
 pub(in crate::connect) struct FileSink {
     config: SinkConfig,
     /// The file name prefix of this job and sink.
-    owner: String,
+    name_prefix: String,
     /// A dot and the job's uid, or empty.
     uid: String,
     stem: String,
@@ -186,7 +186,7 @@ impl FileSink {
         let Some(staged) = self.open_files.get_mut(partition) else {
             return Err(ConnectError::gone("internal error: a partition has no open file"));
         };
-        let before = staged.bytes();
+        let previous_length = staged.bytes();
         if let Some(parquet) = &mut staged.parquet {
             parquet.write(batch)?;
         } else if let Some(encoder) = &mut self.encoder {
@@ -194,31 +194,35 @@ impl FileSink {
             encoder.encode(batch, &mut self.records);
             staged.append(self.records.bytes())?;
         }
-        Ok(before)
+        Ok(previous_length)
     }
 
-    /// Rolls the files that `which` selects.
-    fn finish(&mut self, which: impl Fn(&StagedFile) -> bool) {
-        let which = self.open_files.iter().filter(|(_, staged)| which(staged));
-        let which: Vec<_> = which.map(|(partition, _)| partition.clone()).collect();
-        let files = which.iter().filter_map(|partition| self.open_files.remove(partition));
+    /// Rolls the files that `should_roll` selects.
+    fn roll_files(&mut self, should_roll: impl Fn(&StagedFile) -> bool) {
+        let should_roll = self.open_files.iter().filter(|(_, staged)| should_roll(staged));
+        let should_roll: Vec<_> = should_roll.map(|(partition, _)| partition.clone()).collect();
+        let files = should_roll
+            .iter()
+            .filter_map(|partition| self.open_files.remove(partition));
         self.rolled.extend(files);
     }
 
     /// Rolls back a partly written batch.
-    fn undo(&mut self, written: &[(PathBuf, u64)]) -> Result<(), ConnectError> {
-        for (partition, before) in written {
+    fn roll_back(&mut self, written: &[(PathBuf, u64)]) -> Result<(), ConnectError> {
+        for (partition, previous_length) in written {
             if let Some(staged) = self.open_files.get_mut(partition) {
-                staged.truncate(*before)?;
+                staged.truncate(*previous_length)?;
             }
         }
         Ok(())
     }
 
     /// Returns true if `path` is a staged file of this sink from an earlier attempt.
-    fn is_left_over(&self, path: &Path) -> bool {
+    fn is_stale_staged_file(&self, path: &Path) -> bool {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let rest = name.strip_prefix('.').and_then(|name| name.strip_prefix(&*self.owner));
+        let rest = name
+            .strip_prefix('.')
+            .and_then(|name| name.strip_prefix(&*self.name_prefix));
         // The uid follows STARTED.INDEX.NUMBER. For a job without a uid, that field is the extension.
         let field = rest
             .and_then(|rest| rest.split('.').nth(3))
@@ -232,13 +236,13 @@ impl FileSink {
     }
 }
 
-fn files(directory: &Path, each: &mut dyn FnMut(&Path)) -> io::Result<()> {
+fn files(directory: &Path, visit: &mut dyn FnMut(&Path)) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            files(&entry.path(), each)?;
+            files(&entry.path(), visit)?;
         } else {
-            each(&entry.path());
+            visit(&entry.path());
         }
     }
     Ok(())
@@ -251,15 +255,15 @@ impl Sink for FileSink {
         let mut written = Vec::new();
         for (partition, rows) in parts {
             match self.append(&partition, &rows) {
-                Ok(before) => written.push((partition, before)),
+                Ok(previous_length) => written.push((partition, previous_length)),
                 Err(error) => {
-                    self.undo(&written)?;
+                    self.roll_back(&written)?;
                     return Err(error);
                 }
             }
         }
         let (roll_bytes, ended) = (self.config.roll_bytes, self.rolled.len());
-        self.finish(|staged| staged.bytes() >= roll_bytes);
+        self.roll_files(|staged| staged.bytes() >= roll_bytes);
         for staged in &mut self.rolled[ended..] {
             // The rows are accepted. A retriable failure to close is retried at the end of the epoch.
             if let Err(error @ ConnectError::Lost { .. }) = staged.close() {
@@ -285,7 +289,7 @@ impl Sink for FileSink {
             self.has_directory = true;
         }
         let (ended, roll_after) = (self.ended, self.config.roll_after);
-        self.finish(|staged| ended || staged.since().elapsed() >= roll_after);
+        self.roll_files(|staged| ended || staged.since().elapsed() >= roll_after);
         if self.rolled.is_empty() && self.open_files.is_empty() {
             return Ok(None);
         }
@@ -304,9 +308,9 @@ impl Sink for FileSink {
         for entry in &entries {
             if attempt != self.attempt {
                 // The file's final length is that in the newest handle, which is known only after all were passed in.
-                let known = self.restored.entry(entry.hidden.clone());
-                known
-                    .and_modify(|known| known.join(entry))
+                let restored = self.restored.entry(entry.hidden.clone());
+                restored
+                    .and_modify(|restored| restored.join(entry))
                     .or_insert_with(|| entry.clone());
             } else if entry.whole {
                 entry.publish()?;
@@ -319,10 +323,10 @@ impl Sink for FileSink {
     fn sweep(&mut self) -> Result<(), ConnectError> {
         self.restored.values().try_for_each(HandleEntry::recover)?;
         self.restored.clear();
-        let mut left = Vec::new();
+        let mut stale_files = Vec::new();
         let listed = files(&self.config.directory, &mut |path| {
-            if self.is_left_over(path) {
-                left.push(path.to_owned());
+            if self.is_stale_staged_file(path) {
+                stale_files.push(path.to_owned());
             }
         });
         match listed {
@@ -332,7 +336,7 @@ impl Sink for FileSink {
             }
             _ => {}
         }
-        for path in left {
+        for path in stale_files {
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error("remove", &path, error)),
                 _ => {}

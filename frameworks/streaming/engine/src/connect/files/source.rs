@@ -17,7 +17,7 @@ use super::compressed::{Classification, CompressedLogs, is_gzip};
 use super::copytruncate::CopyTracker;
 use super::file_id::FileId;
 use super::glob::{GlobMatches, Pattern};
-use super::lines::{FileLines, fingerprint_of};
+use super::lines::{FileLines, stored_fingerprint};
 use super::parquet::{self, ParquetRows};
 use super::source_file::SourceFile;
 use crate::connect::{ConnectError, Discovered, OptionError, Options, Outlook, Progress, ReadResult, Source, Split};
@@ -133,10 +133,10 @@ impl Source for FileSource {
         self.begun = splits.iter().map(|split| (*split).to_owned()).collect();
     }
 
-    fn read_before(&mut self, positions: &[(&str, &[u8])]) {
+    fn restore_fingerprints(&mut self, positions: &[(&str, &[u8])]) {
         let read = positions.iter();
-        let read = read.map(|(split, position)| ((*split).to_owned(), fingerprint_of(position)));
-        self.copies.read_before(read.collect());
+        let read = read.map(|(split, position)| ((*split).to_owned(), stored_fingerprint(position)));
+        self.copies.restore_fingerprints(read.collect());
         self.arrivals
             .restore(positions.iter().map(|(split, _)| (*split).to_owned()).collect());
     }

@@ -55,7 +55,7 @@ impl Reader {
             .iter()
             .map(|(split, position)| (&**split, &**position))
             .collect();
-        source.read_before(&read);
+        source.restore_fingerprints(&read);
         Reader {
             source,
             splits: BTreeMap::new(),
