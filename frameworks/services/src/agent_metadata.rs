@@ -19,7 +19,7 @@ pub type AgentsById = BTreeMap<String, AgentMetadata>;
 
 impl AgentMetadata {
     pub fn from_offer(offer: &Offer) -> Self {
-        let text = |attribute: &Attribute| Some((attribute.name.clone(), text_of(attribute)?));
+        let text = |attribute: &Attribute| Some((attribute.name.clone(), attribute_text(attribute)?));
         let mut attributes: BTreeMap<_, _> = offer.attributes.iter().filter_map(text).collect();
         if let Some(domain) = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
             attributes.insert("@region".to_owned(), domain.region.name.clone());
@@ -45,8 +45,8 @@ impl AgentMetadata {
 
     /// Updates the host name and attributes from `agents`. Returns true if they changed.
     pub(crate) fn refresh(&mut self, agents: &AgentsById) -> bool {
-        let present = agents.get(&self.agent_id).filter(|present| *present != self);
-        present.map(|present| self.clone_from(present)).is_some()
+        let latest = agents.get(&self.agent_id).filter(|latest| *latest != self);
+        latest.map(|latest| self.clone_from(latest)).is_some()
     }
 
     /// The value of an attribute, or of `hostname`, `@agent`, `@region`, `@zone`.
@@ -68,7 +68,7 @@ pub struct PortAssignment {
     pub port: u16,
 }
 
-fn text_of(attribute: &Attribute) -> Option<String> {
+fn attribute_text(attribute: &Attribute) -> Option<String> {
     let number = || attribute.scalar.as_ref().map(|scalar| scalar.value.to_string());
     attribute.text.as_ref().map(|text| text.value.clone()).or_else(number)
 }

@@ -96,7 +96,7 @@ pub struct Update {
     pub state: UpdateState,
     /// The number of instances with an older version.
     pub outdated: u32,
-    /// How long the version must stay ready. Set until it has passed this observation period.
+    /// The time for which the version must stay ready. Set until it has passed this observation period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_ms: Option<Millis>,
     /// The Unix time in milliseconds at which the observation ends, if an instance stays ready.
@@ -243,10 +243,10 @@ impl Catalogue {
                         service: id.clone(),
                         index: *index,
                     };
-                    instance(&id, service, slot, plan.volume_sets().of(&id))
+                    instance_status(&id, service, slot, plan.volume_sets().of(&id))
                 })
                 .collect();
-            let kept = plan
+            let unused_sets = plan
                 .volume_sets()
                 .of_service(id)
                 .filter(|volume_set| !service.slots.contains_key(&volume_set.instance.index));
@@ -268,13 +268,13 @@ impl Catalogue {
                     .get(id)
                     .map(|versions| versions.claimed.clone())
                     .unwrap_or_default(),
-                update: update(service),
+                update: update_status(service),
                 ready: service.serving(),
                 removed: service.removed,
                 running: u32::try_from(running).unwrap_or(u32::MAX),
                 restarts: service.restarts,
                 instances,
-                kept_volumes: kept.map(kept_volumes).collect(),
+                kept_volumes: unused_sets.map(volume_location).collect(),
             };
             (id.clone(), status)
         });
@@ -300,7 +300,7 @@ impl Catalogue {
         let instances = self
             .services
             .iter()
-            .flat_map(|(id, service)| service.ready().map(move |one| (id, one)));
+            .flat_map(|(id, service)| service.ready().map(move |instance| (id, instance)));
         let endpoints = instances.flat_map(|(id, instance)| {
             instance.ports.iter().map(move |port| Endpoint {
                 service: id.clone(),
@@ -350,14 +350,14 @@ impl ServiceStatus {
 
     /// Returns true if exactly the desired number of instances run, all at the desired version.
     pub fn is_settled(&self) -> bool {
-        let wanted = if self.removed { 0 } else { self.spec.instances };
-        let current =
+        let desired = if self.removed { 0 } else { self.spec.instances };
+        let is_current =
             |instance: &Instance| instance.state == State::Running && instance.version == Some(self.instance_version);
-        self.running == wanted && self.instances.iter().all(current)
+        self.running == desired && self.instances.iter().all(is_current)
     }
 }
 
-fn update(service: &Service) -> Update {
+fn update_status(service: &Service) -> Update {
     let (state, reason) = match &service.rollout.state {
         RolloutState::Rolling { .. } => (UpdateState::Rolling, None),
         RolloutState::Done => (UpdateState::Done, None),
@@ -375,7 +375,7 @@ fn update(service: &Service) -> Update {
     }
 }
 
-fn kept_volumes(volume_set: &VolumeSet) -> VolumeLocation {
+fn volume_location(volume_set: &VolumeSet) -> VolumeLocation {
     VolumeLocation {
         index: volume_set.instance.index,
         agent_id: volume_set.machine.agent_id.clone(),
@@ -384,7 +384,7 @@ fn kept_volumes(volume_set: &VolumeSet) -> VolumeLocation {
     }
 }
 
-fn instance(id: &InstanceId, service: &Service, slot: &Slot, volume_set: Option<&VolumeSet>) -> Instance {
+fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: Option<&VolumeSet>) -> Instance {
     let (state, running_since_ms, due_ms) = match slot.phase {
         Phase::Missing { due } => (State::Missing, None, Some(due)),
         Phase::Starting => (State::Starting, None, None),
@@ -415,13 +415,13 @@ fn instance(id: &InstanceId, service: &Service, slot: &Slot, volume_set: Option<
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
         waits_for: None,
         sidecars: task.map(|task| sidecars(slot, task)).unwrap_or_default(),
-        volumes: volume_set.map(kept_volumes),
+        volumes: volume_set.map(volume_location),
     }
 }
 
 fn sidecars(slot: &Slot, task: &Launch) -> Vec<SidecarStatus> {
-    let all = task.sidecars.iter().map(|beside| {
-        let task_id = beside.task_id(&task.task_id);
+    let all = task.sidecars.iter().map(|sidecar| {
+        let task_id = sidecar.task_id(&task.task_id);
         let state = match slot.members.reported(&task_id) {
             Some(state) if state.is_over() => State::Missing,
             _ if slot.is_ending() => State::Ending,
@@ -430,7 +430,7 @@ fn sidecars(slot: &Slot, task: &Launch) -> Vec<SidecarStatus> {
             _ => State::Starting,
         };
         SidecarStatus {
-            name: beside.name.clone(),
+            name: sidecar.name.clone(),
             task_id,
             state,
         }

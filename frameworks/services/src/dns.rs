@@ -39,13 +39,13 @@ impl DnsConfig {
 
     /// Builds the zone for a scheduler with the default `role`, whose server listens at `listen`.
     pub(crate) fn zone(&self, role: &str, listen: IpAddr) -> Result<Zone, Rejection> {
-        Zone::new(&self.domain, role, self.ttl_seconds, own_addresses(listen))
+        Zone::new(&self.domain, role, self.ttl_seconds, server_addresses(listen))
     }
 }
 
 /// The addresses for the server's own `ns` record. For a wildcard address, these are the host's default source
 /// addresses.
-fn own_addresses(listen: IpAddr) -> Vec<IpAddr> {
+fn server_addresses(listen: IpAddr) -> Vec<IpAddr> {
     if !listen.is_unspecified() {
         return vec![listen];
     }

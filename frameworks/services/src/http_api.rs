@@ -68,8 +68,8 @@ impl FromRequestParts<Remote> for Authorized {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, remote: &Remote) -> Result<Self, Infallible> {
-        let asker = Caller::from_request_parts(parts, remote).await?;
-        Ok(Self(remote.on_behalf_of(asker)))
+        let caller = Caller::from_request_parts(parts, remote).await?;
+        Ok(Self(remote.on_behalf_of(caller)))
     }
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn router(remote: Remote) -> Router {
 async fn reject_cross_site(request: Request, next: Next) -> Response {
     match check_page(&request, &Hosts::default()) {
         Ok(()) => next.run(request).await,
-        Err(refusal) => (refusal.status, Json(json!({ "error": refusal.text }))).into_response(),
+        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
     }
 }
 
@@ -109,7 +109,7 @@ async fn services(Authorized(remote): Authorized) -> Response {
 }
 
 async fn service(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
-    match remote.explained(&id).await {
+    match remote.status_with_reasons(&id).await {
         Some(service) => Json(service).into_response(),
         None => not_found(&id, &remote.catalogue()),
     }
@@ -129,22 +129,22 @@ impl<S: Send + Sync> FromRequestParts<S> for ChangeParams {
     type Rejection = QueryRejection;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, QueryRejection> {
-        let Query(mut terms) = Query::<Self>::from_request_parts(parts, state).await?;
-        let asker = parts.extensions.get::<Caller>().and_then(Caller::name);
-        terms.by = asker.map(str::to_owned).or(terms.by);
-        Ok(terms)
+        let Query(mut params) = Query::<Self>::from_request_parts(parts, state).await?;
+        let caller = parts.extensions.get::<Caller>().and_then(Caller::name);
+        params.by = caller.map(str::to_owned).or(params.by);
+        Ok(params)
     }
 }
 
-async fn put(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams, body: Bytes) -> Response {
-    match read(&id, &body) {
-        Ok(spec) => change(&remote, &id, Change::Spec(Box::new(spec)), terms).await,
+async fn put(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams, body: Bytes) -> Response {
+    match parse_spec(&id, &body) {
+        Ok(spec) => change(&remote, &id, Change::Spec(Box::new(spec)), params).await,
         Err(rejection) => rejected(&rejection),
     }
 }
 
 async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Bytes) -> Response {
-    let spec = match read(&id, &body) {
+    let spec = match parse_spec(&id, &body) {
         Ok(spec) => spec,
         Err(rejection) => return rejected(&rejection),
     };
@@ -154,34 +154,34 @@ async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Byte
     }
 }
 
-async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams, body: Bytes) -> Response {
+async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams, body: Bytes) -> Response {
     let accepted = "{\"instances\": N} with N from 0 to 100000";
-    match number(&body, "instances", accepted) {
+    match parse_number(&body, "instances", accepted) {
         Ok(Some(instances)) => {
             let instances = u32::try_from(instances).unwrap_or(u32::MAX);
-            change(&remote, &id, Change::Scale(instances), terms).await
+            change(&remote, &id, Change::Scale(instances), params).await
         }
         Ok(None) => rejected(&Rejection::new("instances", "is missing", accepted)),
         Err(rejection) => rejected(&rejection),
     }
 }
 
-async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams) -> Response {
-    change(&remote, &id, Change::Restart, terms).await
+async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams) -> Response {
+    change(&remote, &id, Change::Restart, params).await
 }
 
 async fn rollback(
     Authorized(remote): Authorized,
     Path(id): Path<String>,
-    terms: ChangeParams,
+    params: ChangeParams,
     body: Bytes,
 ) -> Response {
-    match number(
+    match parse_number(
         &body,
         "version",
         "{\"version\": N}, or an empty body for the previous version",
     ) {
-        Ok(version) => change(&remote, &id, Change::Rollback(version), terms).await,
+        Ok(version) => change(&remote, &id, Change::Rollback(version), params).await,
         Err(rejection) => rejected(&rejection),
     }
 }
@@ -194,9 +194,9 @@ async fn versions(Authorized(remote): Authorized, Path(id): Path<String>) -> Res
     }
 }
 
-async fn change(remote: &Remote, id: &str, change: Change, terms: ChangeParams) -> Response {
-    let author = terms.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect());
-    match remote.change_by(author, id, change, terms.version).await {
+async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams) -> Response {
+    let author = params.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect());
+    match remote.change_by(author, id, change, params.version).await {
         Ok(accepted) if accepted.created => (StatusCode::CREATED, Json(accepted)).into_response(),
         Ok(accepted) => Json(accepted).into_response(),
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
@@ -205,7 +205,7 @@ async fn change(remote: &Remote, id: &str, change: Change, terms: ChangeParams) 
 }
 
 /// Parses a JSON object with a single number. Returns `None` for an empty body.
-fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>, Rejection> {
+fn parse_number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>, Rejection> {
     if body.is_empty() {
         return Ok(None);
     }
@@ -216,14 +216,14 @@ fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>
         serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not JSON ({error})"), accepted))?;
     let fields = value.as_object();
     let fields = fields.ok_or_else(|| Rejection::new("", "is not a JSON object", accepted))?;
-    if let Some(other) = fields.keys().find(|known| known.as_str() != name) {
+    if let Some(other) = fields.keys().find(|key| key.as_str() != name) {
         return Err(Rejection::new(other, "is an unknown field", accepted));
     }
-    let number = fields.get(name).map(|value| {
+    let parse_number = fields.get(name).map(|value| {
         let problem = || Rejection::new(name, format!("is {value}"), accepted);
         value.as_u64().ok_or_else(problem)
     });
-    number.transpose()
+    parse_number.transpose()
 }
 
 async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
@@ -244,9 +244,9 @@ struct EndpointsQuery {
     service: Option<String>,
 }
 
-async fn endpoints(Authorized(remote): Authorized, Query(wanted): Query<EndpointsQuery>) -> Response {
+async fn endpoints(Authorized(remote): Authorized, Query(query): Query<EndpointsQuery>) -> Response {
     let mut endpoints = remote.catalogue().endpoints();
-    if let Some(service) = wanted.service {
+    if let Some(service) = query.service {
         endpoints.retain(|endpoint| endpoint.service == service);
     }
     Json(endpoints).into_response()
@@ -262,7 +262,7 @@ async fn health(Authorized(remote): Authorized) -> Response {
     (status, Json(json!({ "connected": connected }))).into_response()
 }
 
-fn read(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
+fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
     if body.len() > BODY_BYTES_MAX {
         let problem = format!("has {} bytes", body.len());
         return Err(Rejection::new("", problem, format!("up to {BODY_BYTES_MAX}")));
@@ -281,8 +281,8 @@ fn read(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
 }
 
 fn not_found(id: &str, catalogue: &Catalogue) -> Response {
-    let known: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
-    let error = format!("no service `{id}`; existing services: {}", known.join(", "));
+    let existing: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
+    let error = format!("no service `{id}`; existing services: {}", existing.join(", "));
     (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "id" }))).into_response()
 }
 

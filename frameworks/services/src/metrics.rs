@@ -8,7 +8,7 @@ use crate::catalogue::{Catalogue, ServiceStatus, UpdateState};
 const SERVICES_MAX: usize = 1000;
 
 /// The label value for the sum of the remaining services.
-const OTHERS: &str = "other services";
+const OVERFLOW_LABEL: &str = "other services";
 
 /// Name, help text and value.
 type ServiceGauge = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
@@ -89,11 +89,11 @@ pub(crate) fn page(catalogue: &Catalogue) -> Page {
 
 /// The value for each service, by id.
 fn values(catalogue: &Catalogue, value: fn(&ServiceStatus) -> u64) -> impl Iterator<Item = (&str, u64)> {
-    let own = catalogue.services.iter().take(SERVICES_MAX);
-    let own = own.map(move |(id, service)| (id.as_str(), value(service)));
+    let labelled = catalogue.services.iter().take(SERVICES_MAX);
+    let labelled = labelled.map(move |(id, service)| (id.as_str(), value(service)));
     let others = catalogue.services.len() > SERVICES_MAX;
     let others = others.then(|| catalogue.services.values().skip(SERVICES_MAX).map(value).sum());
-    own.chain(others.map(|sum| (OTHERS, sum)))
+    labelled.chain(others.map(|sum| (OVERFLOW_LABEL, sum)))
 }
 
 #[cfg(test)]
@@ -150,13 +150,13 @@ mod tests {
     #[test]
     fn all_metrics_are_documented() {
         let page = page(&web(&[true]));
-        let own: String = proffer_http::metrics::table(page.as_str())
+        let labelled: String = proffer_http::metrics::table(page.as_str())
             .split_inclusive('\n')
             .filter(|row| !row.starts_with("| `process_"))
             .collect();
         let text = file("docs/metrics.md");
         let expected =
-            format!("<!-- table: services -->\n| metric | type | meaning |\n|---|---|---|\n{own}<!-- end -->");
+            format!("<!-- table: services -->\n| metric | type | meaning |\n|---|---|---|\n{labelled}<!-- end -->");
         assert!(
             text.contains(&expected),
             "docs/metrics.md has another table than:\n{expected}"

@@ -177,7 +177,7 @@ impl Remote {
     }
 
     /// Returns a service's status, with the reason for each instance that is not ready.
-    pub async fn explained(&self, id: &str) -> Option<ServiceStatus> {
+    pub async fn status_with_reasons(&self, id: &str) -> Option<ServiceStatus> {
         let catalogue = self.catalogue();
         let mut status = catalogue.services.get(id)?.clone();
         let now = unix_time::now();

@@ -102,9 +102,9 @@ impl Directory {
 
     /// Builds a directory from another scheduler's response with all instances.
     pub(crate) fn from_response(index: u64, services: BTreeMap<String, Entry>) -> Self {
-        let view = |wanted: fn(&InstanceEntry) -> bool| {
+        let view = |include: fn(&InstanceEntry) -> bool| {
             let entries = services.iter().map(|(id, entry)| {
-                let instances = entry.instances.iter().filter(|found| wanted(found));
+                let instances = entry.instances.iter().filter(|discovered| include(discovered));
                 let instances = instances.cloned().collect();
                 let entry = Entry {
                     instances,
@@ -120,7 +120,7 @@ impl Directory {
             }
         };
         Self {
-            ready: view(|found| found.ready),
+            ready: view(|instance| instance.ready),
             all: view(|_| true),
             index,
         }
@@ -129,11 +129,13 @@ impl Directory {
     /// Updates from the catalogue, omitting instances on hosts that are still being resolved. Returns true if anything
     /// changed.
     pub fn update(&mut self, catalogue: &Catalogue, addresses: &Addresses) -> bool {
-        let next = self.index + 1;
-        let ready = self.ready.update(next, catalogue, addresses, |instance| instance.ready);
-        let all = self.all.update(next, catalogue, addresses, |_| true);
+        let next_index = self.index + 1;
+        let ready = self
+            .ready
+            .update(next_index, catalogue, addresses, |instance| instance.ready);
+        let all = self.all.update(next_index, catalogue, addresses, |_| true);
         if ready || all {
-            self.index = next;
+            self.index = next_index;
         }
         ready || all
     }
@@ -142,33 +144,38 @@ impl Directory {
 impl View {
     fn update(
         &mut self,
-        next: u64,
+        next_index: u64,
         catalogue: &Catalogue,
         addresses: &Addresses,
-        wanted: impl Fn(&Instance) -> bool,
+        include: impl Fn(&Instance) -> bool,
     ) -> bool {
         let before = self.services.len();
         self.services.retain(|id, _| is_visible(catalogue, id));
         let mut changed = self.services.len() != before;
         if changed {
-            self.removed = next;
+            self.removed = next_index;
         }
         for (id, status) in &catalogue.services {
-            let found: Vec<_> = discoverable(status, addresses)
-                .filter(|(instance, _)| wanted(instance))
+            let discovered: Vec<_> = discoverable(status, addresses)
+                .filter(|(instance, _)| include(instance))
                 .collect();
-            if !is_visible(catalogue, id) || self.services.get(id).is_some_and(|entry| entry.matches(status, &found)) {
+            if !is_visible(catalogue, id)
+                || self
+                    .services
+                    .get(id)
+                    .is_some_and(|entry| entry.matches(status, &discovered))
+            {
                 continue;
             }
             changed = true;
             if self.services.get(id).is_some_and(|entry| entry.role != status.role) {
-                self.removed = next;
+                self.removed = next_index;
             }
             self.services
-                .insert(id.clone(), Arc::new(Entry::of(next, status, &found)));
+                .insert(id.clone(), Arc::new(Entry::new(next_index, status, &discovered)));
         }
         if changed {
-            self.index = next;
+            self.index = next_index;
             let roles: BTreeSet<&String> = self.services.values().map(|entry| &entry.role).collect();
             self.roles = roles.into_iter().cloned().collect();
         }
@@ -191,15 +198,15 @@ impl View {
     /// The index of the latest change to the given services, or to any service.
     pub fn index_of(&self, services: Option<&[String]>) -> u64 {
         let Some(services) = services else { return self.index };
-        let of_one = |id: &String| self.services.get(id).map_or(self.removed, |entry| entry.index);
-        services.iter().map(of_one).max().unwrap_or(self.index)
+        let service_index = |id: &String| self.services.get(id).map_or(self.removed, |entry| entry.index);
+        services.iter().map(service_index).max().unwrap_or(self.index)
     }
 
     /// Serializes the given services, or all.
     pub fn json(&self, services: Option<&[String]>) -> String {
         let mut text = format!("{{\"index\":{},\"services\":{{", self.index_of(services));
-        let wanted = |id: &String| services.is_none_or(|wanted| wanted.contains(id));
-        for (number, (id, entry)) in self.services.iter().filter(|(id, _)| wanted(id)).enumerate() {
+        let include = |id: &String| services.is_none_or(|include| include.contains(id));
+        for (number, (id, entry)) in self.services.iter().filter(|(id, _)| include(id)).enumerate() {
             // An id is a DNS label, so it needs no escaping.
             text.push_str(if number == 0 { "\"" } else { ",\"" });
             text.push_str(id);
@@ -212,7 +219,7 @@ impl View {
 }
 
 impl Entry {
-    fn of(index: u64, status: &ServiceStatus, found: &[(&Instance, &[IpAddr])]) -> Self {
+    fn new(index: u64, status: &ServiceStatus, discovered: &[(&Instance, &[IpAddr])]) -> Self {
         let entry = Self {
             index,
             created: status.created,
@@ -221,9 +228,9 @@ impl Entry {
             addresses: Vec::new(),
             labels: status.spec.labels.clone(),
             ports: status.spec.ports.iter().map(|port| port.name.clone()).collect(),
-            instances: found
+            instances: discovered
                 .iter()
-                .map(|(instance, known)| InstanceEntry::of(instance, known))
+                .map(|(instance, cached)| InstanceEntry::new(instance, cached))
                 .collect(),
             json: String::new(),
         };
@@ -235,7 +242,7 @@ impl Entry {
         let addresses: BTreeSet<IpAddr> = self
             .instances
             .iter()
-            .flat_map(|found| found.addresses.iter().copied())
+            .flat_map(|instance| instance.addresses.iter().copied())
             .collect();
         self.addresses = addresses.into_iter().collect();
         self.json = serde_json::to_string(&self).unwrap_or_default();
@@ -243,9 +250,9 @@ impl Entry {
     }
 
     /// Returns true if the entry is up to date. Runs at every catalogue change, so it does not allocate.
-    fn matches(&self, status: &ServiceStatus, found: &[(&Instance, &[IpAddr])]) -> bool {
+    fn matches(&self, status: &ServiceStatus, discovered: &[(&Instance, &[IpAddr])]) -> bool {
         let names = || status.spec.ports.iter().map(|port| &port.name);
-        self.instances.len() == found.len()
+        self.instances.len() == discovered.len()
             && self.created == status.created
             && self.claimed == status.claimed
             && self.role == status.role
@@ -254,13 +261,13 @@ impl Entry {
             && self
                 .instances
                 .iter()
-                .zip(found)
-                .all(|(known, (instance, addresses))| known.matches(instance, addresses))
+                .zip(discovered)
+                .all(|(cached, (instance, addresses))| cached.matches(instance, addresses))
     }
 }
 
 impl InstanceEntry {
-    fn of(instance: &Instance, addresses: &[IpAddr]) -> Self {
+    fn new(instance: &Instance, addresses: &[IpAddr]) -> Self {
         Self {
             index: instance.index,
             task_id: instance.task_id.clone().unwrap_or_default(),
@@ -305,10 +312,10 @@ fn discoverable<'a>(
     status: &'a ServiceStatus,
     addresses: &'a Addresses,
 ) -> impl Iterator<Item = (&'a Instance, &'a [IpAddr])> {
-    let placed = status.instances.iter().filter(|instance| instance.task_id.is_some());
-    placed.filter_map(|instance| match &instance.addresses[..] {
+    let with_task = status.instances.iter().filter(|instance| instance.task_id.is_some());
+    with_task.filter_map(|instance| match &instance.addresses[..] {
         [] => Some((instance, &addresses.get(&instance.host)?[..])),
-        own => Some((instance, own)),
+        container_addresses => Some((instance, container_addresses)),
     })
 }
 

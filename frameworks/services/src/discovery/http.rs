@@ -28,10 +28,10 @@ use crate::rejection::rejected;
 const WATCHERS_MAX: usize = 1_024;
 
 /// The default long-poll timeout, in seconds.
-const WAIT: f64 = 60.0;
+const WAIT_SECONDS_DEFAULT: f64 = 60.0;
 
 /// The maximum long-poll timeout, in seconds.
-const WAIT_MAX: f64 = 600.0;
+const WAIT_SECONDS_MAX: f64 = 600.0;
 
 /// The keep-alive interval of an idle event stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -41,18 +41,18 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 struct Shared {
-    known: watch::Receiver<LatestDirectory>,
+    latest: watch::Receiver<LatestDirectory>,
     watchers: Arc<Semaphore>,
     /// For callers who may list only some roles, so that they cannot lock proxies out.
-    limited_watchers: Arc<Semaphore>,
+    restricted_watchers: Arc<Semaphore>,
 }
 
-pub(crate) fn router(known: watch::Receiver<LatestDirectory>) -> Router {
+pub(crate) fn router(latest: watch::Receiver<LatestDirectory>) -> Router {
     let permits = || Arc::new(Semaphore::new(WATCHERS_MAX));
     Router::new().route("/v1/discovery", get(discovery)).with_state(Shared {
-        known,
+        latest,
         watchers: permits(),
-        limited_watchers: permits(),
+        restricted_watchers: permits(),
     })
 }
 
@@ -68,25 +68,30 @@ struct DiscoveryRequest {
     /// The long-poll timeout.
     wait: Duration,
     /// The caller, if it may list only some roles.
-    limited: Option<Caller>,
+    restricted_caller: Option<Caller>,
 }
 
 impl DiscoveryRequest {
-    fn read(query: &BTreeMap<String, String>) -> Result<Self, Rejection> {
+    fn parse(query: &BTreeMap<String, String>) -> Result<Self, Rejection> {
         let mut request = Self {
-            wait: Duration::from_secs_f64(WAIT),
+            wait: Duration::from_secs_f64(WAIT_SECONDS_DEFAULT),
             ..Self::default()
         };
         for (name, value) in query {
-            let not = |accepted: &str| Rejection::new(name, format!("is {value:?}"), accepted);
+            let invalid = |accepted: &str| Rejection::new(name, format!("is {value:?}"), accepted);
             match name.as_str() {
                 "service" => request.services = Some(value.split(',').map(str::to_owned).collect()),
-                "all" => request.all = value.parse().map_err(|_| not("true or false"))?,
-                "index" => request.index = Some(value.parse().map_err(|_| not("the index of an earlier response"))?),
+                "all" => request.all = value.parse().map_err(|_| invalid("true or false"))?,
+                "index" => {
+                    request.index = Some(value.parse().map_err(|_| invalid("the index of an earlier response"))?)
+                }
                 "wait" => {
-                    let seconds = value.parse().ok().filter(|seconds| (0.0..=WAIT_MAX).contains(seconds));
-                    let accepted = format!("seconds from 0 to {WAIT_MAX}");
-                    request.wait = Duration::from_secs_f64(seconds.ok_or_else(|| not(&accepted))?);
+                    let seconds = value
+                        .parse()
+                        .ok()
+                        .filter(|seconds| (0.0..=WAIT_SECONDS_MAX).contains(seconds));
+                    let accepted = format!("seconds from 0 to {WAIT_SECONDS_MAX}");
+                    request.wait = Duration::from_secs_f64(seconds.ok_or_else(|| invalid(&accepted))?);
                 }
                 _ => {
                     return Err(Rejection::new(
@@ -102,21 +107,21 @@ impl DiscoveryRequest {
 
     fn view<'a>(&self, directory: &'a Directory) -> Cow<'a, View> {
         let view = if self.all { &directory.all } else { &directory.ready };
-        match &self.limited {
-            Some(asker) => Cow::Owned(view.filter_roles(|role| asker.lists_in(role))),
+        match &self.restricted_caller {
+            Some(caller) => Cow::Owned(view.filter_roles(|role| caller.lists_in(role))),
             None => Cow::Borrowed(view),
         }
     }
 
     /// Returns true if the client has not seen the current index. Tests for inequality, because a clock that is set
     /// back lowers the index.
-    fn has_changed(&self, known: &LatestDirectory) -> bool {
+    fn has_changed(&self, latest: &LatestDirectory) -> bool {
         let services = self.services.as_deref();
-        let index = known.as_ref().map(|known| self.view(known).index_of(services));
+        let index = latest.as_ref().map(|latest| self.view(latest).index_of(services));
         index.is_some_and(|index| self.index != Some(index))
     }
 
-    fn answer(&self, directory: &Directory) -> (u64, String) {
+    fn render(&self, directory: &Directory) -> (u64, String) {
         let (view, services) = (self.view(directory), self.services.as_deref());
         (view.index_of(services), view.json(services))
     }
@@ -125,18 +130,18 @@ impl DiscoveryRequest {
 async fn discovery(
     State(shared): State<Shared>,
     Query(query): Query<BTreeMap<String, String>>,
-    asker: Caller,
+    caller: Caller,
     headers: HeaderMap,
 ) -> Response {
-    let request = match DiscoveryRequest::read(&query) {
+    let request = match DiscoveryRequest::parse(&query) {
         Ok(request) => DiscoveryRequest {
-            limited: Some(asker).filter(|asker| !asker.lists_in(ALL)),
+            restricted_caller: Some(caller).filter(|caller| !caller.lists_in(ALL)),
             ..request
         },
         Err(rejection) => return rejected(&rejection),
     };
-    let watchers = match request.limited {
-        Some(_) => shared.limited_watchers,
+    let watchers = match request.restricted_caller {
+        Some(_) => shared.restricted_watchers,
         None => shared.watchers,
     };
     let Ok(permit) = watchers.try_acquire_owned() else {
@@ -144,31 +149,31 @@ async fn discovery(
     };
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains("text/event-stream")) {
-        let last = headers
+        let last_event_id = headers
             .get("last-event-id")
             .and_then(|id| id.to_str().ok()?.parse().ok());
         let request = DiscoveryRequest {
-            index: last.or(request.index),
+            index: last_event_id.or(request.index),
             ..request
         };
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
-        return Sse::new(events(shared.known, request, permit))
+        return Sse::new(events(shared.latest, request, permit))
             .keep_alive(keep_alive)
             .into_response();
     }
-    let mut known = shared.known;
+    let mut latest = shared.latest;
     let wait = if request.index.is_some() {
         request.wait
     } else {
         Duration::ZERO
     };
     // On timeout, respond with the current state.
-    let _ = tokio::time::timeout(wait, known.wait_for(|known| request.has_changed(known))).await;
-    let directory = known.borrow().clone();
+    let _ = tokio::time::timeout(wait, latest.wait_for(|latest| request.has_changed(latest))).await;
+    let directory = latest.borrow().clone();
     match directory {
         Some(directory) => {
-            let kind = [(header::CONTENT_TYPE, "application/json")];
-            (kind, request.answer(&directory).1).into_response()
+            let content_type = [(header::CONTENT_TYPE, "application/json")];
+            (content_type, request.render(&directory).1).into_response()
         }
         None => unavailable("the scheduler has just started and is still reconciling its instances; retry shortly"),
     }
@@ -176,22 +181,26 @@ async fn discovery(
 
 /// Streams the current state, then the latest state whenever it has changed since the previous event was sent.
 fn events(
-    known: watch::Receiver<LatestDirectory>,
+    latest: watch::Receiver<LatestDirectory>,
     request: DiscoveryRequest,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
-    stream::unfold((known, request, permit), async |(mut known, mut request, permit)| {
-        let directory = known.wait_for(|known| request.has_changed(known)).await.ok()?.clone();
-        let (index, json) = request.answer(directory.as_deref()?);
+    stream::unfold((latest, request, permit), async |(mut latest, mut request, permit)| {
+        let directory = latest
+            .wait_for(|latest| request.has_changed(latest))
+            .await
+            .ok()?
+            .clone();
+        let (index, json) = request.render(directory.as_deref()?);
         request.index = Some(index);
         let event = Event::default().event("state").id(index.to_string()).data(json);
-        Some((Ok(event), (known, request, permit)))
+        Some((Ok(event), (latest, request, permit)))
     })
 }
 
-fn unavailable(why: &str) -> Response {
+fn unavailable(reason: &str) -> Response {
     let retry = [(header::RETRY_AFTER, "1")];
-    (StatusCode::SERVICE_UNAVAILABLE, retry, Json(json!({ "error": why }))).into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, retry, Json(json!({ "error": reason }))).into_response()
 }
 
 #[cfg(test)]

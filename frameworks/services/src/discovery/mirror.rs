@@ -18,16 +18,17 @@ use super::{Directory, Entry, LatestDirectory};
 use crate::store::FRAMEWORK_ID;
 
 /// The long-poll timeout, in seconds.
-const WAIT: u64 = 50;
+const WAIT_SECONDS: u64 = 50;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(WAIT + 10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(WAIT_SECONDS + 10);
 
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How long the last response stays valid after the first failed request. The long poll before that does not count.
+/// The time for which the last response stays valid after the first failed request. The long poll before that does not
+/// count.
 const STALE_AFTER: Duration = Duration::from_secs(60);
 
 /// The response to `GET /v1/discovery`.
@@ -47,22 +48,22 @@ enum MirrorError {
     #[error("the active scheduler responded with status {0}")]
     Status(u32),
     #[error("failed to parse the response of the active scheduler")]
-    Answer(#[from] serde_json::Error),
+    Parse(#[from] serde_json::Error),
     #[error(transparent)]
     State(#[from] StateError),
-    #[error("the active scheduler has stored no framework id")]
+    #[error("the active scheduler has not stored its framework id yet, so the masters cannot forward a request to it")]
     NoFrameworkId,
 }
 
 /// Mirrors the directory of the scheduler at `active` until the future is dropped.
-pub(crate) async fn mirror(active: String, masters: Masters, state: State, known: watch::Sender<LatestDirectory>) {
+pub(crate) async fn mirror(active: String, masters: Masters, state: State, latest: watch::Sender<LatestDirectory>) {
     let mut operator = OperatorClient::new(masters);
     let (mut index, mut failing_since) = (0, None);
     loop {
-        match ask(&active, (&mut operator, &state), index).await {
+        match fetch(&active, (&mut operator, &state), index).await {
             Ok(response) => {
                 (index, failing_since) = (response.index, None);
-                known.send_replace(Some(Arc::new(Directory::from_response(
+                latest.send_replace(Some(Arc::new(Directory::from_response(
                     response.index,
                     response.services,
                 ))));
@@ -70,7 +71,7 @@ pub(crate) async fn mirror(active: String, masters: Masters, state: State, known
             Err(error) => {
                 tracing::debug!(active, %error, "failed to fetch the directory from the active scheduler");
                 if failing_since.get_or_insert_with(Instant::now).elapsed() >= STALE_AFTER {
-                    known.send_if_modified(|known| known.take().is_some());
+                    latest.send_if_modified(|latest| latest.take().is_some());
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -78,26 +79,26 @@ pub(crate) async fn mirror(active: String, masters: Masters, state: State, known
     }
 }
 
-async fn ask(
+async fn fetch(
     active: &str,
     (operator, state): (&mut OperatorClient, &State),
     index: u64,
 ) -> Result<DiscoveryResponse, MirrorError> {
-    let path = format!("/v1/discovery?all=true&index={index}&wait={WAIT}");
+    let path = format!("/v1/discovery?all=true&index={index}&wait={WAIT_SECONDS}");
     let request = Request::get(active, &path)
         .within(REQUEST_TIMEOUT)
         .up_to(RESPONSE_BYTES_MAX);
-    let answer = request.send().await?;
-    match answer.status {
-        StatusCode::OK => Ok(answer.json()?),
+    let response = request.send().await?;
+    match response.status {
+        StatusCode::OK => Ok(response.json()?),
         // If the cluster requires authentication, other hosts must send their requests through the masters.
-        StatusCode::UNAUTHORIZED => through_masters(operator, state, path).await,
+        StatusCode::UNAUTHORIZED => fetch_via_masters(operator, state, path).await,
         status => Err(MirrorError::Status(status.as_u16().into())),
     }
 }
 
 /// The framework is found by its stored id: any team can give a framework the same name.
-async fn through_masters(
+async fn fetch_via_masters(
     operator: &mut OperatorClient,
     state: &State,
     path: String,
@@ -110,9 +111,9 @@ async fn through_masters(
         path,
         ..call::Ask::default()
     };
-    let answer = operator.ask(request, REQUEST_TIMEOUT).await?;
-    match answer.status {
-        200 => Ok(serde_json::from_slice(answer.body())?),
+    let response = operator.ask(request, REQUEST_TIMEOUT).await?;
+    match response.status {
+        200 => Ok(serde_json::from_slice(response.body())?),
         status => Err(MirrorError::Status(status)),
     }
 }

@@ -18,21 +18,21 @@ use crate::catalogue::Catalogue;
 pub(crate) type LatestDirectory = Option<Arc<Directory>>;
 
 /// The minimum interval between publications.
-const INTERVAL: Duration = Duration::from_millis(10);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between lookups of a resolved host name.
-const REFRESH: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval between lookups of a host name without an address.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long to wait, after connecting to a master, for the instances from a previous scheduler.
+/// The time to wait, after connecting to a master, for the instances from a previous scheduler.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Publishes the directory until the catalogue's sender is dropped.
-pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: watch::Sender<LatestDirectory>) {
+pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(first_index());
     let mut hosts = HostCache::default();
     // Any value in the channel so far was mirrored from another scheduler.
@@ -42,22 +42,23 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: wat
         let changed = {
             let catalogue = catalogue.borrow_and_update();
             connected_at = catalogue.connected.then(|| connected_at.unwrap_or_else(Instant::now));
-            let asked = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
-            hosts.look_up(&catalogue);
+            let is_reconciled = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
+            hosts.start_lookups(&catalogue);
             // The first publication also waits for the host lookups, because all hosts are new.
-            let may_publish = is_published || connected_at.as_mut().is_some_and(asked) && hosts.lookups.is_empty();
+            let may_publish =
+                is_published || connected_at.as_mut().is_some_and(is_reconciled) && hosts.lookups.is_empty();
             may_publish && (directory.update(&catalogue, &hosts.addresses) || !is_published)
         };
         if changed {
             is_published = true;
-            known.send_replace(Some(Arc::new(directory.clone())));
+            latest.send_replace(Some(Arc::new(directory.clone())));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(PUBLISH_INTERVAL).await;
         tokio::select! {
             changed = catalogue.changed() => if changed.is_err() { return },
-            Some(found) = hosts.lookups.join_next(), if !hosts.lookups.is_empty() => {
-                if let Ok((host, addresses)) = found {
-                    hosts.found(host, addresses);
+            Some(resolved) = hosts.lookups.join_next(), if !hosts.lookups.is_empty() => {
+                if let Ok((host, addresses)) = resolved {
+                    hosts.record_lookup(host, addresses);
                 }
             }
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
@@ -75,20 +76,20 @@ fn first_index() -> u64 {
 #[derive(Default)]
 struct HostCache {
     addresses: Addresses,
-    looked_up: BTreeMap<String, Instant>,
+    last_lookup: BTreeMap<String, Instant>,
     lookups: JoinSet<(String, Option<Vec<IpAddr>>)>,
 }
 
 impl HostCache {
     /// Starts lookups for new and expired hosts, and evicts unused ones.
-    fn look_up(&mut self, catalogue: &Catalogue) {
+    fn start_lookups(&mut self, catalogue: &Catalogue) {
         let instances = catalogue.services.values().flat_map(|service| &service.instances);
         let hosts: BTreeSet<&str> = instances
             .filter(|instance| instance.task_id.is_some())
             .map(|instance| instance.host.as_str())
             .collect();
         self.addresses.retain(|host, _| hosts.contains(host.as_str()));
-        self.looked_up.retain(|host, _| hosts.contains(host.as_str()));
+        self.last_lookup.retain(|host, _| hosts.contains(host.as_str()));
         for host in hosts {
             let literal = host.trim_matches(['[', ']']).parse::<IpAddr>();
             if let Ok(address) = literal {
@@ -98,11 +99,11 @@ impl HostCache {
                 continue;
             }
             let has_failed = self.addresses.get(host).is_some_and(|addresses| addresses.is_empty());
-            let interval = if has_failed { RETRY } else { REFRESH };
-            if self.looked_up.get(host).is_some_and(|at| at.elapsed() < interval) {
+            let interval = if has_failed { RETRY_INTERVAL } else { REFRESH_INTERVAL };
+            if self.last_lookup.get(host).is_some_and(|at| at.elapsed() < interval) {
                 continue;
             }
-            self.looked_up.insert(host.to_owned(), Instant::now());
+            self.last_lookup.insert(host.to_owned(), Instant::now());
             let host = host.to_owned();
             self.lookups.spawn(async move {
                 let addresses = resolve(&host).await;
@@ -112,7 +113,7 @@ impl HostCache {
     }
 
     /// If a lookup fails, the host keeps its previous addresses.
-    fn found(&mut self, host: String, addresses: Option<Vec<IpAddr>>) {
+    fn record_lookup(&mut self, host: String, addresses: Option<Vec<IpAddr>>) {
         match addresses {
             Some(addresses) => drop(self.addresses.insert(host, addresses.into())),
             None => drop(self.addresses.entry(host).or_insert_with(|| Arc::new([]))),
@@ -126,10 +127,10 @@ async fn resolve(host: &str) -> Option<Vec<IpAddr>> {
     if host.is_empty() {
         return None;
     }
-    let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
-    match found {
-        Ok(Ok(found)) => {
-            let addresses: BTreeSet<IpAddr> = found.map(|address| address.ip()).collect();
+    let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
+    match resolved {
+        Ok(Ok(resolved)) => {
+            let addresses: BTreeSet<IpAddr> = resolved.map(|address| address.ip()).collect();
             Some(addresses.into_iter().collect())
         }
         Ok(Err(error)) => {

@@ -12,7 +12,7 @@ use domain::base::opt::{Opt, OptRecord};
 use domain::base::{HashCompressor, Message, MessageBuilder, Name, Rtype, Serial, ToName, Ttl};
 use domain::rdata::{A, Aaaa, Ns, Soa, Srv};
 
-use super::zone::{Answer, QueryType, Record, Zone};
+use super::zone::{Lookup, QueryType, Record, Zone};
 use crate::discovery::View;
 
 /// The size limit of a UDP response with EDNS. Datagrams of this size are not fragmented.
@@ -58,11 +58,11 @@ pub fn respond(
         return None;
     }
     if header.opcode() != Opcode::QUERY {
-        return Some(bare(&message, Rcode::NOTIMP));
+        return Some(header_only(&message, Rcode::NOTIMP));
     }
-    let understood = message.sole_question().ok().zip(edns(&message));
-    let Some((question, edns)) = understood else {
-        return Some(bare(&message, Rcode::FORMERR));
+    let parsed = message.sole_question().ok().zip(edns(&message));
+    let Some((question, edns)) = parsed else {
+        return Some(header_only(&message, Rcode::FORMERR));
     };
     let limit = match (transport, edns) {
         (Transport::Tcp, _) => usize::from(u16::MAX),
@@ -81,7 +81,7 @@ pub fn respond(
         transport,
     };
     if edns.is_some_and(|edns| edns.version != 0) {
-        return response.end(answer.additional(), OptRcode::BADVERS);
+        return response.finish(answer.additional(), OptRcode::BADVERS);
     }
     let name: Name<Vec<u8>> = question.qname().to_name();
     let labels: Vec<String> = name
@@ -90,18 +90,18 @@ pub fn respond(
         .map(|label| String::from_utf8_lossy(label.as_slice()).to_ascii_lowercase())
         .collect();
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
-    let wanted = kind(question.qtype()).filter(|_| matches!(question.qclass(), Class::IN | Class::ANY));
-    let Some(wanted) = wanted.filter(|_| zone.contains(&labels)) else {
-        return response.end(answer.additional(), OptRcode::REFUSED);
+    let query_type = to_query_type(question.qtype()).filter(|_| matches!(question.qclass(), Class::IN | Class::ANY));
+    let Some(query_type) = query_type.filter(|_| zone.contains(&labels)) else {
+        return response.finish(answer.additional(), OptRcode::REFUSED);
     };
     let Some(view) = view else {
-        return response.end(answer.additional(), OptRcode::SERVFAIL);
+        return response.finish(answer.additional(), OptRcode::SERVFAIL);
     };
-    response.fill(answer, &name, view, &zone.answer(view, &labels, wanted), random)
+    response.encode(answer, &name, view, &zone.answer(view, &labels, query_type), random)
 }
 
 /// Maps the query type. Returns `None` for zone transfers, which are refused.
-fn kind(rtype: Rtype) -> Option<QueryType> {
+fn to_query_type(rtype: Rtype) -> Option<QueryType> {
     Some(match rtype {
         Rtype::A => QueryType::A,
         Rtype::AAAA => QueryType::Aaaa,
@@ -115,13 +115,13 @@ fn kind(rtype: Rtype) -> Option<QueryType> {
 }
 
 /// Encodes a response that has only a header.
-fn bare(message: &Message<&[u8]>, rcode: Rcode) -> Vec<u8> {
+fn header_only(message: &Message<&[u8]>, rcode: Rcode) -> Vec<u8> {
     let mut builder = MessageBuilder::new_vec();
-    let (header, asked) = (builder.header_mut(), message.header());
-    header.set_id(asked.id());
+    let (header, query_header) = (builder.header_mut(), message.header());
+    header.set_id(query_header.id());
     header.set_qr(true);
-    header.set_opcode(asked.opcode());
-    header.set_rd(asked.rd());
+    header.set_opcode(query_header.opcode());
+    header.set_rd(query_header.rd());
     header.set_rcode(rcode);
     builder.finish()
 }
@@ -156,51 +156,51 @@ struct Response<'z> {
 }
 
 impl Response<'_> {
-    fn fill(
+    fn encode(
         &self,
         mut answer: AnswerBuilder<Target>,
         name: &Name<Vec<u8>>,
         view: &View,
-        result: &Answer<'_>,
+        result: &Lookup<'_>,
         mut random: impl FnMut() -> u64,
     ) -> Option<Vec<u8>> {
         answer.header_mut().set_aa(true);
         let records = match result {
-            Answer::Records(records) if !records.is_empty() => records,
+            Lookup::Records(records) if !records.is_empty() => records,
             _ => {
                 let rcode = match result {
-                    Answer::Records(_) => Rcode::NOERROR,
-                    Answer::NoName | Answer::Outside => Rcode::NXDOMAIN,
+                    Lookup::Records(_) => Rcode::NOERROR,
+                    Lookup::NoSuchName | Lookup::OutsideZone => Rcode::NXDOMAIN,
                 };
                 answer.header_mut().set_rcode(rcode);
                 let mut authority = answer.authority();
-                let domain = name_of(self.zone.domain())?;
+                let domain = to_name(self.zone.domain())?;
                 self.push(&mut authority, &domain, &Record::Soa, view).ok()?;
-                return self.end(authority.additional(), OptRcode::from_rcode(rcode));
+                return self.finish(authority.additional(), OptRcode::from_rcode(rcode));
             }
         };
-        let mut order: Vec<&Record<'_>> = records.iter().collect();
-        shuffle(&mut order, &mut random);
+        let mut shuffled: Vec<&Record<'_>> = records.iter().collect();
+        shuffle(&mut shuffled, &mut random);
         let mut written = 0;
-        for record in &order {
+        for record in &shuffled {
             if self.push(&mut answer, name, record, view).is_err() {
                 // Truncation tells the client to retry over TCP, so it is pointless on TCP.
-                let cut = self.transport == Transport::Udp;
-                answer.header_mut().set_tc(cut);
+                let truncated = self.transport == Transport::Udp;
+                answer.header_mut().set_tc(truncated);
                 break;
             }
             written += 1;
         }
         let mut additional = answer.additional();
-        for record in &order[..written] {
+        for record in &shuffled[..written] {
             let pushed = match record {
-                Record::Srv(service, found, _) => {
-                    let target = name_of(&self.zone.instance_name(view, service, found.index))?;
-                    self.addresses(&mut additional, &target, &found.addresses, view)
+                Record::Srv(service, instance, _) => {
+                    let target = to_name(&self.zone.instance_name(view, service, instance.index))?;
+                    self.push_addresses(&mut additional, &target, &instance.addresses, view)
                 }
                 Record::Ns => {
-                    let target = name_of(&self.zone.server_name())?;
-                    self.addresses(&mut additional, &target, self.zone.servers(), view)
+                    let target = to_name(&self.zone.server_name())?;
+                    self.push_addresses(&mut additional, &target, self.zone.servers(), view)
                 }
                 Record::Soa | Record::Address(_) => Ok(()),
             };
@@ -209,10 +209,10 @@ impl Response<'_> {
                 break;
             }
         }
-        self.end(additional, OptRcode::NOERROR)
+        self.finish(additional, OptRcode::NOERROR)
     }
 
-    fn addresses(
+    fn push_addresses(
         &self,
         section: &mut impl RecordSectionBuilder<Target>,
         name: &Name<Vec<u8>>,
@@ -231,23 +231,23 @@ impl Response<'_> {
         view: &View,
     ) -> Result<(), PushError> {
         let ttl = Ttl::from_secs(self.zone.ttl_seconds());
-        let within = |text: &str| name_of(text).ok_or(PushError::ShortBuf);
+        let parse_name = |text: &str| to_name(text).ok_or(PushError::ShortBuf);
         match record {
             Record::Address(IpAddr::V4(address)) => section.push((name, ttl, A::new(*address))),
             Record::Address(IpAddr::V6(address)) => section.push((name, ttl, Aaaa::new(*address))),
-            Record::Srv(service, found, port) => {
+            Record::Srv(service, instance, port) => {
                 // The client may be able to resolve a host name that this server could not.
-                let target = match found.addresses.is_empty() {
-                    true => within(&found.host).unwrap_or_else(|_| Name::root_vec()),
-                    false => within(&self.zone.instance_name(view, service, found.index))?,
+                let target = match instance.addresses.is_empty() {
+                    true => parse_name(&instance.host).unwrap_or_else(|_| Name::root_vec()),
+                    false => parse_name(&self.zone.instance_name(view, service, instance.index))?,
                 };
                 section.push((name, ttl, Srv::new(1, 1, *port, target)))
             }
-            Record::Ns => section.push((name, ttl, Ns::new(within(&self.zone.server_name())?))),
+            Record::Ns => section.push((name, ttl, Ns::new(parse_name(&self.zone.server_name())?))),
             Record::Soa => {
                 let soa = Soa::new(
-                    within(&self.zone.server_name())?,
-                    within(&format!("hostmaster.{}", self.zone.domain()))?,
+                    parse_name(&self.zone.server_name())?,
+                    parse_name(&format!("hostmaster.{}", self.zone.domain()))?,
                     Serial::from(view.index as u32),
                     Ttl::from_secs(60),
                     Ttl::from_secs(10),
@@ -260,7 +260,7 @@ impl Response<'_> {
     }
 
     /// Finishes the message, with an OPT record if the query had one.
-    fn end(&self, mut additional: AdditionalBuilder<Target>, rcode: OptRcode) -> Option<Vec<u8>> {
+    fn finish(&self, mut additional: AdditionalBuilder<Target>, rcode: OptRcode) -> Option<Vec<u8>> {
         additional.header_mut().set_rcode(rcode.rcode());
         if self.edns.is_some() {
             additional.as_builder_mut().set_push_limit(self.limit + 1);
@@ -275,15 +275,15 @@ impl Response<'_> {
     }
 }
 
-fn name_of(text: &str) -> Option<Name<Vec<u8>>> {
+fn to_name(text: &str) -> Option<Name<Vec<u8>>> {
     Name::from_str(text).ok()
 }
 
 /// Fisher-Yates shuffle.
-fn shuffle<T>(things: &mut [T], random: &mut impl FnMut() -> u64) {
-    for last in (1..things.len()).rev() {
+fn shuffle<T>(items: &mut [T], random: &mut impl FnMut() -> u64) {
+    for last in (1..items.len()).rev() {
         let other = random() % (last as u64 + 1);
-        things.swap(last, other as usize);
+        items.swap(last, other as usize);
     }
 }
 

@@ -27,7 +27,7 @@ const CONNECTIONS_MAX: usize = 256;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of attempts to find a port that is free for both UDP and TCP.
-const PORTS_TRIED: usize = 32;
+const BIND_ATTEMPTS: usize = 32;
 
 /// The delay after a socket error.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -36,7 +36,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(crate) struct Server {
     address: SocketAddr,
-    _ends_when_dropped: oneshot::Sender<()>,
+    _shutdown: oneshot::Sender<()>,
 }
 
 /// A UDP and a TCP socket on the same port.
@@ -44,15 +44,15 @@ type Sockets = (StdSocket, StdListener);
 
 /// The data that queries are answered from.
 #[derive(Debug)]
-struct Source {
+struct Responder {
     zone: Zone,
-    known: watch::Receiver<LatestDirectory>,
+    latest: watch::Receiver<LatestDirectory>,
 }
 
-impl Source {
+impl Responder {
     fn respond(&self, query: &[u8], transport: Transport, jitter: &mut Jitter) -> Option<Vec<u8>> {
-        let known = self.known.borrow().clone();
-        let view = known.as_deref().map(|directory| &directory.ready);
+        let latest = self.latest.borrow().clone();
+        let view = latest.as_deref().map(|directory| &directory.ready);
         respond(query, transport, &self.zone, view, || jitter.next_u64())
     }
 }
@@ -62,31 +62,31 @@ impl Server {
     pub(crate) fn start(
         config: &DnsConfig,
         role: &str,
-        known: watch::Receiver<LatestDirectory>,
+        latest: watch::Receiver<LatestDirectory>,
     ) -> Result<Self, Error> {
         let zone = config.zone(role, config.address.ip())?;
-        let started = listen(config.address).and_then(|sockets| Self::serve(sockets, zone, known));
+        let started = listen(config.address).and_then(|sockets| Self::serve(sockets, zone, latest));
         started.map_err(|source| {
             let address = config.address;
             Error::from(program::Error::Listen { address, source })
         })
     }
 
-    fn serve(sockets: Sockets, zone: Zone, known: watch::Receiver<LatestDirectory>) -> std::io::Result<Self> {
-        let (datagrams, connections) = sockets;
-        let address = connections.local_addr()?;
-        datagrams.set_nonblocking(true)?;
-        connections.set_nonblocking(true)?;
+    fn serve(sockets: Sockets, zone: Zone, latest: watch::Receiver<LatestDirectory>) -> std::io::Result<Self> {
+        let (udp, tcp) = sockets;
+        let address = tcp.local_addr()?;
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (end, ended) = oneshot::channel();
-        let source = Arc::new(Source { zone, known });
+        let (shutdown_tx, shutdown_rx) = oneshot::channel();
+        let source = Arc::new(Responder { zone, latest });
         let serving = async move {
-            let datagrams = UdpEndpoint::new(datagrams)?;
-            let connections = TcpListener::from_std(connections)?;
+            let udp = UdpEndpoint::new(udp)?;
+            let tcp = TcpListener::from_std(tcp)?;
             tokio::select! {
-                () = answer_datagrams(datagrams, source.clone()) => {}
-                () = accept(connections, source) => {}
-                _ = ended => {}
+                () = serve_udp(udp, source.clone()) => {}
+                () = accept(tcp, source) => {}
+                _ = shutdown_rx => {}
             }
             std::io::Result::Ok(())
         };
@@ -98,7 +98,7 @@ impl Server {
         tracing::info!(%address, "dns server is listening");
         Ok(Self {
             address,
-            _ends_when_dropped: end,
+            _shutdown: shutdown_tx,
         })
     }
 
@@ -108,22 +108,22 @@ impl Server {
 }
 
 fn listen(address: SocketAddr) -> std::io::Result<Sockets> {
-    let mut tried = 0;
+    let mut attempts = 0;
     loop {
-        let connections = StdListener::bind(address)?;
-        match StdSocket::bind(connections.local_addr()?) {
-            Ok(datagrams) => return Ok((datagrams, connections)),
-            Err(error) if address.port() != 0 || tried == PORTS_TRIED => return Err(error),
-            Err(_) => tried += 1,
+        let tcp = StdListener::bind(address)?;
+        match StdSocket::bind(tcp.local_addr()?) {
+            Ok(udp) => return Ok((udp, tcp)),
+            Err(error) if address.port() != 0 || attempts == BIND_ATTEMPTS => return Err(error),
+            Err(_) => attempts += 1,
         }
     }
 }
 
-async fn answer_datagrams(socket: UdpEndpoint, source: Arc<Source>) {
+async fn serve_udp(socket: UdpEndpoint, source: Arc<Responder>) {
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut jitter = new_rng();
     loop {
-        let (length, asker) = match socket.receive(&mut buffer).await {
+        let (length, client) = match socket.receive(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 tracing::debug!(%error, "failed to receive a dns query");
@@ -132,17 +132,17 @@ async fn answer_datagrams(socket: UdpEndpoint, source: Arc<Source>) {
             }
         };
         if let Some(response) = source.respond(&buffer[..length], Transport::Udp, &mut jitter)
-            && let Err(error) = socket.answer(&response, asker).await
+            && let Err(error) = socket.reply(&response, client).await
         {
-            tracing::debug!(%error, asker = %asker.address, "failed to send a dns response");
+            tracing::debug!(%error, asker = %client.address, "failed to send a dns response");
         }
     }
 }
 
-async fn accept(listener: TcpListener, source: Arc<Source>) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+async fn accept(listener: TcpListener, source: Arc<Responder>) {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(permit) = room.clone().acquire_owned().await else {
+        let Ok(permit) = permits.clone().acquire_owned().await else {
             return;
         };
         match listener.accept().await {
@@ -150,7 +150,7 @@ async fn accept(listener: TcpListener, source: Arc<Source>) {
                 let source = source.clone();
                 tokio::spawn(async move {
                     // A disconnected or slow client needs no error report.
-                    let _ = answer_connection(stream, &source).await;
+                    let _ = serve_connection(stream, &source).await;
                     drop(permit);
                 });
             }
@@ -163,7 +163,7 @@ async fn accept(listener: TcpListener, source: Arc<Source>) {
 }
 
 /// Serves length-prefixed queries one at a time (RFC 1035, 4.2.2).
-async fn answer_connection(mut stream: TcpStream, source: &Source) -> std::io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, source: &Responder) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut jitter = new_rng();
     loop {

@@ -53,7 +53,7 @@ impl UdpEndpoint {
                 ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(Ipv6Addr::from(info.ipi6_addr.s6_addr))),
                 _ => None,
             });
-            let address = message.address.as_ref().and_then(read);
+            let address = message.address.as_ref().and_then(to_socket_addr);
             let address =
                 address.ok_or_else(|| Error::new(ErrorKind::InvalidData, "the datagram has no source address"))?;
             Ok((message.bytes, Client { address, local }))
@@ -61,20 +61,20 @@ impl UdpEndpoint {
         self.socket.async_io(Interest::READABLE, receive).await
     }
 
-    pub(super) async fn answer(&self, answer: &[u8], asker: Client) -> Result<()> {
-        let address = SockaddrStorage::from(asker.address);
+    pub(super) async fn reply(&self, response: &[u8], client: Client) -> Result<()> {
+        let address = SockaddrStorage::from(client.address);
         let send = |from: &[ControlMessage<'_>]| {
             let socket = self.socket.as_raw_fd();
             let sent = sendmsg(
                 socket,
-                &[IoSlice::new(answer)],
+                &[IoSlice::new(response)],
                 from,
                 MsgFlags::MSG_DONTWAIT,
                 Some(&address),
             );
             sent.map(drop).map_err(Error::from)
         };
-        let send = || match asker.local {
+        let send = || match client.local {
             None => send(&[]),
             Some(IpAddr::V4(local)) => send(&[ControlMessage::Ipv4PacketInfo(&in_pktinfo {
                 ipi_ifindex: 0,
@@ -94,9 +94,9 @@ impl UdpEndpoint {
     }
 }
 
-fn read(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let four = address.as_sockaddr_in().map(|address| SocketAddr::from(*address));
-    four.or_else(|| address.as_sockaddr_in6().map(|address| SocketAddr::from(*address)))
+fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
+    let ipv4 = address.as_sockaddr_in().map(|address| SocketAddr::from(*address));
+    ipv4.or_else(|| address.as_sockaddr_in6().map(|address| SocketAddr::from(*address)))
 }
 
 #[cfg(test)]
@@ -126,8 +126,8 @@ mod tests {
             }
             client.send(b"who").await.unwrap();
             let mut buffer = [0; 8];
-            let (length, asker) = server.receive(&mut buffer).await.unwrap();
-            server.answer(&buffer[..length], asker).await.unwrap();
+            let (length, client) = server.receive(&mut buffer).await.unwrap();
+            server.reply(&buffer[..length], client).await.unwrap();
             let answered = tokio::time::timeout(Duration::from_secs(20), client.recv(&mut buffer)).await;
             assert_eq!(answered.unwrap_or_else(|_| panic!("{listens} {local}")).unwrap(), 3);
         }

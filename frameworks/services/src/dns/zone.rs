@@ -36,11 +36,11 @@ pub struct Zone {
 
 /// The result of a lookup.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer<'a> {
+pub enum Lookup<'a> {
     /// The name is not in the zone.
-    Outside,
+    OutsideZone,
     /// The name does not exist.
-    NoName,
+    NoSuchName,
     /// The name exists. The list is empty if it has no records of the requested type.
     Records(Vec<Record<'a>>),
 }
@@ -95,8 +95,8 @@ impl Zone {
         let domain = domain.trim_end_matches('.').to_ascii_lowercase();
         let group = group(role);
         let is_label = |label: &str| {
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-            (1..=63).contains(&label.len()) && label.chars().all(plain)
+            let sanitize = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+            (1..=63).contains(&label.len()) && label.chars().all(sanitize)
         };
         if domain.len() + group.len() > SUFFIX_BYTES_MAX || !domain.split('.').all(is_label) {
             let accepted = format!(
@@ -153,74 +153,75 @@ impl Zone {
     ///
     /// `0.web.eng` may be an instance of `web` in the role `eng`, or a service `0` in `eng/web`. The shorter group
     /// wins.
-    fn below_service<'a>(&self, view: &'a View, inside: &[&str]) -> Option<Vec<Record<'a>>> {
-        (0..inside.len()).rev().find_map(|at| {
-            let (id, entry) = view.services.get_key_value(inside[at])?;
-            let rest = strip(&inside[at + 1..], &self.group_of(&entry.role));
+    fn find_service_records<'a>(&self, view: &'a View, relative_name: &[&str]) -> Option<Vec<Record<'a>>> {
+        (0..relative_name.len()).rev().find_map(|at| {
+            let (id, entry) = view.services.get_key_value(relative_name[at])?;
+            let rest = strip_domain(&relative_name[at + 1..], &self.group_of(&entry.role));
             rest.filter(|rest| rest.is_empty())?;
-            of_service(id, entry, &inside[..at])
+            service_records(id, entry, &relative_name[..at])
         })
     }
 
     /// Returns true if the name is a group or an ancestor of one. Such a name exists, without records.
-    fn is_group(&self, view: &View, inside: &[&str]) -> bool {
+    fn is_group(&self, view: &View, relative_name: &[&str]) -> bool {
         view.roles.iter().chain([&self.role]).any(|role| {
             let group = self.group_of(role);
             let mut labels = group.rsplit('.');
-            inside.iter().rev().all(|label| labels.next() == Some(*label))
+            relative_name.iter().rev().all(|label| labels.next() == Some(*label))
         })
     }
 
     /// Returns true if the name, given as lower-case labels, is in the zone.
     pub fn contains(&self, labels: &[&str]) -> bool {
-        self.inside(labels).is_some()
+        self.relative_name(labels).is_some()
     }
 
     /// Strips the zone's domain from a name.
-    fn inside<'l, 'n>(&self, labels: &'l [&'n str]) -> Option<&'l [&'n str]> {
-        strip(labels, &self.domain)
+    fn relative_name<'l, 'n>(&self, labels: &'l [&'n str]) -> Option<&'l [&'n str]> {
+        strip_domain(labels, &self.domain)
     }
 
     /// Looks up a name, given as lower-case labels.
-    pub fn answer<'a>(&self, view: &'a View, labels: &[&str], kind: QueryType) -> Answer<'a> {
-        let Some(inside) = self.inside(labels) else {
-            return Answer::Outside;
+    pub fn answer<'a>(&self, view: &'a View, labels: &[&str], kind: QueryType) -> Lookup<'a> {
+        let Some(relative_name) = self.relative_name(labels) else {
+            return Lookup::OutsideZone;
         };
-        let records = match inside {
+        let records = match relative_name {
             [] => Some(vec![Record::Soa, Record::Ns]),
             ["ns"] => Some(self.servers.iter().copied().map(Record::Address).collect()),
-            _ => { self.below_service(view, inside) }.or_else(|| self.is_group(view, inside).then(Vec::new)),
+            _ => { self.find_service_records(view, relative_name) }
+                .or_else(|| self.is_group(view, relative_name).then(Vec::new)),
         };
         match records {
             Some(mut records) => {
                 records.retain(|record| kind.matches(record));
-                Answer::Records(records)
+                Lookup::Records(records)
             }
-            None => Answer::NoName,
+            None => Lookup::NoSuchName,
         }
     }
 }
 
 /// The records of the name `rest.SERVICE`, or `None` if it does not exist.
-fn of_service<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Record<'a>>> {
+fn service_records<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Record<'a>>> {
     let (instance, rest) = match rest {
-        [rest @ .., index] if !index.starts_with('_') => (Some(instance(entry, index)?), rest),
+        [rest @ .., index] if !index.starts_with('_') => (Some(find_instance(entry, index)?), rest),
         rest => (None, rest),
     };
     match rest {
         [] => Some(match instance {
-            Some(found) => found.addresses.iter().copied().map(Record::Address).collect(),
+            Some(instance) => instance.addresses.iter().copied().map(Record::Address).collect(),
             None => entry.addresses.iter().copied().map(Record::Address).collect(),
         }),
         ["_tcp" | "_udp"] => Some(Vec::new()),
         [port, "_tcp" | "_udp"] => {
             let port = port.strip_prefix('_')?;
-            entry.ports.iter().find(|known| *known == port)?;
+            entry.ports.iter().find(|name| *name == port)?;
             let instances = match instance {
-                Some(found) => std::slice::from_ref(found),
+                Some(instance) => std::slice::from_ref(instance),
                 None => &entry.instances[..],
             };
-            let srv = |found: &'a InstanceEntry| Some(Record::Srv(id, found, *found.ports.get(port)?));
+            let srv = |instance: &'a InstanceEntry| Some(Record::Srv(id, instance, *instance.ports.get(port)?));
             Some(instances.iter().filter_map(srv).collect())
         }
         _ => None,
@@ -228,20 +229,20 @@ fn of_service<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Re
 }
 
 /// Finds an instance by its index in canonical decimal form.
-fn instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a InstanceEntry> {
+fn find_instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a InstanceEntry> {
     let number = index.parse::<u32>().ok().filter(|number| number.to_string() == index)?;
-    let place = entry
+    let position = entry
         .instances
-        .binary_search_by_key(&number, |found| found.index)
+        .binary_search_by_key(&number, |instance| instance.index)
         .ok()?;
-    Some(&entry.instances[place])
+    Some(&entry.instances[position])
 }
 
-fn strip<'l, 'n>(labels: &'l [&'n str], suffix: &str) -> Option<&'l [&'n str]> {
+fn strip_domain<'l, 'n>(labels: &'l [&'n str], suffix: &str) -> Option<&'l [&'n str]> {
     let mut rest = labels;
-    for wanted in suffix.split('.').rev() {
+    for expected in suffix.split('.').rev() {
         let (last, before) = rest.split_last()?;
-        if *last != wanted {
+        if *last != expected {
             return None;
         }
         rest = before;
@@ -255,14 +256,14 @@ fn group(role: &str) -> String {
         return "default".to_owned();
     }
     let label = |part: &str| {
-        let plain = |c: char| {
+        let sanitize = |c: char| {
             if c.is_ascii_alphanumeric() {
                 c.to_ascii_lowercase()
             } else {
                 '-'
             }
         };
-        part.chars().map(plain).take(63).collect::<String>()
+        part.chars().map(sanitize).take(63).collect::<String>()
     };
     role.split('/').rev().map(label).collect::<Vec<_>>().join(".")
 }

@@ -53,20 +53,20 @@ impl Bench {
         bench
     }
 
-    async fn until(&self, wanted: impl FnMut(&Catalogue) -> bool) {
-        let found = tokio::time::timeout(Duration::from_secs(60), self.services.remote().wait_for(wanted)).await;
+    async fn until(&self, query: impl FnMut(&Catalogue) -> bool) {
+        let found = tokio::time::timeout(Duration::from_secs(60), self.services.remote().wait_for(query)).await;
         found.unwrap().unwrap();
     }
 
     /// Makes a request such as `GET /v1/services`.
-    async fn ask(&self, asker: &Caller, line: &str, body: &str) -> (u16, Value) {
+    async fn ask(&self, caller: &Caller, line: &str, body: &str) -> (u16, Value) {
         let (method, path) = line.split_once(' ').unwrap();
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "localhost");
         let request = request
-            .extension(asker.clone())
+            .extension(caller.clone())
             .body(Body::from(body.to_owned()))
             .unwrap();
         let answer = router(self.services.remote().clone()).oneshot(request).await.unwrap();
@@ -76,9 +76,9 @@ impl Bench {
         (status, serde_json::from_slice(&body).unwrap_or_else(|_| text()))
     }
 
-    async fn put(&self, asker: &Caller, id: &str, fields: &str) -> (u16, Value) {
+    async fn put(&self, caller: &Caller, id: &str, fields: &str) -> (u16, Value) {
         let body = format!("{{id: {id}, {fields}}}");
-        self.ask(asker, &format!("PUT /v1/services/{id}"), &body).await
+        self.ask(caller, &format!("PUT /v1/services/{id}"), &body).await
     }
 
     fn status(&self, id: &str) -> crate::ServiceStatus {
@@ -144,8 +144,11 @@ async fn other_teams_services_are_hidden_and_list_is_redacted() {
     });
     bench.until(|catalogue| catalogue.services["shop"].ready == 1).await;
     let mut directory = bench.services.remote().directory();
-    let is_known =
-        |known: &discovery::LatestDirectory| known.as_ref().is_some_and(|known| !known.all.services.is_empty());
+    let is_known = |existing: &discovery::LatestDirectory| {
+        existing
+            .as_ref()
+            .is_some_and(|existing| !existing.all.services.is_empty())
+    };
     directory.wait_for(is_known).await.unwrap();
     let lister = caller(Right::List, &["all"], "nobody");
     let lists = [
@@ -315,8 +318,8 @@ async fn a_change_waits_for_the_subscription_that_its_authorization_needs() {
     let bench = Bench::start().await;
     bench.master.follow(None);
     bench.until(|catalogue| !catalogue.connected).await;
-    let asker = anna();
-    let mut put = std::pin::pin!(bench.put(&asker, "web", "command: x"));
+    let caller = anna();
+    let mut put = std::pin::pin!(bench.put(&caller, "web", "command: x"));
     assert!(futures_util::FutureExt::now_or_never(put.as_mut()).is_none());
     // Messages are handled in order, so the first attempt has failed by this answer.
     assert!(bench.services.remote().versions("web").await.unwrap().is_none());
@@ -327,10 +330,10 @@ async fn a_change_waits_for_the_subscription_that_its_authorization_needs() {
 #[tokio::test]
 async fn one_team_cannot_fill_the_scheduler() {
     let bench = Bench::start().await;
-    for number in 0..=100 {
-        let fields = format!("command: x, instances: 0, role: a/{number}");
-        let (status, _) = bench.put(&anna(), &format!("s{number}"), &fields).await;
-        assert_eq!(status, if number < 100 { 201 } else { 400 });
+    for parse_number in 0..=100 {
+        let fields = format!("command: x, instances: 0, role: a/{parse_number}");
+        let (status, _) = bench.put(&anna(), &format!("s{parse_number}"), &fields).await;
+        assert_eq!(status, if parse_number < 100 { 201 } else { 400 });
     }
     assert_eq!(
         bench

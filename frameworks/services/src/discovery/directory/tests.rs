@@ -81,7 +81,7 @@ pub(crate) fn addresses() -> Addresses {
 
 fn tasks(view: &View) -> Vec<&str> {
     let entries = view.services.values().flat_map(|entry| &entry.instances);
-    entries.map(|found| found.task_id.as_str()).collect()
+    entries.map(|discovered| discovered.task_id.as_str()).collect()
 }
 
 #[test]
@@ -123,15 +123,15 @@ fn only_changes_advance_the_index() {
 #[test]
 fn an_instance_is_listed_once_its_host_lookup_finishes() {
     let mut directory = Directory::new(0);
-    let mut known = Addresses::new();
-    directory.update(&web(&[true]), &known);
+    let mut cached = Addresses::new();
+    directory.update(&web(&[true]), &cached);
     assert!(tasks(&directory.ready).is_empty());
     assert!(directory.ready.services.contains_key("web"), "the service is there");
-    known.insert("10.0.0.1".to_owned(), Arc::from([]));
-    assert!(directory.update(&web(&[true]), &known));
+    cached.insert("10.0.0.1".to_owned(), Arc::from([]));
+    assert!(directory.update(&web(&[true]), &cached));
     assert_eq!(directory.ready.services["web"].instances[0].address, "10.0.0.1");
-    known.insert("10.0.0.1".to_owned(), Arc::from([IpAddr::from([1, 2, 3, 4])]));
-    assert!(directory.update(&web(&[true]), &known));
+    cached.insert("10.0.0.1".to_owned(), Arc::from([IpAddr::from([1, 2, 3, 4])]));
+    assert!(directory.update(&web(&[true]), &cached));
     assert_eq!(directory.ready.services["web"].instances[0].address, "1.2.3.4");
 }
 
@@ -165,9 +165,9 @@ fn a_stopping_service_is_listed_while_it_has_instances() {
 #[test]
 fn an_instance_without_host_ports_is_listed_at_its_own_address() {
     let mut catalogue = web(&[true, true]);
-    let own = IpAddr::from([10, 88, 0, 5]);
+    let container_addresses = IpAddr::from([10, 88, 0, 5]);
     let instances = &mut catalogue.services.get_mut("web").unwrap().instances;
-    instances[1].addresses = vec![own];
+    instances[1].addresses = vec![container_addresses];
     assert_eq!(
         catalogue.addresses("web", "http"),
         ["10.0.0.1:31000", "10.88.0.5:31000"]
@@ -175,6 +175,6 @@ fn an_instance_without_host_ports_is_listed_at_its_own_address() {
     let mut directory = Directory::new(0);
     directory.update(&catalogue, &addresses());
     let entry = &directory.ready.services["web"];
-    assert_eq!(entry.addresses, [IpAddr::from([10, 0, 0, 1]), own]);
+    assert_eq!(entry.addresses, [IpAddr::from([10, 0, 0, 1]), container_addresses]);
     assert_eq!(entry.instances[1].address, "10.88.0.5");
 }

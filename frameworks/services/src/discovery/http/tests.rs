@@ -17,11 +17,11 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let (sender, known) = watch::channel(None);
+        let (sender, latest) = watch::channel(None);
         Self {
             sender,
             directory: Directory::new(100),
-            router: router(known),
+            router: router(latest),
         }
     }
 
@@ -35,11 +35,11 @@ impl Bench {
         let request = Request::get(format!("/v1/discovery?{query}"))
             .body(Body::empty())
             .unwrap();
-        let answer = self.router.clone().oneshot(request);
+        let render = self.router.clone().oneshot(request);
         async {
-            let answer = answer.await.unwrap();
-            let status = answer.status().as_u16();
-            let body = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+            let render = render.await.unwrap();
+            let status = render.status().as_u16();
+            let body = to_bytes(render.into_body(), usize::MAX).await.unwrap();
             let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
             let instances = json["services"]["web"]["instances"].as_array().map_or(0, Vec::len);
             (status, json["index"].as_u64().unwrap_or_default(), instances)

@@ -38,7 +38,7 @@ fn question(name: &str, rtype: Rtype) -> QuestionBuilder<Vec<u8>> {
     builder.header_mut().set_id(77);
     builder.header_mut().set_rd(true);
     let mut builder = builder.question();
-    builder.push((name_of(name).unwrap(), rtype)).unwrap();
+    builder.push((to_name(name).unwrap(), rtype)).unwrap();
     builder
 }
 

@@ -15,7 +15,7 @@ use crate::discovery::directory::tests::{addresses, web};
 fn start(instances: usize) -> (Server, watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(0);
     let mut catalogue = web(&vec![true; instances]);
-    let mut known = addresses();
+    let mut latest = addresses();
     for (number, instance) in catalogue
         .services
         .get_mut("web")
@@ -26,12 +26,12 @@ fn start(instances: usize) -> (Server, watch::Sender<LatestDirectory>) {
     {
         let number = u32::try_from(number).unwrap();
         instance.host = format!("h{number}");
-        known.insert(
+        latest.insert(
             instance.host.clone(),
             Arc::from([(0x0A00_0000 + number).to_be_bytes().into()]),
         );
     }
-    directory.update(&catalogue, &known);
+    directory.update(&catalogue, &latest);
     let (sender, receiver) = watch::channel(Some(Arc::new(directory)));
     let config = DnsConfig::new(([127, 0, 0, 1], 0).into());
     (Server::start(&config, "*", receiver).unwrap(), sender)

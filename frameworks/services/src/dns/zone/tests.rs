@@ -4,8 +4,8 @@ use crate::discovery::{Directory, directory::Addresses};
 
 fn view(ready: &[bool]) -> View {
     let mut directory = Directory::new(6);
-    let known: Addresses = addresses();
-    directory.update(&web(ready), &known);
+    let name: Addresses = addresses();
+    directory.update(&web(ready), &name);
     directory.ready
 }
 
@@ -20,12 +20,12 @@ fn said(zone: &Zone, view: &View, name: &str, kind: QueryType) -> String {
         Record::Soa => "SOA".to_owned(),
         Record::Ns => "NS".to_owned(),
         Record::Address(address) => address.to_string(),
-        Record::Srv(service, found, port) => format!("{service}.{}:{port}", found.index),
+        Record::Srv(service, instance, port) => format!("{service}.{}:{port}", instance.index),
     };
     match zone.answer(view, &labels, kind) {
-        Answer::Outside => "outside".to_owned(),
-        Answer::NoName => "no name".to_owned(),
-        Answer::Records(records) => records.iter().map(record).collect::<Vec<_>>().join(" "),
+        Lookup::OutsideZone => "outside".to_owned(),
+        Lookup::NoSuchName => "no name".to_owned(),
+        Lookup::Records(records) => records.iter().map(record).collect::<Vec<_>>().join(" "),
     }
 }
 
