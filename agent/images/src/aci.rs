@@ -64,13 +64,13 @@ struct Dependency {
 ///
 /// # Errors
 /// The name or version is invalid, or would escape the directory.
-pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Result<PathBuf, String> {
+pub(crate) fn archive_path(directory: &Path, name: &str, version: Option<&str>) -> Result<PathBuf, String> {
     let version = version.unwrap_or("latest");
-    let plain = |text: &str| {
-        let good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'~' | b'/');
-        !text.is_empty() && text.bytes().all(good) && text.split('/').all(|part| !matches!(part, "" | "." | ".."))
+    let is_safe = |text: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'~' | b'/');
+        !text.is_empty() && text.bytes().all(is_allowed) && text.split('/').all(|part| !matches!(part, "" | "." | ".."))
     };
-    if !plain(name) || !plain(version) || version.contains('/') {
+    if !is_safe(name) || !is_safe(version) || version.contains('/') {
         return Err(format!("invalid AppC image name {name:?}"));
     }
     let architecture = manifest::architecture();
@@ -80,30 +80,32 @@ pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Re
 /// Reads an archive and its dependencies, lowest first. Dependencies are looked up in `directory`.
 pub(crate) fn read(path: &Path, directory: Option<&Path>) -> Result<Vec<Aci>, String> {
     let mut images = Vec::new();
-    read_onto(path, directory, &mut images, 0)?;
+    read_recursive(path, directory, &mut images, 0)?;
     Ok(images)
 }
 
-fn read_onto(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth: u32) -> Result<(), String> {
-    let failed = |problem: &dyn std::fmt::Display| format!("{}: {problem}", path.display());
+fn read_recursive(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth: u32) -> Result<(), String> {
+    let with_path = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
     if depth > DEPTH_MAX {
-        return Err(failed(&"image dependencies are cyclic or nested too deeply"));
+        return Err(with_path(&"the image's dependencies are cyclic or nested too deeply"));
     }
-    let manifest = read_manifest(path).map_err(|error| failed(&error))?;
+    let manifest = read_manifest(path).map_err(|error| with_path(&error))?;
     if manifest.ac_kind != "ImageManifest" {
-        return Err(failed(&"not an AppC image"));
+        return Err(with_path(
+            &"the file is not an AppC image: its acKind is not ImageManifest",
+        ));
     }
     if !manifest.path_whitelist.is_empty() {
-        return Err(failed(&"pathWhitelist is not supported"));
+        return Err(with_path(&"pathWhitelist is not supported"));
     }
-    let own = [("os", "linux"), ("arch", manifest::architecture())];
-    for (name, value) in own {
+    let host_labels = [("os", "linux"), ("arch", manifest::architecture())];
+    for (name, value) in host_labels {
         if let Some(other) = manifest
             .labels
             .iter()
             .find(|label| label.name == name && label.value != value)
         {
-            return Err(failed(&format_args!(
+            return Err(with_path(&format_args!(
                 "the image is built for {}, but this host is {value}",
                 other.value
             )));
@@ -111,15 +113,15 @@ fn read_onto(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth
     }
     for dependency in &manifest.dependencies {
         let version = dependency.labels.iter().find(|label| label.name == "version");
-        let directory = directory.ok_or_else(|| failed(&"the image has dependencies, which require --image-dir"))?;
-        let file = file_of(
+        let directory = directory.ok_or_else(|| with_path(&"the image has dependencies, which require --image-dir"))?;
+        let file = archive_path(
             directory,
             &dependency.image_name,
             version.map(|label| label.value.as_str()),
         )?;
-        read_onto(&file, Some(directory), images, depth + 1)?;
+        read_recursive(&file, Some(directory), images, depth + 1)?;
     }
-    let (digest, bytes) = hash(path).map_err(|error| failed(&error))?;
+    let (digest, bytes) = hash(path).map_err(|error| with_path(&error))?;
     if images.iter().all(|image| image.digest != digest) {
         images.push(Aci {
             digest,

@@ -2,15 +2,15 @@
 //!
 //! ```text
 //! <directory>/              0700
-//!   boot                    the boot in which it was last opened
-//!   layers/HEX/             a layer, under the SHA-256 of its archive
-//!   layers/chain-HEX/       one that depends on those below it, under the ChainID of the image-spec
-//!   layers/NAME.written     says that the layer is on the disk, and not only in memory
-//!   layers/*.making         removed at start, as is *.going
-//!   places/                 the lowest layer of every container, with the places where it mounts something
-//!   short/N                 links to layers: the options of a mount have to fit a page
-//!   images/HEX.json         an image, under the digest of its manifest; its time is that of its last use
-//!   names.json              which image a name stood for
+//!   boot                    the boot id when the cache was last opened
+//!   layers/HEX/             a layer, named by the SHA-256 of its archive
+//!   layers/chain-HEX/       a layer that depends on its lower layers, named by its OCI ChainID
+//!   layers/NAME.written     marks a layer as synced to disk
+//!   layers/*.making         a layer being unpacked (*.going: being deleted); removed at start
+//!   places/                 the lowest layer of every container, with the standard mount points
+//!   short/N                 short links to layers, because mount options must fit in one page
+//!   images/HEX.json         image metadata, named by manifest digest; the mtime is the last use
+//!   names.json              the image that each name last resolved to
 //! ```
 //!
 //! Images and layers are reference-counted, and are never removed while they are in use.
@@ -73,7 +73,7 @@ pub(crate) struct NameEntry {
 pub(crate) struct Layer {
     name: String,
     pub(crate) path: PathBuf,
-    short: String,
+    short_path: String,
 }
 
 /// The stored metadata of an image.
@@ -92,7 +92,7 @@ pub struct Image {
     record: Record,
     /// The layers without duplicates, uppermost first.
     layers: Vec<Arc<Layer>>,
-    short: PathBuf,
+    short_path: PathBuf,
     note: PathBuf,
     /// A cache of small files. Every container reads the same ones, and images are immutable.
     read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
@@ -121,7 +121,10 @@ impl Image {
 
     /// Returns a directory, and the names of the layers in it, uppermost first.
     pub fn layers(&self) -> (&Path, impl Iterator<Item = &str>) {
-        (&self.short, self.layers.iter().map(|layer| layer.short.as_str()))
+        (
+            &self.short_path,
+            self.layers.iter().map(|layer| layer.short_path.as_str()),
+        )
     }
 
     /// Returns the name of the layer with the standard mount points, which goes below the image's layers.
@@ -133,7 +136,7 @@ impl Image {
     pub fn has_places(&self) -> bool {
         *self.has_places.get_or_init(|| {
             let mut stack = self.stack();
-            stack.0.push(self.short.join(MOUNT_POINT_LAYER));
+            stack.0.push(self.short_path.join(MOUNT_POINT_LAYER));
             writable_layer::has_places(&stack, &self.config().working_directory())
         })
     }
@@ -148,26 +151,26 @@ impl Image {
     /// # Errors
     /// The layers cannot be read, or the path is not a regular file or is too large.
     pub fn read(&self, path: &Path) -> io::Result<Option<Arc<[u8]>>> {
-        let known = || self.read.lock();
-        if let Some(read) = known().get(path) {
+        let cached = || self.read.lock();
+        if let Some(read) = cached().get(path) {
             return Ok(read.clone());
         }
         let read = self.read_uncached(path)?.map(Arc::from);
-        known().insert(path.to_owned(), read.clone());
+        cached().insert(path.to_owned(), read.clone());
         Ok(read)
     }
 
     fn read_uncached(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
-        let Some(seen) = self.stack().find(path, true)? else {
+        let Some(entry) = self.stack().find(path, true)? else {
             return Ok(None);
         };
-        if !seen.metadata.is_file() || seen.metadata.len() > FILE_BYTES_MAX {
+        if !entry.metadata.is_file() || entry.metadata.len() > FILE_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "{} is not a regular file, or is too large",
                 path.display()
             )));
         }
-        fs::read(seen.path).map(Some)
+        fs::read(entry.path).map(Some)
     }
 
     fn stack(&self) -> LayerStack {
@@ -191,8 +194,8 @@ impl Image {
 impl ImageCache {
     /// Opens the directory, and removes incomplete layers and images.
     pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<Ids>) -> io::Result<Self> {
-        let short = directory.join("short");
-        match fs::remove_dir_all(&short) {
+        let short_path = directory.join("short");
+        match fs::remove_dir_all(&short_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -202,7 +205,7 @@ impl ImageCache {
                 .mode(0o700)
                 .create(directory.join(part))?;
         }
-        symlink("../places", short.join(MOUNT_POINT_LAYER))?;
+        symlink("../places", short_path.join(MOUNT_POINT_LAYER))?;
         // An agent that may not change file owners cannot run images, but must still start.
         match create_mount_point_layer(&directory.join("places"), ids) {
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
@@ -214,9 +217,9 @@ impl ImageCache {
             state: Mutex::default(),
         };
         let boot = directory.join("boot");
-        let is_same_boot = fs::read_to_string(&boot).is_ok_and(|known| known == boot_id);
-        cache.find_layers(is_same_boot)?;
-        cache.find_images()?;
+        let is_same_boot = fs::read_to_string(&boot).is_ok_and(|cached| cached == boot_id);
+        cache.load_layers(is_same_boot)?;
+        cache.load_images()?;
         let names = fs::read(directory.join("names.json")).unwrap_or_default();
         let mut state = cache.state.lock();
         let names: BTreeMap<String, NameEntry> = serde_json::from_slice(&names).unwrap_or_default();
@@ -227,7 +230,7 @@ impl ImageCache {
         Ok(cache)
     }
 
-    fn find_layers(&self, is_same_boot: bool) -> io::Result<()> {
+    fn load_layers(&self, is_same_boot: bool) -> io::Result<()> {
         let mut names = HashSet::new();
         for entry in fs::read_dir(self.directory.join("layers"))? {
             names.extend(entry?.file_name().into_string());
@@ -235,13 +238,13 @@ impl ImageCache {
         let mut state = self.state.lock();
         for name in names.iter().filter(|name| !name.ends_with(SYNCED_SUFFIX)) {
             let path = self.layer_path(name);
-            let is_written = names.contains(&format!("{name}{SYNCED_SUFFIX}"));
-            if name.ends_with(STAGING_SUFFIX) || name.ends_with(DELETING_SUFFIX) || !(is_same_boot || is_written) {
+            let is_synced = names.contains(&format!("{name}{SYNCED_SUFFIX}"));
+            if name.ends_with(STAGING_SUFFIX) || name.ends_with(DELETING_SUFFIX) || !(is_same_boot || is_synced) {
                 tracing::debug!(path = %path.display(), "removing an incomplete layer");
                 fs::remove_dir_all(path)?;
                 continue;
             }
-            if !is_written {
+            if !is_synced {
                 state.unsynced.push(name.clone());
             }
             self.add_layer(&mut state, name)?;
@@ -249,7 +252,7 @@ impl ImageCache {
         Ok(())
     }
 
-    fn find_images(&self) -> io::Result<()> {
+    fn load_images(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         for entry in fs::read_dir(self.directory.join("images"))? {
             let path = entry?.path();
@@ -288,7 +291,7 @@ impl ImageCache {
     }
 
     /// Creates an empty staging directory for a layer.
-    pub(crate) fn make(&self) -> io::Result<PathBuf> {
+    pub(crate) fn create_staging_directory(&self) -> io::Result<PathBuf> {
         let mut state = self.state.lock();
         state.count += 1;
         let path = self.layer_path(&format!("{}{STAGING_SUFFIX}", state.count));
@@ -297,20 +300,20 @@ impl ImageCache {
     }
 
     /// Renames a staged layer to its final name. If that layer exists by now, the staged copy is discarded.
-    pub(crate) fn commit_layer(&self, made: &Path, name: &str) -> io::Result<Arc<Layer>> {
+    pub(crate) fn commit_layer(&self, staging: &Path, name: &str) -> io::Result<Arc<Layer>> {
         let mut state = self.state.lock();
         if let Some(layer) = state.layers.get(name).cloned() {
             drop(state);
-            fs::remove_dir_all(made)?;
+            fs::remove_dir_all(staging)?;
             return Ok(layer);
         }
-        fs::rename(made, self.layer_path(name))?;
+        fs::rename(staging, self.layer_path(name))?;
         state.unsynced.push(name.to_owned());
         self.add_layer(&mut state, name)
     }
 
     /// Records an image whose layers are unpacked, and points its name to it.
-    pub(crate) fn keep(&self, record: Record, name: &str, version: &str) -> io::Result<Arc<Image>> {
+    pub(crate) fn store_image(&self, record: Record, name: &str, version: &str) -> io::Result<Arc<Image>> {
         let mut state = self.state.lock();
         let digest = record.digest;
         let image = match state.images.get(&digest) {
@@ -355,42 +358,42 @@ impl ImageCache {
         }
     }
 
-    /// Garbage-collects unused images, and then unreferenced layers. `is_wanted` can keep an image; it receives the
+    /// Garbage-collects unused images, and then unreferenced layers. `should_keep` can keep an image; it receives the
     /// idle time and the image's names.
-    pub(crate) fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
+    pub(crate) fn sweep(&self, should_keep: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
         let mut state = self.state.lock();
-        let (mut kept, mut removed) = (HashMap::new(), 0);
+        let (mut retained, mut removed) = (HashMap::new(), 0);
         for (digest, image) in std::mem::take(&mut state.images) {
             let names = state.names.iter().filter(|(_, named)| named.image == digest);
             let names: Vec<&str> = names.map(|(name, _)| name.as_str()).collect();
             if Arc::strong_count(&image) > 1 {
                 image.touch();
-            } else if !is_wanted(image.unused_for(), &names) && fs::remove_file(&image.note).is_ok() {
+            } else if !should_keep(image.unused_for(), &names) && fs::remove_file(&image.note).is_ok() {
                 removed += 1;
                 continue;
             }
-            kept.insert(digest, image);
+            retained.insert(digest, image);
         }
-        state.images = kept;
+        state.images = retained;
         if removed > 0 {
             state.prune_names();
             self.write_names(&state)?;
         }
         let unused = state.layers.iter().filter(|(_, layer)| Arc::strong_count(layer) == 1);
         let unused: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
-        let mut going = Vec::new();
+        let mut to_delete = Vec::new();
         for name in unused {
             if let Some(layer) = state.layers.remove(&name) {
                 state.count += 1;
                 let path = self.layer_path(&format!("{}{DELETING_SUFFIX}", state.count));
                 fs::rename(&layer.path, &path)?;
-                let _ = fs::remove_file(self.directory.join("short").join(&layer.short));
+                let _ = fs::remove_file(self.directory.join("short").join(&layer.short_path));
                 let _ = fs::remove_file(self.layer_path(&format!("{name}{SYNCED_SUFFIX}")));
-                going.push(path);
+                to_delete.push(path);
             }
         }
         drop(state);
-        going.iter().try_for_each(fs::remove_dir_all)?;
+        to_delete.iter().try_for_each(fs::remove_dir_all)?;
         Ok(removed)
     }
 
@@ -423,12 +426,12 @@ impl ImageCache {
                 layers.push(Arc::clone(layer));
             }
         }
-        let digits = record.digest.digits();
+        let hex = record.digest.hex();
         Some(Arc::new(Image {
-            id: format!("{}{digits}", self.prefix),
+            id: format!("{}{hex}", self.prefix),
             layers,
-            short: self.directory.join("short"),
-            note: self.directory.join("images").join(format!("{digits}.json")),
+            short_path: self.directory.join("short"),
+            note: self.directory.join("images").join(format!("{hex}.json")),
             read: Mutex::default(),
             has_places: OnceLock::new(),
             record,
@@ -440,10 +443,10 @@ impl ImageCache {
         let layer = Arc::new(Layer {
             name: name.to_owned(),
             path: self.layer_path(name),
-            short: short_name(state.count),
+            short_path: short_name(state.count),
         });
         let target = Path::new("..").join("layers").join(name);
-        symlink(target, self.directory.join("short").join(&layer.short))?;
+        symlink(target, self.directory.join("short").join(&layer.short_path))?;
         state.layers.insert(name.to_owned(), Arc::clone(&layer));
         Ok(layer)
     }

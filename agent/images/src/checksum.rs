@@ -14,7 +14,7 @@ pub struct Checksum([u8; SHA256_OUTPUT_LEN]);
 
 impl Checksum {
     /// Returns the hexadecimal digits, without the prefix.
-    pub fn digits(&self) -> String {
+    pub fn hex(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }
@@ -23,20 +23,20 @@ impl FromStr for Checksum {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || {
-            let shown: String = text.chars().take(100).collect();
+        let invalid = || {
+            let excerpt: String = text.chars().take(100).collect();
             format!(
                 "invalid checksum `{}`: expected `sha256:` and 64 hexadecimal digits",
-                shown.escape_debug()
+                excerpt.escape_debug()
             )
         };
-        let digits = text.strip_prefix(PREFIX).ok_or_else(bad)?;
-        if digits.len() != 2 * SHA256_OUTPUT_LEN || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(bad());
+        let hex = text.strip_prefix(PREFIX).ok_or_else(invalid)?;
+        if hex.len() != 2 * SHA256_OUTPUT_LEN || !hex.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(invalid());
         }
         let mut bytes = [0; SHA256_OUTPUT_LEN];
-        for (byte, at) in bytes.iter_mut().zip((0..digits.len()).step_by(2)) {
-            *byte = u8::from_str_radix(&digits[at..at + 2], 16).map_err(|_| bad())?;
+        for (byte, at) in bytes.iter_mut().zip((0..hex.len()).step_by(2)) {
+            *byte = u8::from_str_radix(&hex[at..at + 2], 16).map_err(|_| invalid())?;
         }
         Ok(Checksum(bytes))
     }
@@ -100,11 +100,11 @@ pub fn of(text: &[u8]) -> Checksum {
     hasher.finish()
 }
 
-/// Copies a stream and returns its digest. `each` is called with the total bytes so far.
+/// Copies a stream and returns its digest. `on_progress` is called with the total bytes so far.
 pub fn copy(
     from: &mut impl Read,
     to: &mut impl io::Write,
-    mut each: impl FnMut(u64) -> io::Result<()>,
+    mut on_progress: impl FnMut(u64) -> io::Result<()>,
 ) -> io::Result<Checksum> {
     let (mut hasher, mut buffer, mut total) = (Hasher::new(), vec![0; 128 << 10], 0);
     loop {
@@ -115,7 +115,7 @@ pub fn copy(
             Err(error) => return Err(error),
         };
         total += count as u64;
-        each(total)?;
+        on_progress(total)?;
         hasher.update(&buffer[..count]);
         to.write_all(&buffer[..count])?;
     }
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(of(b"abc").to_string(), text);
         assert_eq!(text.parse(), Ok(of(b"abc")));
         assert_eq!(text.to_uppercase().replace("SHA", "sha").parse(), Ok(of(b"abc")));
-        for bad in [
+        for invalid in [
             "",
             "sha256:",
             "ba7816bf",
@@ -140,7 +140,7 @@ mod tests {
             &format!("{text}0"),
             &text.replace('b', "é"),
         ] {
-            assert!(bad.parse::<Checksum>().is_err(), "{bad}");
+            assert!(invalid.parse::<Checksum>().is_err(), "{invalid}");
         }
         let mut copied = Vec::new();
         assert_eq!(copy(&mut &b"abc"[..], &mut copied, |_| Ok(())).unwrap(), of(b"abc"));

@@ -79,7 +79,7 @@ impl ImageConfigFile {
         self.rootfs.diff_ids.as_deref().unwrap_or_default()
     }
 
-    pub(crate) fn run(self) -> Config {
+    pub(crate) fn into_config(self) -> Config {
         let run = self.config.unwrap_or_default();
         let test = run.healthcheck.and_then(|check| check.test).unwrap_or_default();
         Config {

@@ -66,14 +66,14 @@ impl fmt::Debug for Login {
 pub(crate) struct Credentials {
     /// The credential helper, and the host to ask it about.
     helper: Option<(String, String)>,
-    written: Option<Login>,
+    stored: Option<Login>,
 }
 
 impl From<Login> for Credentials {
     fn from(login: Login) -> Self {
         Credentials {
             helper: None,
-            written: Some(login),
+            stored: Some(login),
         }
     }
 }
@@ -81,18 +81,18 @@ impl From<Login> for Credentials {
 impl Credentials {
     /// Returns the login, or `None` for anonymous access. A helper runs at each call, because its result may expire.
     pub(crate) async fn login(&self) -> Result<Option<Login>, String> {
-        let helped = match &self.helper {
+        let from_helper = match &self.helper {
             Some((helper, host)) => run_helper(helper, host).await?,
             None => None,
         };
-        Ok(helped.or_else(|| self.written.clone()))
+        Ok(from_helper.or_else(|| self.stored.clone()))
     }
 }
 
 /// The contents of `config.json`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Logins {
+pub(crate) struct DockerConfig {
     auths: BTreeMap<String, Auth>,
     cred_helpers: BTreeMap<String, String>,
     creds_store: Option<String>,
@@ -114,14 +114,14 @@ struct HelperResponse {
     secret: String,
 }
 
-impl Logins {
+impl DockerConfig {
     /// Parses a task's `config.json`. Credential helpers are rejected, because they would run with the agent's
     /// privileges.
     ///
     /// # Errors
     /// The JSON is invalid, or names a helper.
-    pub(crate) fn of_task(bytes: &[u8]) -> Result<Self, String> {
-        let logins: Logins = serde_json::from_slice(bytes).map_err(|error| format!("docker.config: {error}"))?;
+    pub(crate) fn from_task(bytes: &[u8]) -> Result<Self, String> {
+        let logins: DockerConfig = serde_json::from_slice(bytes).map_err(|error| format!("docker.config: {error}"))?;
         match logins.cred_helpers.is_empty() && logins.creds_store.is_none() {
             true => Ok(logins),
             false => Err("docker.config: tasks cannot use credential helpers; put the credentials in `auths`".into()),
@@ -129,11 +129,13 @@ impl Logins {
     }
 
     /// Reads the agent's file.
-    pub(crate) fn of_agent(path: Option<&Path>) -> Result<Self, String> {
-        let Some(path) = path else { return Ok(Logins::default()) };
-        let failed = |error: &dyn fmt::Display| format!("--docker-config {}: {error}", path.display());
-        let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
-        serde_json::from_slice(&bytes).map_err(|error| failed(&error))
+    pub(crate) fn from_agent_file(path: Option<&Path>) -> Result<Self, String> {
+        let Some(path) = path else {
+            return Ok(DockerConfig::default());
+        };
+        let with_path = |error: &dyn fmt::Display| format!("--docker-config {}: {error}", path.display());
+        let bytes = std::fs::read(path).map_err(|error| with_path(&error))?;
+        serde_json::from_slice(&bytes).map_err(|error| with_path(&error))
     }
 
     /// The credentials for a repository.
@@ -144,13 +146,13 @@ impl Logins {
         let helper = helper.filter(|helper| !helper.is_empty());
         Ok(Credentials {
             helper: helper.map(|helper| (helper.clone(), host.to_owned())),
-            written: self.written(host, repository)?,
+            stored: self.stored(host, repository)?,
         })
     }
 
     /// Returns the login stored in the file itself. The entry with the longest matching path wins
     /// (containers-auth.json(5)).
-    pub(crate) fn written(&self, host: &str, repository: &str) -> Result<Option<Login>, String> {
+    pub(crate) fn stored(&self, host: &str, repository: &str) -> Result<Option<Login>, String> {
         let entry = |(key, auth): (&String, &Auth)| Some((specificity(key, host, repository)?, auth.login(key)?));
         let best = self
             .auths
@@ -164,14 +166,14 @@ impl Logins {
 impl Auth {
     /// None for an empty entry, which `docker login` writes when a helper has the secret.
     fn login(&self, key: &str) -> Option<Result<Login, String>> {
-        let given = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
-        if let Some(token) = given(&self.identitytoken) {
+        let non_empty = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
+        if let Some(token) = non_empty(&self.identitytoken) {
             return Some(Ok(Login::IdentityToken(token)));
         }
         if let (Some(user), Some(password)) = (self.username.clone(), self.password.clone()) {
             return Some(Ok(Login::Password { user, password }));
         }
-        let decoded = STANDARD.decode(given(&self.auth)?).ok();
+        let decoded = STANDARD.decode(non_empty(&self.auth)?).ok();
         let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
         let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
         let login = pair.map(|(user, password)| Login::Password {
@@ -185,8 +187,8 @@ impl Auth {
 /// Ranks how closely a key matches a repository; higher is closer. Returns `None` if it does not match.
 fn specificity(key: &str, host: &str, repository: &str) -> Option<usize> {
     let url = key.split_once("://").map(|(_, rest)| rest);
-    let place = url.unwrap_or(key).trim_end_matches('/');
-    let (server, path) = place.split_once('/').unwrap_or((place, ""));
+    let location = url.unwrap_or(key).trim_end_matches('/');
+    let (server, path) = location.split_once('/').unwrap_or((location, ""));
     let is_hub = host == DEFAULT_HOST && matches!(server, "index.docker.io" | "registry-1.docker.io");
     if !is_hub && !server.eq_ignore_ascii_case(host) {
         return None;
@@ -212,7 +214,7 @@ async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
         DEFAULT_HOST => "https://index.docker.io/v1/",
         host => host,
     };
-    let ask = async {
+    let run = async {
         let mut child = tokio::process::Command::new(&program)
             .arg("get")
             .stdin(Stdio::piped())
@@ -226,27 +228,27 @@ async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
         }
         child.wait_with_output().await
     };
-    let output = tokio::time::timeout(HELPER_TIMEOUT, ask).await;
+    let output = tokio::time::timeout(HELPER_TIMEOUT, run).await;
     let output = output.map_err(|_| format!("{program} timed out after {} s", HELPER_TIMEOUT.as_secs()))?;
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stdout);
-        return match said.contains("credentials not found") {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        return match stdout.contains("credentials not found") {
             true => Ok(None),
             false => Err(format!(
                 "{program} failed ({}): {}",
                 output.status,
-                said.trim().chars().take(200).collect::<String>()
+                stdout.trim().chars().take(200).collect::<String>()
             )),
         };
     }
-    let answer: HelperResponse =
+    let response: HelperResponse =
         serde_json::from_slice(&output.stdout).map_err(|error| format!("{program}: {error}"))?;
-    Ok(Some(match answer.username.as_str() {
-        TOKEN_USER => Login::IdentityToken(answer.secret),
+    Ok(Some(match response.username.as_str() {
+        TOKEN_USER => Login::IdentityToken(response.secret),
         _ => Login::Password {
-            user: answer.username,
-            password: answer.secret,
+            user: response.username,
+            password: response.secret,
         },
     }))
 }
@@ -255,11 +257,11 @@ async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
 mod tests {
     use super::*;
 
-    fn written(text: &str, place: &str) -> Result<String, String> {
-        let (host, repository) = place.split_once('/').unwrap();
-        let login = serde_json::from_str::<Logins>(text)
+    fn stored(text: &str, location: &str) -> Result<String, String> {
+        let (host, repository) = location.split_once('/').unwrap();
+        let login = serde_json::from_str::<DockerConfig>(text)
             .unwrap()
-            .written(host, repository)?;
+            .stored(host, repository)?;
         Ok(login.map(|login| login.secret()).unwrap_or_default())
     }
 
@@ -267,19 +269,19 @@ mod tests {
     fn credentials_are_found_by_host_however_it_is_written() {
         let text = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "YWRhOnM6dA=="}, "R.example:5000": {"username": "u", "password": "p"},
             "t.example/v2/": {"identitytoken": "x"}, "bad.example": {"auth": "!"}, "none.example": {}}}"#;
-        assert_eq!(written(text, "docker.io/library/a").unwrap(), basic("ada", "s:t"));
-        assert_eq!(written(text, "r.example:5000/a").unwrap(), "Basic dTpw");
-        assert_eq!(written(text, "none.example/a").unwrap(), "");
-        assert_eq!(written(text, "r.example/a").unwrap(), "");
-        assert_eq!(written(text, "t.example/a").unwrap(), "Token x");
-        assert!(written(text, "bad.example/a").unwrap_err().contains("base64"));
+        assert_eq!(stored(text, "docker.io/library/a").unwrap(), basic("ada", "s:t"));
+        assert_eq!(stored(text, "r.example:5000/a").unwrap(), "Basic dTpw");
+        assert_eq!(stored(text, "none.example/a").unwrap(), "");
+        assert_eq!(stored(text, "r.example/a").unwrap(), "");
+        assert_eq!(stored(text, "t.example/a").unwrap(), "Token x");
+        assert!(stored(text, "bad.example/a").unwrap_err().contains("base64"));
     }
 
     #[test]
     fn the_longest_matching_path_wins() {
         let text = r#"{"auths": {"h": {"identitytoken": "host"}, "h/a": {"identitytoken": "a"}, "h/a/b": {"identitytoken": "b"},
             "h/a/empty": {}, "only/a": {"identitytoken": "a"}}}"#;
-        for (place, secret) in [
+        for (location, secret) in [
             ("h/a/b/c", "Token b"),
             ("h/a/b", "Token b"),
             ("h/a/bc", "Token a"),
@@ -287,16 +289,16 @@ mod tests {
             ("h/ab", "Token host"),
             ("only/b", ""),
         ] {
-            assert_eq!(written(text, place).unwrap(), secret, "{place}");
+            assert_eq!(stored(text, location).unwrap(), secret, "{location}");
         }
     }
 
     #[test]
     fn a_task_runs_no_program_of_the_host() {
-        assert!(Logins::of_task(br#"{"auths": {}}"#).is_ok());
+        assert!(DockerConfig::from_task(br#"{"auths": {}}"#).is_ok());
         for text in [r#"{"credsStore": "x"}"#, r#"{"credHelpers": {"h": "x"}}"#] {
             assert!(
-                Logins::of_task(text.as_bytes())
+                DockerConfig::from_task(text.as_bytes())
                     .unwrap_err()
                     .contains("tasks cannot use credential helpers")
             );

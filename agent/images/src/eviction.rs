@@ -35,8 +35,8 @@ pub(crate) fn is_free(directory: &Path, bytes: u64) -> bool {
 
 /// Removes unused images until `has_space` returns true. Returns the number removed.
 pub(crate) fn evict(caches: &[Arc<ImageCache>], has_space: &dyn Fn() -> bool) -> io::Result<u64> {
-    let sweep = |is_wanted: &dyn Fn(Duration) -> bool| {
-        let removed = caches.iter().map(|cache| cache.sweep(&|age, _| is_wanted(age)));
+    let sweep = |should_keep: &dyn Fn(Duration) -> bool| {
+        let removed = caches.iter().map(|cache| cache.sweep(&|age, _| should_keep(age)));
         removed.sum::<io::Result<u64>>()
     };
     let mut evicted = 0;

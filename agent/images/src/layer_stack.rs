@@ -30,7 +30,7 @@ pub(crate) struct MergedEntry {
 #[derive(Debug)]
 pub(crate) struct Resolution {
     /// The entry, if the whole path exists.
-    pub(crate) seen: Option<MergedEntry>,
+    pub(crate) merged_entry: Option<MergedEntry>,
     /// The existing directories after following links, each with its path in the uppermost layer.
     pub(crate) directories: Vec<(OsString, PathBuf)>,
     /// The remaining components, which do not exist.
@@ -42,45 +42,45 @@ pub(crate) struct Resolution {
 impl LayerStack {
     /// Looks up a path. A final symbolic link is followed only with `follow`.
     pub(crate) fn find(&self, path: &Path, follow: bool) -> io::Result<Option<MergedEntry>> {
-        Ok(self.walk(path, follow)?.seen)
+        Ok(self.walk(path, follow)?.merged_entry)
     }
 
     /// Like [`find`](Self::find), but also returns the intermediate directories.
     pub(crate) fn walk(&self, path: &Path, follow: bool) -> io::Result<Resolution> {
         // The merged directories of each component.
-        let mut way: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
-        let mut parts = normal(path);
+        let mut ancestors: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
+        let mut parts = components_of(path);
         let (mut links, mut last, mut is_blocked) = (0, None, false);
         while let Some(part) = parts.pop_front() {
             if part == ".." {
-                way.pop();
+                ancestors.pop();
                 last = None;
                 continue;
             }
-            let above = way.last().map_or(&self.0, |(_, merged)| merged);
-            let Some(seen) = lookup(above, &part)? else {
+            let parent = ancestors.last().map_or(&self.0, |(_, merged)| merged);
+            let Some(merged_entry) = lookup(parent, &part)? else {
                 parts.push_front(part);
                 break;
             };
-            if seen.metadata.is_symlink() && (follow || !parts.is_empty()) {
+            if merged_entry.metadata.is_symlink() && (follow || !parts.is_empty()) {
                 links += 1;
                 if links > LINKS_MAX {
                     return Err(io::Error::other("too many levels of symbolic links"));
                 }
-                let target = fs::read_link(&seen.path)?;
+                let target = fs::read_link(&merged_entry.path)?;
                 if target.is_absolute() {
-                    way.clear();
+                    ancestors.clear();
                 }
                 last = None;
-                normal(&target)
+                components_of(&target)
                     .into_iter()
                     .rev()
                     .for_each(|part| parts.push_front(part));
-            } else if seen.metadata.is_dir() {
-                way.push((part, seen.merged.clone()));
-                last = Some(seen);
+            } else if merged_entry.metadata.is_dir() {
+                ancestors.push((part, merged_entry.merged.clone()));
+                last = Some(merged_entry);
             } else if parts.is_empty() {
-                last = Some(seen);
+                last = Some(merged_entry);
             } else {
                 is_blocked = true;
                 parts.push_front(part);
@@ -89,7 +89,7 @@ impl LayerStack {
         }
         if parts.is_empty() && last.is_none() {
             // The root, or a path that ends in `..`.
-            let merged = way.last().map_or(&self.0, |(_, merged)| merged);
+            let merged = ancestors.last().map_or(&self.0, |(_, merged)| merged);
             if let Some(path) = merged.first() {
                 last = Some(MergedEntry {
                     path: path.clone(),
@@ -98,17 +98,17 @@ impl LayerStack {
                 });
             }
         }
-        let upper = |(name, merged): (OsString, Vec<PathBuf>)| Some((name, merged.into_iter().next()?));
+        let uppermost = |(name, merged): (OsString, Vec<PathBuf>)| Some((name, merged.into_iter().next()?));
         Ok(Resolution {
-            seen: last.filter(|_| parts.is_empty()),
-            directories: way.into_iter().filter_map(upper).collect(),
+            merged_entry: last.filter(|_| parts.is_empty()),
+            directories: ancestors.into_iter().filter_map(uppermost).collect(),
             missing: parts.into(),
             is_blocked,
         })
     }
 }
 
-fn normal(path: &Path) -> VecDeque<OsString> {
+fn components_of(path: &Path) -> VecDeque<OsString> {
     let part = |part: Component<'_>| match part {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some("..".into()),
@@ -137,12 +137,12 @@ fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<MergedEntr
             })));
         }
         let is_opaque = is_opaque(&path);
-        let seen = found.get_or_insert_with(|| MergedEntry {
+        let merged_entry = found.get_or_insert_with(|| MergedEntry {
             path: path.clone(),
             metadata,
             merged: Vec::new(),
         });
-        seen.merged.push(path);
+        merged_entry.merged.push(path);
         if is_opaque {
             break;
         }

@@ -65,14 +65,14 @@ pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
     let place = name.place();
     let archive = directory.join(format!("{place}:{}.tar", name.tag()));
     let layout = directory.join(place);
-    let (path, noted) = if archive.is_file() {
+    let (path, versioned_file) = if archive.is_file() {
         (archive.clone(), archive)
     } else if layout.join("index.json").is_file() {
         (layout.clone(), layout.join("index.json"))
     } else {
         return None;
     };
-    let metadata = fs::metadata(noted).ok()?;
+    let metadata = fs::metadata(versioned_file).ok()?;
     let version = format!(
         "{}.{:09}-{}-{}",
         metadata.mtime(),
@@ -96,9 +96,9 @@ impl LocalImage {
     }
 
     /// Reads the image with this name, or the only image.
-    pub(crate) fn describe(&self, name: &Name) -> Result<ImageContents, String> {
+    pub(crate) fn read_image(&self, name: &Name) -> Result<ImageContents, String> {
         if self.part("manifest.json").is_some() {
-            return self.describe_saved(name);
+            return self.read_docker_save(name);
         }
         let layout = self.read("index.json")?;
         let layout: Layout = serde_json::from_slice(&layout).map_err(|error| format!("index.json: {error}"))?;
@@ -113,25 +113,25 @@ impl LocalImage {
             (true, 1) => layout.manifests,
             (true, _) => return Err(format!("contains several images, but none with the tag {}", name.tag())),
         };
-        self.describe_one(&manifests, 0)
+        self.read_oci_manifest(&manifests, 0)
     }
 
-    fn describe_saved(&self, name: &Name) -> Result<ImageContents, String> {
+    fn read_docker_save(&self, name: &Name) -> Result<ImageContents, String> {
         let saved: Vec<DockerSaveEntry> =
             serde_json::from_slice(&self.read("manifest.json")?).map_err(|error| format!("manifest.json: {error}"))?;
-        let wanted = |saved: &&DockerSaveEntry| {
+        let has_name = |saved: &&DockerSaveEntry| {
             let names = saved
                 .repo_tags
                 .iter()
                 .flatten()
                 .filter_map(|tag| tag.parse::<Name>().ok());
-            { names }.any(|own| {
-                let host = own.host(None).to_owned();
-                let same_place = own.repository(&host) == name.repository(name.host(None));
-                same_place && own.tag() == name.tag()
+            { names }.any(|candidate| {
+                let host = candidate.host(None).to_owned();
+                let same_repository = candidate.repository(&host) == name.repository(name.host(None));
+                same_repository && candidate.tag() == name.tag()
             })
         };
-        let found = saved.iter().find(wanted).or(match saved.as_slice() {
+        let found = saved.iter().find(has_name).or(match saved.as_slice() {
             [only] => Some(only),
             _ => None,
         });
@@ -145,14 +145,14 @@ impl LocalImage {
         })
     }
 
-    fn describe_one(&self, manifests: &[Descriptor], depth: u32) -> Result<ImageContents, String> {
-        let chosen = match manifests {
+    fn read_oci_manifest(&self, manifests: &[Descriptor], depth: u32) -> Result<ImageContents, String> {
+        let descriptor = match manifests {
             [only] => only,
             _ => manifest::choose(manifests)?,
         };
-        let bytes = self.blob(chosen)?;
+        let bytes = self.blob(descriptor)?;
         match Document::parse(&bytes)? {
-            Document::Index(inner) if depth < 3 => self.describe_one(&inner, depth + 1),
+            Document::Index(inner) if depth < 3 => self.read_oci_manifest(&inner, depth + 1),
             Document::Index(_) => Err("image indexes are nested too deeply".into()),
             Document::Manifest(manifest) => {
                 let layer = |layer: &Descriptor| {
@@ -204,7 +204,7 @@ impl LocalImage {
 /// Digests are checked before they become paths.
 fn blob_name(digest: &str) -> Result<String, String> {
     let digest: Checksum = digest.parse()?;
-    Ok(format!("blobs/sha256/{}", digest.digits()))
+    Ok(format!("blobs/sha256/{}", digest.hex()))
 }
 
 /// Indexes the files of an archive. Older archives use links for duplicate layers.
@@ -222,7 +222,7 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     let mut archive = ::tar::Archive::new(file);
     for entry in archive.entries_with_seek()? {
         let entry = entry?;
-        let name = plain(&entry.path()?);
+        let name = normalize(&entry.path()?);
         match entry.header().entry_type() {
             kind if kind.is_file() => {
                 let part = FileRange {
@@ -235,8 +235,8 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
             kind if kind.is_symlink() || kind.is_hard_link() => {
                 let target = entry.link_name()?.unwrap_or_default().into_owned();
                 let target = match (kind.is_symlink(), Path::new(&name).parent()) {
-                    (true, Some(parent)) => plain(&parent.join(target)),
-                    _ => plain(&target),
+                    (true, Some(parent)) => normalize(&parent.join(target)),
+                    _ => normalize(&target),
                 };
                 links.push((name, target));
             }
@@ -251,7 +251,7 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     Ok(found)
 }
 
-fn plain(path: &Path) -> String {
+fn normalize(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in path.components() {
         match part {

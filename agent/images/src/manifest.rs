@@ -73,8 +73,8 @@ impl Document {
         let is_image = ["docker.container.image", "oci.image.config"]
             .iter()
             .any(|kind| config.media_type.contains(kind));
-        let strange = layers.iter().find(|layer| !is_layer(&layer.media_type));
-        if let Some(kind) = (!is_image).then_some(&config).or(strange) {
+        let non_layer = layers.iter().find(|layer| !is_layer(&layer.media_type));
+        if let Some(kind) = (!is_image).then_some(&config).or(non_layer) {
             return Err(format!("not a container image: media type {}", kind.media_type));
         }
         if layers.is_empty() || layers.len() > LAYERS_MAX {
@@ -93,38 +93,40 @@ fn is_layer(kind: &str) -> bool {
 
 /// Selects the index entry for this machine's platform.
 pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
-    let own = architecture();
+    let host_architecture = architecture();
     let platforms = manifests
         .iter()
         .filter_map(|entry| Some((entry, entry.platform.as_ref()?)));
     // Attestations have the platform `unknown`.
     let platforms: Vec<_> = platforms.filter(|(_, platform)| platform.os != "unknown").collect();
-    let fitting = platforms.iter().filter(|(_, platform)| {
-        platform.os == "linux" && platform.architecture == own && suits(own, platform.variant.as_deref())
+    let compatible = platforms.iter().filter(|(_, platform)| {
+        platform.os == "linux"
+            && platform.architecture == host_architecture
+            && is_supported_variant(host_architecture, platform.variant.as_deref())
     });
     // For arm choose the newest supported variant; otherwise the baseline, which every CPU runs.
-    let best = match own {
-        "arm" => fitting.max_by_key(|(_, platform)| platform.variant.clone()),
-        _ => fitting.min_by_key(|(_, platform)| platform.variant.clone()),
+    let best = match host_architecture {
+        "arm" => compatible.max_by_key(|(_, platform)| platform.variant.clone()),
+        _ => compatible.min_by_key(|(_, platform)| platform.variant.clone()),
     };
     match (best, manifests) {
         (Some((entry, _)), _) => Ok(entry),
         // A single entry without a platform.
         (None, [only]) if only.platform.is_none() => Ok(only),
         _ => {
-            let there: Vec<_> = platforms
+            let available: Vec<_> = platforms
                 .iter()
                 .map(|(_, platform)| format!("{}/{}", platform.os, platform.architecture))
                 .collect();
             Err(format!(
-                "the image is built for {}, not for linux/{own}",
-                there.join(", ")
+                "the image is built for {}, not for linux/{host_architecture}",
+                available.join(", ")
             ))
         }
     }
 }
 
-fn suits(architecture: &str, variant: Option<&str>) -> bool {
+fn is_supported_variant(architecture: &str, variant: Option<&str>) -> bool {
     match (architecture, variant) {
         ("arm", Some(variant)) => variant <= "v7",
         _ => true,
@@ -165,13 +167,19 @@ mod tests {
 
     #[test]
     fn an_index_has_one_entry_for_this_machine() {
-        let own = format!("linux/{}", architecture());
-        let entries = index(&["windows/amd64", "linux/s390x", "unknown/unknown", &own, &own]);
+        let host_architecture = format!("linux/{}", architecture());
+        let entries = index(&[
+            "windows/amd64",
+            "linux/s390x",
+            "unknown/unknown",
+            &host_architecture,
+            &host_architecture,
+        ]);
         assert_eq!(choose(&entries).unwrap().size, 3);
         let error = choose(&index(&["linux/mips", "unknown/unknown", "windows/amd64"])).unwrap_err();
         assert_eq!(
             error,
-            format!("the image is built for linux/mips, windows/amd64, not for {own}")
+            format!("the image is built for linux/mips, windows/amd64, not for {host_architecture}")
         );
     }
 

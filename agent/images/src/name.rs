@@ -79,13 +79,13 @@ impl FromStr for Name {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let shown: String = text.chars().take(200).collect();
-        let bad = |problem: String| format!("{shown:?}: {problem}");
+        let excerpt: String = text.chars().take(200).collect();
+        let invalid = |problem: String| format!("{excerpt:?}: {problem}");
         if text.is_empty() {
             return Err("the image name is empty".into());
         }
         let (rest, digest) = match text.split_once('@') {
-            Some((rest, digest)) => (rest, Some(digest.parse().map_err(bad)?)),
+            Some((rest, digest)) => (rest, Some(digest.parse().map_err(invalid)?)),
             None => (text, None),
         };
         let (rest, tag) = match rest.rsplit_once(':') {
@@ -94,9 +94,9 @@ impl FromStr for Name {
             _ => (rest, None),
         };
         if let Some(tag) = tag.filter(|tag| !is_tag(tag)) {
-            let most = TAG_BYTES_MAX;
-            return Err(bad(format!(
-                "invalid tag {tag:?}: expected 1 to {most} letters, digits, `_`, `.` and `-`"
+            let max = TAG_BYTES_MAX;
+            return Err(invalid(format!(
+                "invalid tag {tag:?}: expected 1 to {max} letters, digits, `_`, `.` and `-`"
             )));
         }
         let (host, path) = match rest.split_once('/') {
@@ -109,10 +109,10 @@ impl FromStr for Name {
             host => host.to_ascii_lowercase(),
         });
         if path.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return Err(bad("image names must be lower case".into()));
+            return Err(invalid("image names must be lower case".into()));
         }
-        if !path.split('/').all(is_part) || rest.len() > NAME_BYTES_MAX {
-            return Err(bad(format!(
+        if !path.split('/').all(is_path_component) || rest.len() > NAME_BYTES_MAX {
+            return Err(invalid(format!(
                 "invalid image name: expected a name such as `nginx:1.27` or `registry.example:5000/team/app`, \
                  of at most {NAME_BYTES_MAX} bytes"
             )));
@@ -127,17 +127,17 @@ impl FromStr for Name {
 }
 
 fn is_host(text: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':' | b'[' | b']');
-    let begins = text.starts_with(|letter: char| letter.is_ascii_alphanumeric() || letter == '[');
-    begins && (text.contains(['.', ':']) || text == "localhost") && text.bytes().all(plain)
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':' | b'[' | b']');
+    let has_valid_start = text.starts_with(|letter: char| letter.is_ascii_alphanumeric() || letter == '[');
+    has_valid_start && (text.contains(['.', ':']) || text == "localhost") && text.bytes().all(is_host_byte)
 }
 
 /// Checks a path component: letters and digits, separated by `.`, `_`, `__` or any number of `-`.
-fn is_part(text: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+fn is_path_component(text: &str) -> bool {
+    let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let separators = text.split(|letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit());
     let (first, last) = (text.bytes().next(), text.bytes().next_back());
-    first.is_some_and(is_plain) && last.is_some_and(is_plain) && { separators }
+    first.is_some_and(is_alphanumeric) && last.is_some_and(is_alphanumeric) && { separators }
         .all(|part| matches!(part, "" | "." | "_" | "__") || part.bytes().all(|byte| byte == b'-'))
 }
 

@@ -16,17 +16,17 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn begin(&self, layers: usize, made: usize, bytes: u64) {
+    pub(crate) fn begin(&self, layers: usize, done: usize, bytes: u64) {
         self.bytes.store(bytes, Relaxed);
-        self.layers_done.store(made, Relaxed);
+        self.layers_done.store(done, Relaxed);
         self.layers.store(layers, Relaxed);
     }
 
-    pub(crate) fn layer(&self) {
-        let most = self.layers.load(Relaxed);
+    pub(crate) fn layer_done(&self) {
+        let layer_count = self.layers.load(Relaxed);
         let _ = self
             .layers_done
-            .fetch_update(Relaxed, Relaxed, |made| (made < most).then_some(made + 1));
+            .fetch_update(Relaxed, Relaxed, |done| (done < layer_count).then_some(done + 1));
     }
 
     pub(crate) fn add_received(&self, bytes: u64) {
@@ -63,9 +63,9 @@ impl fmt::Display for Progress {
         if layers == 0 {
             return formatter.write_str("resolving the image");
         }
-        let made = self.layers_done.load(Relaxed).min(layers);
-        let all = megabytes(&self.bytes);
-        let received = megabytes(&self.bytes_received).min(all);
-        write!(formatter, "{made} of {layers} layers, {received} of {all} MB")
+        let done = self.layers_done.load(Relaxed).min(layers);
+        let total = megabytes(&self.bytes);
+        let received = megabytes(&self.bytes_received).min(total);
+        write!(formatter, "{done} of {layers} layers, {received} of {total} MB")
     }
 }

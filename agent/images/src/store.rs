@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::aci;
 use crate::cache::{Image, ImageCache, Layer};
 use crate::checksum::{self, Checksum};
-use crate::credentials::{Login, Logins};
+use crate::credentials::{DockerConfig, Login};
 use crate::eviction;
 use crate::layer::{Budget, Ids};
 use crate::local;
@@ -150,7 +150,7 @@ struct SharedPull {
 
 /// A request with its resolved cache and login.
 struct Request {
-    order: ImageRequest,
+    image_request: ImageRequest,
     cache: Arc<ImageCache>,
     key: String,
     login: Option<Login>,
@@ -193,44 +193,44 @@ impl Store {
     }
 
     /// Returns the image if it is cached and needs no registry check. Does not wait for the network.
-    pub fn present(&self, order: &ImageRequest) -> Option<Pulled> {
-        let local = self.local(order);
-        if order.credentials.is_some() || !order.cached && local.is_none() {
+    pub fn present(&self, image_request: &ImageRequest) -> Option<Pulled> {
+        let local = self.local(image_request);
+        if image_request.credentials.is_some() || !image_request.cached && local.is_none() {
             return None;
         }
         let cache = Arc::clone(self.caches.lock().get("")?);
-        let known = cache.named(&order.key())?;
-        let is_same = local.is_none_or(|(_, version)| version == known.1);
-        is_same.then(|| Pulled::from(known))
+        let cached_image = cache.named(&image_request.key())?;
+        let is_same = local.is_none_or(|(_, version)| version == cached_image.1);
+        is_same.then(|| Pulled::from(cached_image))
     }
 
     pub fn find(&self, id: &str) -> Option<Arc<Image>> {
-        let (cache, digits) = id.rsplit_once('/').unwrap_or(("", id));
+        let (cache, hex) = id.rsplit_once('/').unwrap_or(("", id));
         let cache = Arc::clone(self.caches.lock().get(cache)?);
-        cache.image(&format!("sha256:{digits}").parse().ok()?)
+        cache.image(&format!("sha256:{hex}").parse().ok()?)
     }
 
-    /// Returns an image, pulling it if necessary. Gives up when `wanted` returns false. `report` receives progress and
+    /// Returns an image, pulling it if necessary. Gives up when `is_wanted` returns false. `report` receives progress and
     /// warnings. Blocks, so do not call it on a runtime thread.
     pub fn get(
         self: &Arc<Self>,
-        order: &ImageRequest,
-        wanted: &dyn Fn() -> bool,
+        image_request: &ImageRequest,
+        is_wanted: &dyn Fn() -> bool,
         report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
-        if let Some(pulled) = self.present(order) {
+        if let Some(pulled) = self.present(image_request) {
             return Ok(pulled);
         }
-        let request = self.request(order)?;
+        let request = self.request(image_request)?;
         // A request that needs a tag check must not share a pull that accepts the cached image.
-        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, order.cached);
+        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, image_request.cached);
         let mut active_pulls = self.active_pulls.lock();
         let shared = match active_pulls.get(&pull_key) {
             Some(shared) => Arc::clone(shared),
             None => {
                 let shared = Arc::new(SharedPull::default());
-                let (store, own, key) = (Arc::clone(self), Arc::clone(&shared), pull_key.clone());
-                let run_pull = move || store.run_pull(own, &key, &request);
+                let (store, task_login, key) = (Arc::clone(self), Arc::clone(&shared), pull_key.clone());
+                let run_pull = move || store.run_pull(task_login, &key, &request);
                 let started = std::thread::Builder::new().name("image".into()).spawn(run_pull);
                 started.map_err(|error| format!("failed to start the pull thread: {error}"))?;
                 active_pulls.insert(pull_key.clone(), Arc::clone(&shared));
@@ -247,7 +247,7 @@ impl Store {
             if let Some(result) = shared.result.get() {
                 return result.clone();
             }
-            if !wanted() {
+            if !is_wanted() {
                 if shared.waiting.fetch_sub(1, Relaxed) == 1 {
                     active_pulls.remove(&pull_key);
                     shared.cancelled.notify_one();
@@ -263,11 +263,11 @@ impl Store {
         }
     }
 
-    /// Garbage-collects unused images, and returns their number. `is_wanted` can keep an image; it receives the idle
+    /// Garbage-collects unused images, and returns their number. `should_keep` can keep an image; it receives the idle
     /// time and the image's names.
-    pub fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
+    pub fn sweep(&self, should_keep: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
         let caches = self.caches();
-        caches.iter().map(|cache| cache.sweep(is_wanted)).sum()
+        caches.iter().map(|cache| cache.sweep(should_keep)).sum()
     }
 
     pub fn figures(&self) -> StoreMetrics {
@@ -290,17 +290,17 @@ impl Store {
 
     /// Selects the cache. An image pulled with a task's credentials is available only to tasks with the same
     /// credentials.
-    fn request(&self, order: &ImageRequest) -> Result<Request, String> {
+    fn request(&self, image_request: &ImageRequest) -> Result<Request, String> {
         let mut login = None;
-        if let (Some(credentials), Source::Docker(name)) = (&order.credentials, &order.source) {
+        if let (Some(credentials), Source::Docker(name)) = (&image_request.credentials, &image_request.source) {
             let hosts = Hosts::read(self.settings.registries.as_deref())?;
             let host = name.host(hosts.default_host());
-            login = Logins::of_task(credentials)?.written(host, &name.repository(host))?;
+            login = DockerConfig::from_task(credentials)?.stored(host, &name.repository(host))?;
         }
-        let cache = match (&login, &order.source) {
+        let cache = match (&login, &image_request.source) {
             (Some(login), Source::Docker(name)) => {
                 let secret = format!("{}\n{}", name.place(), login.secret());
-                checksum::of(secret.as_bytes()).digits()
+                checksum::of(secret.as_bytes()).hex()
             }
             _ => String::new(),
         };
@@ -315,9 +315,9 @@ impl Store {
             }
         };
         Ok(Request {
-            order: order.clone(),
+            image_request: image_request.clone(),
             cache,
-            key: order.key(),
+            key: image_request.key(),
             login,
         })
     }
@@ -353,7 +353,7 @@ impl Store {
             let runtime = runtime.map_err(|error| error.to_string())?;
             let result = runtime.block_on(async {
                 tokio::select! {
-                    got = self.pull(request, shared, &budget, &pinned) => got,
+                    result = self.pull(request, shared, &budget, &pinned) => result,
                     () = shared.cancelled.notified() => Err("the pull was cancelled".into()),
                 }
             });
@@ -393,7 +393,7 @@ impl Store {
         budget: &Arc<Budget>,
         pinned: &Arc<Mutex<Vec<Arc<Layer>>>>,
     ) -> Result<VersionedImage, String> {
-        let known = request.cache.named(&request.key);
+        let cached_image = request.cache.named(&request.key);
         let mut pull = Pull {
             cache: Arc::clone(&request.cache),
             ids: self.settings.ids,
@@ -403,37 +403,39 @@ impl Store {
             locks: Arc::clone(&self.locks),
             pinned: Arc::clone(pinned),
             sources: Vec::new(),
-            first: AtomicUsize::new(0),
+            first_source: AtomicUsize::new(0),
             key: request.key.clone(),
         };
-        let fall_back = |known: VersionedImage, outage: String| {
+        let fall_back = |cached_image: VersionedImage, outage: String| {
             tracing::warn!(
                 image = transport::without_query(&request.key),
                 outage,
                 "failed to check for a newer image; using the cached one"
             );
             shared.progress.note(&format!("{outage}; using the cached image"));
-            Ok(known)
+            Ok(cached_image)
         };
-        match &request.order.source {
-            Source::Docker(name) => match self.local(&request.order) {
-                Some((path, version)) => match known.filter(|(_, known)| *known == version) {
-                    Some(known) => Ok(known),
+        match &request.image_request.source {
+            Source::Docker(name) => match self.local(&request.image_request) {
+                Some((path, version)) => match cached_image.filter(|(_, cached_image)| *cached_image == version) {
+                    Some(cached_image) => Ok(cached_image),
                     None => pull.import_local(&path, name, version).await,
                 },
                 None => {
                     let sources = || self.sources(name, request.login.as_ref(), &shared.progress);
-                    match known {
-                        Some(known) if request.order.cached || name.digest().is_some() => return Ok(known),
-                        Some(known) => {
+                    match cached_image {
+                        Some(cached_image) if request.image_request.cached || name.digest().is_some() => {
+                            return Ok(cached_image);
+                        }
+                        Some(cached_image) => {
                             pull.sources = match sources() {
                                 Ok(sources) => sources,
-                                Err(problem) => return fall_back(known, problem),
+                                Err(problem) => return fall_back(cached_image, problem),
                             };
-                            match pull.has_tag_changed(name, &known.1).await? {
+                            match pull.has_tag_changed(name, &cached_image.1).await? {
                                 Ok(true) => {}
-                                Ok(false) => return Ok(known),
-                                Err(outage) => return fall_back(known, outage),
+                                Ok(false) => return Ok(cached_image),
+                                Err(outage) => return fall_back(cached_image, outage),
                             }
                         }
                         None => pull.sources = sources()?,
@@ -446,19 +448,22 @@ impl Store {
                 if !name.contains("://") {
                     let directory =
                         directory.ok_or("an AppC image name requires --image-dir, which is not set on this agent")?;
-                    let images = aci::read(&aci::file_of(directory, name, version.as_deref())?, Some(directory))?;
+                    let images = aci::read(
+                        &aci::archive_path(directory, name, version.as_deref())?,
+                        Some(directory),
+                    )?;
                     let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
                     return pull.import_aci(&images, version).await;
                 }
-                if let (Some(known), true) = (&known, request.order.cached) {
-                    return Ok(known.clone());
+                if let (Some(cached_image), true) = (&cached_image, request.image_request.cached) {
+                    return Ok(cached_image.clone());
                 }
-                let (file, shown) = (TemporaryFile(request.cache.file()), transport::without_query(name));
-                match (self.fetch(name, &file.0, budget).await, known) {
-                    (Err(transport::Error::Transient(outage)), Some(known)) => {
-                        return fall_back(known, format!("{shown}: {outage}"));
+                let (file, redacted_url) = (TemporaryFile(request.cache.file()), transport::without_query(name));
+                match (self.fetch(name, &file.0, budget).await, cached_image) {
+                    (Err(transport::Error::Transient(outage)), Some(cached_image)) => {
+                        return fall_back(cached_image, format!("{redacted_url}: {outage}"));
                     }
-                    (fetched, _) => fetched.map_err(|error| format!("{shown}: {error}"))?,
+                    (fetched, _) => fetched.map_err(|error| format!("{redacted_url}: {error}"))?,
                 }
                 let images = aci::read(&file.0, directory)?;
                 let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
@@ -467,37 +472,42 @@ impl Store {
         }
     }
 
-    fn local(&self, order: &ImageRequest) -> Option<(PathBuf, String)> {
-        match (&order.source, &self.settings.local) {
+    fn local(&self, image_request: &ImageRequest) -> Option<(PathBuf, String)> {
+        match (&image_request.source, &self.settings.local) {
             (Source::Docker(name), Some(directory)) => local::find(directory, name),
             _ => None,
         }
     }
 
     /// Returns the clients for a registry's mirrors, followed by the registry itself.
-    fn sources(&self, name: &Name, own: Option<&Login>, progress: &Arc<Progress>) -> Result<Vec<Registry>, String> {
+    fn sources(
+        &self,
+        name: &Name,
+        task_login: Option<&Login>,
+        progress: &Arc<Progress>,
+    ) -> Result<Vec<Registry>, String> {
         let context = Context {
             hosts: &Hosts::read(self.settings.registries.as_deref())?,
-            logins: &Logins::of_agent(self.settings.docker_config.as_deref())?,
+            logins: &DockerConfig::from_agent_file(self.settings.docker_config.as_deref())?,
             settings: &self.settings.transport,
             retry_time: self.settings.retry_timeout,
             progress,
         };
-        context.sources(name, own)
+        context.sources(name, task_login)
     }
 
     async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
         let failed = |error: io::Error| {
-            budget.stop_if_disk_is_full(&error);
+            budget.cancel_if_disk_is_full(&error);
             transport::Error::Permanent(error.to_string())
         };
         let url = transport::address(url).map_err(transport::Error::Permanent)?;
         let downloader = Downloader::new(&self.settings.transport);
         let headers = HeaderMap::new();
-        let mut answer = downloader.request(&Method::GET, &url, &headers, false).await?;
-        answer.check_status()?;
+        let mut reply = downloader.request(&Method::GET, &url, &headers, false).await?;
+        reply.check_status()?;
         let mut file = std::fs::File::create_new(to).map_err(failed)?;
-        while let Some(data) = answer.next_chunk().await? {
+        while let Some(data) = reply.next_chunk().await? {
             budget.take(data.len() as u64).map_err(failed)?;
             io::Write::write_all(&mut file, &data).map_err(failed)?;
         }

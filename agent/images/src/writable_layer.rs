@@ -33,36 +33,36 @@ const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
 
 /// Returns the standard mount points and the working directory.
 fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, MountPoint)> {
-    let usual = STANDARD_MOUNT_POINTS
+    let standard = STANDARD_MOUNT_POINTS
         .into_iter()
         .chain(HOST_NAME_FILES.map(|name| (name, MountPoint::File)));
-    let usual = usual.map(|(path, mount_point)| (Path::new("/").join(path), mount_point));
-    usual.chain([(working_directory.to_owned(), MountPoint::Directory(0o755))])
+    let standard = standard.map(|(path, mount_point)| (Path::new("/").join(path), mount_point));
+    standard.chain([(working_directory.to_owned(), MountPoint::Directory(0o755))])
 }
 
 /// Returns true if these layers already have everything that [`WritableLayer::create_mount_points`] would create.
 pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
     mount_points(working_directory).all(|(path, mount_point)| {
-        let seen = layers.find(&path, true).ok().flatten();
-        seen.is_some_and(|seen| seen.metadata.is_dir() == (mount_point != MountPoint::File))
+        let merged_entry = layers.find(&path, true).ok().flatten();
+        merged_entry.is_some_and(|merged_entry| merged_entry.metadata.is_dir() == (mount_point != MountPoint::File))
     })
 }
 
 /// Creates a layer with the standard mount points, unless it exists. As the lowest layer it saves each container from
 /// creating those that its image lacks.
 pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
-    let making = layer.with_extension("making");
-    if making.exists() {
-        fs::remove_dir_all(&making)?;
+    let staging = layer.with_extension("making");
+    if staging.exists() {
+        fs::remove_dir_all(&staging)?;
     }
     if layer.exists() {
         return Ok(());
     }
-    let upper = WritableLayer::new(&making, std::iter::empty(), ids);
+    let upper = WritableLayer::new(&staging, std::iter::empty(), ids);
     upper.make()?;
     upper.create_mount_points(Path::new("/"))?;
-    fs::rename(making.join("upper"), layer)?;
-    fs::remove_dir_all(making)
+    fs::rename(staging.join("upper"), layer)?;
+    fs::remove_dir_all(staging)
 }
 
 /// A writable layer on top of an image.
@@ -76,10 +76,10 @@ pub struct WritableLayer {
 impl WritableLayer {
     /// Describes a writable layer in `directory`. The image's `layers` are given uppermost first.
     pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<Ids>) -> Self {
-        let own = directory.join("upper");
+        let upper_path = directory.join("upper");
         WritableLayer {
             directory: directory.to_owned(),
-            stack: LayerStack(std::iter::once(own).chain(layers).collect()),
+            stack: LayerStack(std::iter::once(upper_path).chain(layers).collect()),
             ids,
         }
     }
@@ -90,69 +90,73 @@ impl WritableLayer {
         for name in ["upper", "work"] {
             DirBuilder::new().mode(0o755).create(self.directory.join(name))?;
         }
-        self.own(&self.directory.join("upper"), 0o755)
+        self.set_owner_and_mode(&self.directory.join("upper"), 0o755)
     }
 
     /// Creates the standard mount points and the working directory, where the image lacks them.
     pub fn create_mount_points(&self, working_directory: &Path) -> io::Result<()> {
         for (path, mount_point) in mount_points(working_directory) {
-            let made = self.create_mount_point(&path, mount_point);
-            made.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;
+            let created = self.create_mount_point(&path, mount_point);
+            created.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;
         }
         Ok(())
     }
 
     /// Returns the metadata of a path. Links are followed within the image.
     pub fn metadata(&self, path: &Path) -> io::Result<Option<fs::Metadata>> {
-        Ok(self.stack.find(path, true)?.map(|seen| seen.metadata))
+        Ok(self.stack.find(path, true)?.map(|merged_entry| merged_entry.metadata))
     }
 
     /// Creates a mount point if the image lacks it. Links are followed within the image. Fails if the path or
     /// one of its parents exists with the wrong file type.
     pub fn create_mount_point(&self, path: &Path, mount_point: MountPoint) -> io::Result<()> {
-        let way = self.stack.walk(path, true)?;
-        if let Some(seen) = way.seen {
-            return match (mount_point, seen.metadata.is_dir()) {
+        let resolution = self.stack.walk(path, true)?;
+        if let Some(merged_entry) = resolution.merged_entry {
+            return match (mount_point, merged_entry.metadata.is_dir()) {
                 (MountPoint::Directory(_), true) | (MountPoint::File, false) => Ok(()),
                 (MountPoint::Directory(_), false) => Err(io::Error::other("exists and is not a directory")),
                 (MountPoint::File, true) => Err(io::Error::other("exists and is a directory")),
             };
         }
-        if way.is_blocked {
+        if resolution.is_blocked {
             return Err(io::Error::other("has a parent that is not a directory"));
         }
-        let mut own = self.directory.join("upper");
-        for (name, merged) in &way.directories {
-            own.push(name);
-            if own.symlink_metadata().is_err() {
-                let below = fs::symlink_metadata(merged)?;
-                fs::create_dir(&own)?;
-                chown(&own, Some(below.uid()), Some(below.gid()))?;
-                rustix::fs::chmod(&own, Mode::from_raw_mode(below.mode() & 0o7777))?;
+        let mut upper_path = self.directory.join("upper");
+        for (name, merged) in &resolution.directories {
+            upper_path.push(name);
+            if upper_path.symlink_metadata().is_err() {
+                let lower = fs::symlink_metadata(merged)?;
+                fs::create_dir(&upper_path)?;
+                chown(&upper_path, Some(lower.uid()), Some(lower.gid()))?;
+                rustix::fs::chmod(&upper_path, Mode::from_raw_mode(lower.mode() & 0o7777))?;
             }
         }
-        let (last, between) = way.missing.split_last().ok_or(io::ErrorKind::NotFound)?;
-        for name in between {
-            self.make_directory(&mut own, name, 0o755)?;
+        let (last, parents) = resolution.missing.split_last().ok_or(io::ErrorKind::NotFound)?;
+        for name in parents {
+            self.create_directory(&mut upper_path, name, 0o755)?;
         }
         match mount_point {
-            MountPoint::Directory(mode) => self.make_directory(&mut own, last, mode),
+            MountPoint::Directory(mode) => self.create_directory(&mut upper_path, last, mode),
             MountPoint::File => {
-                own.push(last);
-                OpenOptions::new().write(true).create_new(true).mode(0o644).open(&own)?;
-                self.own(&own, 0o644)
+                upper_path.push(last);
+                OpenOptions::new()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o644)
+                    .open(&upper_path)?;
+                self.set_owner_and_mode(&upper_path, 0o644)
             }
         }
     }
 
-    fn make_directory(&self, path: &mut PathBuf, name: &OsString, mode: u32) -> io::Result<()> {
+    fn create_directory(&self, path: &mut PathBuf, name: &OsString, mode: u32) -> io::Result<()> {
         path.push(name);
         fs::create_dir(&*path)?;
-        self.own(path, mode)
+        self.set_owner_and_mode(path, mode)
     }
 
     /// Sets the mode, and makes the image's root user the owner.
-    fn own(&self, path: &Path, mode: u32) -> io::Result<()> {
+    fn set_owner_and_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
         let root = self.ids.map_or(0, |ids| ids.first);
         chown(path, Some(root), Some(root))?;
         File::open(path)?.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))

@@ -28,7 +28,7 @@ pub(super) struct LayerDirectory {
     root: OwnedFd,
     ids: Option<Ids>,
     /// The cached parent directory of the last entry. The next entry usually has the same.
-    last: Option<(PathBuf, OwnedFd)>,
+    cached_parent: Option<(PathBuf, OwnedFd)>,
     /// Parent directories that have no entry of their own in the archive.
     pub(super) implicit_directories: BTreeSet<PathBuf>,
     /// The last user or group that was replaced, and its replacement.
@@ -43,7 +43,7 @@ impl LayerDirectory {
             path: path.to_owned(),
             root,
             ids,
-            last: None,
+            cached_parent: None,
             implicit_directories: BTreeSet::new(),
             replaced_id: Cell::new(None),
         };
@@ -57,19 +57,26 @@ impl LayerDirectory {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Ok(path);
         };
-        if self.last.as_ref().is_some_and(|(last, _)| last == parent) {
+        if self
+            .cached_parent
+            .as_ref()
+            .is_some_and(|(cached_parent, _)| cached_parent == parent)
+        {
             return Ok(path);
         }
         match self.find_directory(parent) {
-            Ok(directory) => self.last = Some((parent.to_owned(), directory)),
+            Ok(directory) => self.cached_parent = Some((parent.to_owned(), directory)),
             Err(Errno::LOOP) => {
-                let way = LayerStack(vec![self.path.clone()]).walk(parent, true)?;
-                let mut resolved: PathBuf = way.directories.into_iter().map(|(name, _)| name).collect();
+                let resolution = LayerStack(vec![self.path.clone()]).walk(parent, true)?;
+                let mut resolved: PathBuf = resolution.directories.into_iter().map(|(name, _)| name).collect();
                 // The link points to a file.
-                if let Some(file) = way.seen.filter(|seen| !seen.metadata.is_dir()) {
+                if let Some(file) = resolution
+                    .merged_entry
+                    .filter(|merged_entry| !merged_entry.metadata.is_dir())
+                {
                     resolved.extend(file.path.file_name());
                 }
-                for part in way.missing {
+                for part in resolution.missing {
                     if part == ".." {
                         resolved.pop();
                     } else {
@@ -104,7 +111,7 @@ impl LayerDirectory {
         Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?)
     }
 
-    pub(super) fn make_directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
+    pub(super) fn create_directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         let (parent, name) = self.parent(path)?;
         match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o700)) {
@@ -131,14 +138,14 @@ impl LayerDirectory {
         Ok(())
     }
 
-    pub(super) fn make_file(&mut self, path: &Path) -> io::Result<File> {
+    pub(super) fn create_file(&mut self, path: &Path) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         self.replace(path, |parent, name| {
             rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(0o600)).map(File::from)
         })
     }
 
-    pub(super) fn make_symlink(&mut self, path: &Path, entry: &Entry, times: &Timestamps) -> io::Result<()> {
+    pub(super) fn create_symlink(&mut self, path: &Path, entry: &Entry, times: &Timestamps) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         self.replace(path, |parent, name| {
             rustix::fs::symlinkat(&entry.link[..], parent, name)?;
@@ -147,7 +154,7 @@ impl LayerDirectory {
         })
     }
 
-    pub(super) fn make_node(&mut self, path: &Path, kind: FileType, entry: &Entry) -> io::Result<()> {
+    pub(super) fn create_node(&mut self, path: &Path, kind: FileType, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         let device = rustix::fs::makedev(entry.device.0, entry.device.1);
         let mode = Mode::from_raw_mode(entry.mode);
@@ -159,7 +166,7 @@ impl LayerDirectory {
     }
 
     /// Creates a hard link within this layer. Returns false if the target does not exist.
-    pub(super) fn make_link(&mut self, path: &Path, target: &Path) -> io::Result<bool> {
+    pub(super) fn create_hard_link(&mut self, path: &Path, target: &Path) -> io::Result<bool> {
         if path == target {
             return Ok(true);
         }
@@ -168,7 +175,7 @@ impl LayerDirectory {
         let from = target.file_name().unwrap_or_default();
         match rustix::fs::statat(&directory, from, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(status) if FileType::from_raw_mode(status.st_mode).is_dir() => {
-                return Err(io::Error::other("hard link to a directory"));
+                return Err(io::Error::other("the target of the hard link is a directory"));
             }
             Err(Errno::NOENT) => return Ok(false),
             result => drop(result?),
@@ -180,14 +187,14 @@ impl LayerDirectory {
     }
 
     /// Creates a hard link to a file of another layer on the same file system.
-    pub(super) fn make_link_to(&mut self, path: &Path, file: &Path) -> io::Result<()> {
+    pub(super) fn link_to_lower_layer(&mut self, path: &Path, file: &Path) -> io::Result<()> {
         self.replace(path, |parent, name| {
             rustix::fs::linkat(rustix::fs::CWD, file, parent, name, AtFlags::empty())
         })
     }
 
     /// Creates a whiteout, unless this layer has an entry at the path. Returns true if that entry is a directory.
-    pub(super) fn white_out(&mut self, path: &Path) -> io::Result<bool> {
+    pub(super) fn create_whiteout(&mut self, path: &Path) -> io::Result<bool> {
         let (parent, name) = self.parent(path)?;
         match rustix::fs::mknodat(parent, name, FileType::CharacterDevice, Mode::empty(), 0) {
             Err(Errno::EXIST) => Ok(is_directory(parent, name)?),
@@ -195,8 +202,8 @@ impl LayerDirectory {
         }
     }
 
-    pub(super) fn make_opaque(&mut self, path: &Path) -> io::Result<()> {
-        self.enter(path)?;
+    pub(super) fn set_opaque(&mut self, path: &Path) -> io::Result<()> {
+        self.open_or_create(path)?;
         set_attribute(self.open_directory(path)?.as_fd(), OPAQUE.as_bytes(), b"y")
     }
 
@@ -223,15 +230,19 @@ impl LayerDirectory {
         (Uid::from_raw(shift(uid)), Gid::from_raw(shift(gid)))
     }
 
-    /// Creates an entry with `make`, replacing an existing one.
-    fn replace<T>(&mut self, path: &Path, make: impl Fn(BorrowedFd<'_>, &OsStr) -> Result<T, Errno>) -> io::Result<T> {
+    /// Creates an entry with `create`, replacing an existing one.
+    fn replace<T>(
+        &mut self,
+        path: &Path,
+        create: impl Fn(BorrowedFd<'_>, &OsStr) -> Result<T, Errno>,
+    ) -> io::Result<T> {
         let (parent, name) = self.parent(path)?;
-        match make(parent, name) {
+        match create(parent, name) {
             Err(Errno::EXIST) => {}
             result => return Ok(result?),
         }
         if is_directory(parent, name)? {
-            self.last = None;
+            self.cached_parent = None;
             std::fs::remove_dir_all(self.path.join(path))?;
             self.implicit_directories
                 .retain(|implicit_directories| !implicit_directories.starts_with(path));
@@ -239,17 +250,23 @@ impl LayerDirectory {
             rustix::fs::unlinkat(parent, name, AtFlags::empty())?;
         }
         let (parent, name) = self.parent(path)?;
-        Ok(make(parent, name)?)
+        Ok(create(parent, name)?)
     }
 
     fn parent<'p>(&mut self, path: &'p Path) -> io::Result<(BorrowedFd<'_>, &'p OsStr)> {
-        let name = path.file_name().ok_or_else(|| io::Error::other("empty file name"))?;
-        Ok((self.enter(path.parent().unwrap_or(Path::new("")))?, name))
+        let name = path
+            .file_name()
+            .ok_or_else(|| io::Error::other("the archive entry has an empty file name"))?;
+        Ok((self.open_or_create(path.parent().unwrap_or(Path::new("")))?, name))
     }
 
     /// Opens a directory, creating it if necessary.
-    fn enter(&mut self, path: &Path) -> io::Result<BorrowedFd<'_>> {
-        if self.last.as_ref().is_none_or(|(last, _)| last != path) {
+    fn open_or_create(&mut self, path: &Path) -> io::Result<BorrowedFd<'_>> {
+        if self
+            .cached_parent
+            .as_ref()
+            .is_none_or(|(cached_parent, _)| cached_parent != path)
+        {
             let directory = match self.find_directory(path) {
                 Err(Errno::NOENT) => {
                     self.create_implicit_directories(path)?;
@@ -263,9 +280,9 @@ impl LayerDirectory {
                 }
                 errno => errno.into(),
             })?;
-            self.last = Some((path.to_owned(), directory));
+            self.cached_parent = Some((path.to_owned(), directory));
         }
-        let (_, directory) = self.last.as_ref().ok_or(Errno::BADF)?;
+        let (_, directory) = self.cached_parent.as_ref().ok_or(Errno::BADF)?;
         Ok(directory.as_fd())
     }
 
@@ -314,9 +331,9 @@ impl LayerDirectory {
         } else {
             path
         };
-        let how = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        let resolve_flags = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         loop {
-            match rustix::fs::openat2(&self.root, path, flags, Mode::empty(), how) {
+            match rustix::fs::openat2(&self.root, path, flags, Mode::empty(), resolve_flags) {
                 // A concurrent rename elsewhere on the file system; retry.
                 Err(Errno::AGAIN) => {}
                 result => return result,

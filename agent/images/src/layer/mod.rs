@@ -51,9 +51,9 @@ impl Ids {
 #[derive(Debug)]
 pub(crate) struct Budget {
     pub(crate) bytes_max: u64,
-    taken: AtomicU64,
+    bytes_written: AtomicU64,
     /// The reason for the cancellation.
-    stopped: OnceLock<String>,
+    cancel_reason: OnceLock<String>,
     /// The free space that the next attempt needs, if this one failed for lack of it.
     requested_space: OnceLock<u64>,
 }
@@ -62,26 +62,26 @@ impl Budget {
     pub(crate) fn new(bytes_max: u64) -> Self {
         Budget {
             bytes_max,
-            taken: AtomicU64::new(0),
-            stopped: OnceLock::new(),
+            bytes_written: AtomicU64::new(0),
+            cancel_reason: OnceLock::new(),
             requested_space: OnceLock::new(),
         }
     }
 
     pub(crate) fn stop(&self) {
-        self.stop_because("the pull was cancelled".to_owned());
+        self.cancel_with("the pull was cancelled".to_owned());
     }
 
     /// Cancels all layers with this cause, so that it is reported whichever layer fails first.
-    fn stop_because(&self, cause: String) {
-        self.stopped.get_or_init(|| cause);
+    fn cancel_with(&self, cause: String) {
+        self.cancel_reason.get_or_init(|| cause);
     }
 
     /// Stops all layers if the error is a full disk. The image's size is unknown, so twice what was written is requested.
-    pub(crate) fn stop_if_disk_is_full(&self, error: &io::Error) {
+    pub(crate) fn cancel_if_disk_is_full(&self, error: &io::Error) {
         if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
-            self.request_space(self.taken.load(Relaxed).saturating_mul(2));
-            self.stop_because(error.to_string());
+            self.request_space(self.bytes_written.load(Relaxed).saturating_mul(2));
+            self.cancel_with(error.to_string());
         }
     }
 
@@ -94,7 +94,7 @@ impl Budget {
     }
 
     pub(crate) fn cause(&self) -> Option<&str> {
-        self.stopped.get().map(String::as_str)
+        self.cancel_reason.get().map(String::as_str)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -102,9 +102,9 @@ impl Budget {
     }
 
     pub(crate) fn take(&self, bytes: u64) -> io::Result<()> {
-        if self.taken.fetch_add(bytes, Relaxed).saturating_add(bytes) > self.bytes_max {
+        if self.bytes_written.fetch_add(bytes, Relaxed).saturating_add(bytes) > self.bytes_max {
             let mib = self.bytes_max >> 20;
-            self.stop_because(format!(
+            self.cancel_with(format!(
                 "the unpacked image is larger than {mib} MiB (--image-bytes-max)"
             ));
         }
@@ -137,14 +137,14 @@ pub(crate) fn unpack(
             return Err(io::Error::other(format!("the layer has more than {ENTRIES_MAX} files")));
         }
         budget.take(0)?;
-        let made = normalize_path(&entry.name).and_then(|path| match prefix {
+        let unpacked = normalize_path(&entry.name).and_then(|path| match prefix {
             None => unpacker.entry(&entry, path, &mut archive, None),
             Some(prefix) => match path.strip_prefix(prefix) {
                 Ok(inner) => unpacker.entry(&entry, inner.to_owned(), &mut archive, Some(prefix)),
                 Err(_) => Ok(()),
             },
         });
-        made.map_err(|error| with_entry_name(&entry.name, &error))?;
+        unpacked.map_err(|error| with_entry_name(&entry.name, &error))?;
     }
     archive.finish()?;
     unpacker.finish()
@@ -180,7 +180,7 @@ impl Unpacker<'_> {
                 Kind::Directory => self.directory.set_root_metadata(entry).map(|()| {
                     self.times.insert(path, times);
                 }),
-                _ => Err(io::Error::other("empty file name")),
+                _ => Err(io::Error::other("the archive entry has an empty file name")),
             };
         };
         if name.starts_with(WHITEOUT) {
@@ -189,12 +189,12 @@ impl Unpacker<'_> {
         let directory = &mut self.directory;
         match entry.kind {
             Kind::Directory => {
-                directory.make_directory(&path, entry)?;
+                directory.create_directory(&path, entry)?;
                 self.times.insert(path, times);
                 Ok(())
             }
             Kind::File => {
-                let mut file = directory.make_file(&path)?;
+                let mut file = directory.create_file(&path)?;
                 let written = match &entry.sparse {
                     None => copy(content, &mut file, u64::MAX, &mut self.buffer, self.budget),
                     Some(sparse) => {
@@ -209,7 +209,7 @@ impl Unpacker<'_> {
                 directory.set_metadata(&file, entry)?;
                 Ok(rustix::fs::futimens(&file, &times)?)
             }
-            Kind::Symlink => directory.make_symlink(&path, entry, &times),
+            Kind::Symlink => directory.create_symlink(&path, entry, &times),
             Kind::HardLink => {
                 let target = normalize_path(&entry.link)?;
                 let target = match prefix.map(|prefix| target.strip_prefix(prefix)) {
@@ -219,14 +219,14 @@ impl Unpacker<'_> {
                     None => target,
                 };
                 let target = directory.resolve_parent(target)?;
-                if !directory.make_link(&path, &target)? {
+                if !directory.create_hard_link(&path, &target)? {
                     self.links.push((path, target));
                 }
                 Ok(())
             }
-            Kind::Fifo => directory.make_node(&path, FileType::Fifo, entry),
+            Kind::Fifo => directory.create_node(&path, FileType::Fifo, entry),
             Kind::CharacterDevice if DEVICES.contains(&entry.device) => {
-                directory.make_node(&path, FileType::CharacterDevice, entry)
+                directory.create_node(&path, FileType::CharacterDevice, entry)
             }
             Kind::CharacterDevice | Kind::BlockDevice | Kind::Other => {
                 tracing::debug!(path = %path.display(), "skipping a device node in an image layer");
@@ -242,7 +242,7 @@ impl Unpacker<'_> {
         } else if !name.starts_with(AUFS) {
             let hidden = &name[WHITEOUT.len()..];
             if matches!(hidden, b"" | b"." | b"..") {
-                return Err(io::Error::other("whiteout without a file name"));
+                return Err(io::Error::other("the whiteout entry does not name a file"));
             }
             self.whiteouts.insert(parent.join(OsStr::from_bytes(hidden)));
         }
@@ -252,17 +252,17 @@ impl Unpacker<'_> {
     /// Applies whiteouts last. They affect only lower layers, whatever the order of the entries.
     fn finish(mut self) -> io::Result<PendingLayer> {
         for path in &self.whiteouts {
-            if self.directory.white_out(path)? {
+            if self.directory.create_whiteout(path)? {
                 self.opaque.insert(path.clone());
             }
         }
         for path in &self.opaque {
-            self.directory.make_opaque(path)?;
+            self.directory.set_opaque(path)?;
         }
         // A target may follow its link in the archive.
         let mut missing = Vec::new();
         for (path, target) in self.links {
-            if !self.directory.make_link(&path, &target)? {
+            if !self.directory.create_hard_link(&path, &target)? {
                 missing.push((path, target));
             }
         }
@@ -274,18 +274,18 @@ impl Unpacker<'_> {
     }
 }
 
-/// Copies up to `most` bytes. `u64::MAX` copies to the end.
+/// Copies up to `limit` bytes. `u64::MAX` copies to the end.
 fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
-    mut most: u64,
+    mut limit: u64,
     buffer: &mut [u8],
     budget: &Budget,
 ) -> io::Result<()> {
-    while most > 0 {
-        let room = usize::try_from(most).unwrap_or(usize::MAX).min(buffer.len());
-        let count = match from.read(&mut buffer[..room]) {
-            Ok(0) if most == u64::MAX => return Ok(()),
+    while limit > 0 {
+        let chunk_size = usize::try_from(limit).unwrap_or(usize::MAX).min(buffer.len());
+        let count = match from.read(&mut buffer[..chunk_size]) {
+            Ok(0) if limit == u64::MAX => return Ok(()),
             Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -293,8 +293,8 @@ fn copy(
         };
         budget.take(count as u64)?;
         to.write_all(&buffer[..count])?;
-        if most != u64::MAX {
-            most -= count as u64;
+        if limit != u64::MAX {
+            limit -= count as u64;
         }
     }
     Ok(())
@@ -331,6 +331,6 @@ fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
 }
 
 fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
-    let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
-    io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))
+    let excerpt: String = String::from_utf8_lossy(name).chars().take(200).collect();
+    io::Error::new(error.kind(), format!("entry `{}`: {error}", excerpt.escape_debug()))
 }

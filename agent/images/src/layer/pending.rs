@@ -35,26 +35,35 @@ impl PendingLayer {
     }
 
     /// Completes the layer from the lower layers.
-    pub(crate) fn finish(mut self, below: &LayerStack) -> io::Result<()> {
+    pub(crate) fn finish(mut self, lower_layers: &LayerStack) -> io::Result<()> {
         for path in std::mem::take(&mut self.directory.implicit_directories) {
-            let Some(seen) = below.find(&path, false)?.filter(|seen| seen.metadata.is_dir()) else {
+            let Some(merged_entry) = lower_layers
+                .find(&path, false)?
+                .filter(|merged_entry| merged_entry.metadata.is_dir())
+            else {
                 continue;
             };
-            let own = self.directory.path.join(&path);
-            chown(&own, Some(seen.metadata.uid()), Some(seen.metadata.gid()))?;
-            rustix::fs::chmod(&own, Mode::from_raw_mode(seen.metadata.mode() & 0o7777))?;
+            let directory = self.directory.path.join(&path);
+            chown(
+                &directory,
+                Some(merged_entry.metadata.uid()),
+                Some(merged_entry.metadata.gid()),
+            )?;
+            rustix::fs::chmod(&directory, Mode::from_raw_mode(merged_entry.metadata.mode() & 0o7777))?;
         }
         for (path, target) in &self.links {
             // The target may be a link that was just created.
-            if self.directory.make_link(path, target)? {
+            if self.directory.create_hard_link(path, target)? {
                 continue;
             }
-            let seen = below.find(target, false)?.filter(|seen| !seen.metadata.is_dir());
-            let seen = seen.ok_or_else(|| {
+            let merged_entry = lower_layers
+                .find(target, false)?
+                .filter(|merged_entry| !merged_entry.metadata.is_dir());
+            let merged_entry = merged_entry.ok_or_else(|| {
                 let (path, target) = (path.display(), target.display());
                 io::Error::other(format!("entry `{path}`: hard link target `{target}` does not exist"))
             })?;
-            self.directory.make_link_to(path, &seen.path)?;
+            self.directory.link_to_lower_layer(path, &merged_entry.path)?;
         }
         for (path, times) in &self.times {
             self.directory.set_times(path, times)?;

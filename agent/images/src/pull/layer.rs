@@ -21,7 +21,7 @@ use crate::progress::Progress;
 use crate::registry::{Registry, RegistryError};
 
 /// The capacity of that channel, in chunks.
-const PARTS_MAX: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 /// The number of attempts for a layer that does not match its digest.
 const ATTEMPTS_MAX: u32 = 2;
 
@@ -30,7 +30,7 @@ const ATTEMPTS_MAX: u32 = 2;
 pub(crate) struct LayerLocks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl LayerLocks {
-    fn of(&self, layer: &str) -> Arc<tokio::sync::Mutex<()>> {
+    fn get(&self, layer: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(layer).and_then(Weak::upgrade) {
@@ -50,13 +50,13 @@ pub(super) enum UnpackedLayer {
 
 /// A layer that waits in its staging directory for the lower layers.
 pub(super) struct StagedLayer {
-    rest: PendingLayer,
+    pending: PendingLayer,
     staging: StagingDirectory,
 }
 
 impl StagedLayer {
-    pub(super) fn finish(self, below: &LayerStack, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
-        self.rest.finish(below)?;
+    pub(super) fn finish(self, lower_layers: &LayerStack, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
+        self.pending.finish(lower_layers)?;
         self.staging.commit_layer(cache, name)
     }
 }
@@ -90,32 +90,32 @@ enum LayerError {
 }
 
 impl Pull {
-    pub(super) async fn layer(&self, blob: &Blob) -> Result<UnpackedLayer, String> {
-        let lock = self.locks.of(&blob.name);
-        let _alone = lock.lock().await;
-        if let Some(layer) = self.present(blob) {
+    pub(super) async fn ensure_layer(&self, blob: &Blob) -> Result<UnpackedLayer, String> {
+        let lock = self.locks.get(&blob.name);
+        let _guard = lock.lock().await;
+        if let Some(layer) = self.cached_layer(blob) {
             return Ok(UnpackedLayer::Complete(layer));
         }
         let _permit = self.permits.acquire().await.map_err(|error| error.to_string())?;
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
-            tries += 1;
-            match self.make(blob).await {
-                Ok(made) => return Ok(made),
-                Err(LayerError::Corrupt(problem)) if tries < ATTEMPTS_MAX => {
-                    self.progress.note(&format!("{problem}; downloading the layer again"));
+            attempts += 1;
+            match self.try_unpack(blob).await {
+                Ok(unpacked_layer) => return Ok(unpacked_layer),
+                Err(LayerError::Corrupt(cause)) if attempts < ATTEMPTS_MAX => {
+                    self.progress.note(&format!("{cause}; downloading the layer again"));
                 }
-                Err(LayerError::Corrupt(problem) | LayerError::Failed(problem)) => return Err(problem),
+                Err(LayerError::Corrupt(cause) | LayerError::Failed(cause)) => return Err(cause),
                 Err(LayerError::Cancelled) => return Err(self.budget.cause().unwrap_or_default().to_owned()),
             }
         }
     }
 
-    async fn make(&self, blob: &Blob) -> Result<UnpackedLayer, LayerError> {
-        let failed = |error: &dyn std::fmt::Display| LayerError::Failed(format!("failed to unpack: {error}"));
-        let (send, receive) = mpsc::channel(PARTS_MAX);
-        let order = UnpackJob {
-            staging: StagingDirectory(self.cache.make().map_err(|error| failed(&error))?),
+    async fn try_unpack(&self, blob: &Blob) -> Result<UnpackedLayer, LayerError> {
+        let failed = |error: &dyn std::fmt::Display| LayerError::Failed(format!("failed to unpack the layer: {error}"));
+        let (send, receive) = mpsc::channel(CHANNEL_CAPACITY);
+        let job = UnpackJob {
+            staging: StagingDirectory(self.cache.create_staging_directory().map_err(|error| failed(&error))?),
             archive: blob.archive,
             prefix: blob.prefix.clone(),
             ids: self.ids,
@@ -124,34 +124,34 @@ impl Pull {
         };
         let (received, unpacked) = match &blob.from {
             BlobSource::Registry { digest, urls } => {
-                let unpacking = tokio::task::spawn_blocking(move || order.unpack(Ok(ChannelReader::new(receive))));
+                let unpacking = tokio::task::spawn_blocking(move || job.unpack(Ok(ChannelReader::new(receive))));
                 tokio::join!(self.download(blob.bytes, digest, urls, send), unpacking)
             }
             BlobSource::File(part) => {
                 let part = part.clone();
-                let unpacking = tokio::task::spawn_blocking(move || order.unpack(part.open()));
+                let unpacking = tokio::task::spawn_blocking(move || job.unpack(part.open()));
                 (Ok(()), unpacking.await)
             }
         };
         let (staging, unpacked) = unpacked.map_err(|error| failed(&error))?;
         match (received, unpacked) {
-            (Ok(()), Ok(rest)) => {
-                if rest.needs_lower_layers() {
-                    return Ok(UnpackedLayer::Staged(StagedLayer { rest, staging }));
+            (Ok(()), Ok(pending)) => {
+                if pending.needs_lower_layers() {
+                    return Ok(UnpackedLayer::Staged(StagedLayer { pending, staging }));
                 }
                 let (cache, name) = (Arc::clone(&self.cache), blob.name.clone());
-                let settled = tokio::task::spawn_blocking(move || {
-                    rest.finish(&LayerStack::default())?;
+                let committed = tokio::task::spawn_blocking(move || {
+                    pending.finish(&LayerStack::default())?;
                     staging.commit_layer(&cache, &name)
                 });
-                let layer = settled
+                let layer = committed
                     .await
                     .map_err(|error| failed(&error))?
                     .map_err(|error| failed(&error))?;
                 Ok(UnpackedLayer::Complete(layer))
             }
             (Ok(()) | Err(LayerError::Cancelled), Err(error)) => Err(failed(&error)),
-            (Err(fault), _) => Err(fault),
+            (Err(error), _) => Err(error),
         }
     }
 
@@ -161,20 +161,20 @@ impl Pull {
         bytes: u64,
         digest: &Checksum,
         urls: &[String],
-        to: mpsc::Sender<Bytes>,
+        sender: mpsc::Sender<Bytes>,
     ) -> Result<(), LayerError> {
         let mut download = BlobDownload {
-            to: Some(to),
+            sender: Some(sender),
             hasher: Hasher::new(),
             bytes: 0,
             bytes_max: bytes,
         };
-        let (mut at, mut failures) = (self.first.load(Relaxed), 0);
+        let (mut index, mut failures) = (self.first_source.load(Relaxed), 0);
         loop {
-            let (source, before) = (&self.sources[at], download.bytes);
-            let problem = match self.receive(source, digest, urls, &mut download).await {
+            let (source, before) = (&self.sources[index], download.bytes);
+            let cause = match self.receive(source, digest, urls, &mut download).await {
                 Ok(()) => break,
-                Err(problem) => problem,
+                Err(cause) => cause,
             };
             if self.budget.is_stopped() {
                 return Err(LayerError::Cancelled);
@@ -182,15 +182,15 @@ impl Pull {
             failures = if download.bytes > before { 1 } else { failures + 1 };
             let pause = source
                 .pause(failures)
-                .filter(|_| matches!(problem, RegistryError::Broken(_)));
+                .filter(|_| matches!(cause, RegistryError::Unreachable(_)));
             match pause {
                 Some(pause) => {
-                    self.progress.note(&format!("{}; resuming", problem.describe(source)));
+                    self.progress.note(&format!("{}; resuming", cause.describe(source)));
                     tokio::time::sleep(pause).await;
                 }
                 None => {
-                    let next = self.next_source(at, &problem);
-                    (at, failures) = (next.ok_or_else(|| LayerError::Failed(problem.describe(source)))?, 0);
+                    let next = self.next_source(index, &cause);
+                    (index, failures) = (next.ok_or_else(|| LayerError::Failed(cause.describe(source)))?, 0);
                 }
             }
         }
@@ -200,8 +200,8 @@ impl Pull {
         }
         self.progress.discard(received);
         // Skip a source that served corrupt data, if there is another.
-        if at + 1 < self.sources.len() {
-            self.first.fetch_max(at + 1, Relaxed);
+        if index + 1 < self.sources.len() {
+            self.first_source.fetch_max(index + 1, Relaxed);
         }
         Err(LayerError::Corrupt(match received == bytes {
             true => format!("the download does not match its digest ({digest})"),
@@ -216,21 +216,21 @@ impl Pull {
         urls: &[String],
         download: &mut BlobDownload,
     ) -> Result<(), RegistryError> {
-        let mut answer = source.blob(digest, urls, download.bytes).await?;
-        let range = answer.response.headers().get(header::CONTENT_RANGE);
+        let mut reply = source.blob(digest, urls, download.bytes).await?;
+        let range = reply.response.headers().get(header::CONTENT_RANGE);
         let range = range.and_then(|range| range.to_str().ok()?.strip_prefix("bytes ")?.split_once('-'));
-        let is_part = answer.response.status() == StatusCode::PARTIAL_CONTENT;
+        let is_partial = reply.response.status() == StatusCode::PARTIAL_CONTENT;
         // A server without range support starts over, so skip the bytes already received.
         let mut skipped = match range.and_then(|(start, _)| start.parse::<u64>().ok()) {
-            Some(start) if is_part && start <= download.bytes => download.bytes - start,
-            _ if is_part => {
-                return Err(RegistryError::Refused(
+            Some(start) if is_partial && start <= download.bytes => download.bytes - start,
+            _ if is_partial => {
+                return Err(RegistryError::Rejected(
                     "returned a byte range that was not requested".into(),
                 ));
             }
             _ => download.bytes,
         };
-        while let Some(mut data) = answer.next_chunk().await.map_err(RegistryError::from)? {
+        while let Some(mut data) = reply.next_chunk().await.map_err(RegistryError::from)? {
             let skip = usize::try_from(skipped).unwrap_or(usize::MAX).min(data.len());
             skipped -= skip as u64;
             data.advance(skip);
@@ -240,7 +240,7 @@ impl Pull {
             }
         }
         if download.bytes < download.bytes_max {
-            return Err(RegistryError::Broken(format!(
+            return Err(RegistryError::Unreachable(format!(
                 "the connection closed after {} bytes",
                 download.bytes
             )));
@@ -251,7 +251,7 @@ impl Pull {
 
 struct BlobDownload {
     /// `None` once unpacking has failed. The digest then shows whether the download was corrupt.
-    to: Option<mpsc::Sender<Bytes>>,
+    sender: Option<mpsc::Sender<Bytes>>,
     hasher: Hasher,
     bytes: u64,
     bytes_max: u64,
@@ -265,11 +265,11 @@ impl BlobDownload {
         if self.bytes > self.bytes_max {
             return false;
         }
-        if let Some(to) = &self.to
+        if let Some(sender) = &self.sender
             && !data.is_empty()
-            && to.send(data).await.is_err()
+            && sender.send(data).await.is_err()
         {
-            self.to = None;
+            self.sender = None;
         }
         true
     }
@@ -292,7 +292,7 @@ impl UnpackJob {
         match unpacked.as_ref().map(PendingLayer::note) {
             Ok(None) => {}
             Ok(Some(note)) => self.progress.note(&note),
-            Err(error) => self.budget.stop_if_disk_is_full(error),
+            Err(error) => self.budget.cancel_if_disk_is_full(error),
         }
         (self.staging, unpacked)
     }
@@ -302,13 +302,13 @@ impl UnpackJob {
             input: decompress(input)?,
             hasher: Hasher::new(),
         };
-        let rest = layer::unpack(&mut input, &self.staging.0, prefix, self.ids, &self.budget)?;
+        let pending = layer::unpack(&mut input, &self.staging.0, prefix, self.ids, &self.budget)?;
         let found = input.hasher.finish();
         match self.archive {
             Some(archive) if archive != found => Err(io::Error::other(format!(
                 "the content does not match the digest in the image configuration ({archive})"
             ))),
-            _ => Ok(rest),
+            _ => Ok(pending),
         }
     }
 }
@@ -328,14 +328,14 @@ impl<R: Read> Read for HashingReader<R> {
 
 /// A blocking reader over the channel of downloaded chunks.
 struct ChannelReader {
-    parts: mpsc::Receiver<Bytes>,
+    chunks: mpsc::Receiver<Bytes>,
     part: Bytes,
 }
 
 impl ChannelReader {
-    fn new(parts: mpsc::Receiver<Bytes>) -> Self {
+    fn new(chunks: mpsc::Receiver<Bytes>) -> Self {
         ChannelReader {
-            parts,
+            chunks,
             part: Bytes::new(),
         }
     }
@@ -344,7 +344,7 @@ impl ChannelReader {
 impl BufRead for ChannelReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.part.is_empty() {
-            match self.parts.blocking_recv() {
+            match self.chunks.blocking_recv() {
                 Some(part) => self.part = part,
                 None => break,
             }

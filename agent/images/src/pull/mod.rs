@@ -48,7 +48,7 @@ pub(crate) struct Pull {
     /// The mirrors, followed by the registry itself.
     pub(crate) sources: Vec<Registry>,
     /// The index of the first source that has not failed.
-    pub(crate) first: AtomicUsize,
+    pub(crate) first_source: AtomicUsize,
     /// The cache key of the image.
     pub(crate) key: String,
 }
@@ -81,10 +81,10 @@ impl Pull {
     /// # Errors
     /// The outer error is a rejection by the registry. The inner error is an outage, so the result is unknown.
     pub(crate) async fn has_tag_changed(&self, name: &Name, version: &str) -> Result<Result<bool, String>, String> {
-        match self.each(async |source| source.resolve(name.tag()).await).await {
+        match self.try_sources(async |source| source.resolve(name.tag()).await).await {
             Ok(digest) => Ok(Ok(digest.to_string() != version)),
-            Err((source, problem)) if problem.is_authoritative() => Err(problem.describe(source)),
-            Err((source, problem)) => Ok(Err(problem.describe(source))),
+            Err((source, cause)) if cause.is_authoritative() => Err(cause.describe(source)),
+            Err((source, cause)) => Ok(Err(cause.describe(source))),
         }
     }
 
@@ -96,14 +96,14 @@ impl Pull {
         let version = found.digest.to_string();
         let (digest, manifest) = self.choose(found).await?;
         if let Some(image) = self.cache.image(&digest) {
-            return self.keep(image.record().clone(), version);
+            return self.store_image(image.record().clone(), version);
         }
         let config = parse_digest(&manifest.config)?;
-        let document = self.each(async |source| {
+        let document = self.try_sources(async |source| {
             let found = source.document(&config).await?;
             verify_digest(found, Some(config))
         });
-        let document = document.await.map_err(|(source, problem)| problem.describe(source))?;
+        let document = document.await.map_err(|(source, cause)| cause.describe(source))?;
         let (config, archives) = read_config(&document.bytes, manifest.layers.len())?;
         let blob = |(layer, archive): (&Descriptor, &Checksum)| {
             let from = BlobSource::Registry {
@@ -119,7 +119,7 @@ impl Pull {
             .map(blob)
             .collect::<Result<Vec<_>, String>>()?;
         let layers = self.layers(&name_layers(blobs)).await?;
-        self.keep(record(digest, config, &layers), version)
+        self.store_image(record(digest, config, &layers), version)
     }
 
     /// Imports an image from a local archive or OCI layout.
@@ -129,16 +129,16 @@ impl Pull {
         name: &Name,
         version: String,
     ) -> Result<VersionedImage, String> {
-        let failed = |problem: String| format!("{}: {problem}", path.display());
-        let found = LocalImage::open(path)
-            .and_then(|local| local.describe(name))
+        let failed = |cause: String| format!("{}: {cause}", path.display());
+        let found = LocalImage::staged(path)
+            .and_then(|local| local.read_image(name))
             .map_err(failed)?;
         let (config, archives) = read_config(&found.config, found.layers.len()).map_err(failed)?;
         let parts = found.layers.into_iter().zip(&archives);
         let blobs = parts.map(|(part, archive)| (part.bytes, BlobSource::File(part), *archive));
         let blobs = blobs.map(|(bytes, from, archive)| (from, bytes, archive)).collect();
         let layers = self.layers(&name_layers(blobs)).await.map_err(failed)?;
-        self.keep(record(found.digest, config, &layers), version)
+        self.store_image(record(found.digest, config, &layers), version)
     }
 
     /// Imports AppC images. Each becomes one layer on top of its dependencies.
@@ -146,8 +146,8 @@ impl Pull {
         let blobs: Vec<Blob> = images
             .iter()
             .map(|image| Blob {
-                name: format!("aci-{}", image.digest.digits()),
-                chain_name: format!("aci-chain-{}", image.digest.digits()),
+                name: format!("aci-{}", image.digest.hex()),
+                chain_name: format!("aci-chain-{}", image.digest.hex()),
                 archive: None,
                 bytes: image.part.bytes,
                 from: BlobSource::File(image.part.clone()),
@@ -156,52 +156,52 @@ impl Pull {
             .collect();
         let layers = self.layers(&blobs).await?;
         let top = images.last().ok_or("the archive contains no image")?;
-        self.keep(record(top.digest, top.config.clone(), &layers), version)
+        self.store_image(record(top.digest, top.config.clone(), &layers), version)
     }
 
-    fn keep(&self, record: Record, version: String) -> Result<VersionedImage, String> {
-        let kept = self.cache.keep(record, &self.key, &version);
-        let image = kept.map_err(|error| format!("failed to store the image: {error}"))?;
+    fn store_image(&self, record: Record, version: String) -> Result<VersionedImage, String> {
+        let stored = self.cache.store_image(record, &self.key, &version);
+        let image = stored.map_err(|error| format!("failed to store the image: {error}"))?;
         Ok((image, version))
     }
 
     /// Tries the sources in order, and remembers the one that responded.
-    async fn each<T>(
+    async fn try_sources<T>(
         &self,
-        ask: impl AsyncFn(&Registry) -> Result<T, RegistryError>,
+        request: impl AsyncFn(&Registry) -> Result<T, RegistryError>,
     ) -> Result<T, (&Registry, RegistryError)> {
-        let mut at = self.first.load(Relaxed);
+        let mut index = self.first_source.load(Relaxed);
         loop {
-            let source = &self.sources[at];
-            match ask(source).await {
-                Ok(answer) => {
-                    self.first.store(at, Relaxed);
-                    return Ok(answer);
+            let source = &self.sources[index];
+            match request(source).await {
+                Ok(reply) => {
+                    self.first_source.store(index, Relaxed);
+                    return Ok(reply);
                 }
-                Err(problem) => at = self.next_source(at, &problem).ok_or((source, problem))?,
+                Err(cause) => index = self.next_source(index, &cause).ok_or((source, cause))?,
             }
         }
     }
 
     /// Returns the source to try after a mirror has failed, or `None` after the registry itself.
-    fn next_source(&self, at: usize, problem: &RegistryError) -> Option<usize> {
-        let (failed, next) = (&self.sources[at], self.sources.get(at + 1)?);
+    fn next_source(&self, index: usize, cause: &RegistryError) -> Option<usize> {
+        let (failed, next) = (&self.sources[index], self.sources.get(index + 1)?);
         // A mirror with a path has two clients, one for each layout of URLs.
-        let has_twin = at + 2 < self.sources.len() && failed.to_string() == next.to_string();
-        if has_twin && !matches!(problem, RegistryError::Broken(_) | RegistryError::Helper(_)) {
-            return Some(at + 1);
+        let has_second_layout = index + 2 < self.sources.len() && failed.to_string() == next.to_string();
+        if has_second_layout && !matches!(cause, RegistryError::Unreachable(_) | RegistryError::Helper(_)) {
+            return Some(index + 1);
         }
-        let problem = problem.describe(failed);
-        tracing::info!(problem, "skipping a registry mirror");
-        self.progress.note(&format!("skipping a mirror: {problem}"));
-        Some(at + 1 + usize::from(has_twin))
+        let cause = cause.describe(failed);
+        tracing::info!(cause, "skipping a registry mirror");
+        self.progress.note(&format!("skipping a mirror: {cause}"));
+        Some(index + 1 + usize::from(has_second_layout))
     }
 
     async fn manifest(&self, reference: &str, digest: Option<Checksum>) -> Result<RegistryDocument, String> {
         let found = self
-            .each(async |source| verify_digest(source.manifest(reference).await?, digest))
+            .try_sources(async |source| verify_digest(source.manifest(reference).await?, digest))
             .await;
-        found.map_err(|(source, problem)| problem.describe(source))
+        found.map_err(|(source, cause)| cause.describe(source))
     }
 
     /// Follows indexes to the manifest for this machine's platform.
@@ -220,35 +220,37 @@ impl Pull {
 
     /// Unpacks the missing layers, and returns all layers, lowest first.
     async fn layers(&self, blobs: &[Blob]) -> Result<Vec<Arc<Layer>>, String> {
-        let present = blobs.iter().filter_map(|blob| self.present(blob));
-        present.for_each(|layer| self.pin(layer));
-        let missing = blobs.iter().filter(|blob| self.present(blob).is_none());
+        let cached_layer = blobs.iter().filter_map(|blob| self.cached_layer(blob));
+        cached_layer.for_each(|layer| self.pin(layer));
+        let missing = blobs.iter().filter(|blob| self.cached_layer(blob).is_none());
         let bytes = missing.clone().map(|blob| blob.bytes).fold(0, u64::saturating_add);
         self.check_space(bytes)?;
         self.progress.begin(blobs.len(), blobs.len() - missing.count(), bytes);
-        let makings = blobs.iter().enumerate().map(|(at, blob)| async move {
-            let made = self.layer(blob).await;
-            let made = made.map_err(|problem| format!("layer {} of {}: {problem}", at + 1, blobs.len()))?;
-            if let UnpackedLayer::Complete(layer) = &made {
+        let unpack_tasks = blobs.iter().enumerate().map(|(index, blob)| async move {
+            let unpacked_layer = self.ensure_layer(blob).await;
+            let unpacked_layer =
+                unpacked_layer.map_err(|cause| format!("layer {} of {}: {cause}", index + 1, blobs.len()))?;
+            if let UnpackedLayer::Complete(layer) = &unpacked_layer {
                 self.pin(Arc::clone(layer));
             }
-            self.progress.layer();
-            Ok::<_, String>((at, made))
+            self.progress.layer_done();
+            Ok::<_, String>((index, unpacked_layer))
         });
-        let makings = futures_util::stream::iter(makings).buffer_unordered(LAYERS_PARALLEL);
-        let mut made: Vec<(usize, UnpackedLayer)> = makings.try_collect().await?;
-        made.sort_by_key(|(at, _)| *at);
+        let unpack_tasks = futures_util::stream::iter(unpack_tasks).buffer_unordered(LAYERS_PARALLEL);
+        let mut unpacked_layer: Vec<(usize, UnpackedLayer)> = unpack_tasks.try_collect().await?;
+        unpacked_layer.sort_by_key(|(index, _)| *index);
         let mut layers: Vec<Arc<Layer>> = Vec::new();
-        for (at, made) in made {
-            let layer = match made {
+        for (index, unpacked_layer) in unpacked_layer {
+            let layer = match unpacked_layer {
                 UnpackedLayer::Complete(layer) => layer,
-                UnpackedLayer::Staged(open) => {
-                    let below = LayerStack(layers.iter().rev().map(|layer| layer.path.clone()).collect());
-                    let (cache, name) = (Arc::clone(&self.cache), blobs[at].chain_name.clone());
-                    let finished = tokio::task::spawn_blocking(move || open.finish(&below, &cache, &name)).await;
+                UnpackedLayer::Staged(staged) => {
+                    let lower_layers = LayerStack(layers.iter().rev().map(|layer| layer.path.clone()).collect());
+                    let (cache, name) = (Arc::clone(&self.cache), blobs[index].chain_name.clone());
+                    let finished =
+                        tokio::task::spawn_blocking(move || staged.finish(&lower_layers, &cache, &name)).await;
                     let finished = finished.map_err(|error| error.to_string())?;
-                    let finished = finished.inspect_err(|error| self.budget.stop_if_disk_is_full(error));
-                    finished.map_err(|error| format!("layer {} of {}: {error}", at + 1, blobs.len()))?
+                    let finished = finished.inspect_err(|error| self.budget.cancel_if_disk_is_full(error));
+                    finished.map_err(|error| format!("layer {} of {}: {error}", index + 1, blobs.len()))?
                 }
             };
             layers.push(layer);
@@ -256,7 +258,7 @@ impl Pull {
         Ok(layers)
     }
 
-    fn present(&self, blob: &Blob) -> Option<Arc<Layer>> {
+    fn cached_layer(&self, blob: &Blob) -> Option<Arc<Layer>> {
         let layer = self.cache.layer(&blob.name);
         layer.or_else(|| self.cache.layer(&blob.chain_name))
     }
@@ -286,7 +288,7 @@ impl Pull {
 
 fn verify_digest(found: RegistryDocument, digest: Option<Checksum>) -> Result<RegistryDocument, RegistryError> {
     match digest {
-        Some(digest) if digest != found.digest => Err(RegistryError::Refused(format!(
+        Some(digest) if digest != found.digest => Err(RegistryError::Rejected(format!(
             "returned content that does not match {digest}"
         ))),
         _ => Ok(found),
@@ -308,13 +310,13 @@ fn record(digest: Checksum, config: Config, layers: &[Arc<Layer>]) -> Record {
 /// Parses the configuration, and the digests of the uncompressed layers.
 fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), String> {
     let document = config::ImageConfigFile::parse(bytes)?;
-    let own = manifest::architecture();
+    let expected = manifest::architecture();
     if let (Some(os), Some(architecture)) = (&document.os, &document.architecture)
         && !architecture.is_empty()
-        && (os != "linux" || architecture != own)
+        && (os != "linux" || architecture != expected)
     {
         return Err(format!(
-            "the image is built for {os}/{architecture}, not for linux/{own}"
+            "the image is built for {os}/{architecture}, not for linux/{expected}"
         ));
     }
     let archives = document.layers().iter().map(|digest| digest.parse());
@@ -325,21 +327,21 @@ fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), S
             archives.len()
         ));
     }
-    Ok((document.run(), archives))
+    Ok((document.into_config(), archives))
 }
 
 /// Names each layer by its digest and by its chain id (image-spec, `config.md`, "Layer ChainID").
 fn name_layers(blobs: Vec<(BlobSource, u64, Checksum)>) -> Vec<Blob> {
     let mut chain: Option<Checksum> = None;
     let name = |(from, bytes, archive): (BlobSource, u64, Checksum)| {
-        let own = match chain {
+        let expected = match chain {
             None => archive,
-            Some(below) => checksum::of(format!("{below} {archive}").as_bytes()),
+            Some(lower_layers) => checksum::of(format!("{lower_layers} {archive}").as_bytes()),
         };
-        chain = Some(own);
+        chain = Some(expected);
         Blob {
-            name: archive.digits(),
-            chain_name: format!("chain-{}", own.digits()),
+            name: archive.hex(),
+            chain_name: format!("chain-{}", expected.hex()),
             archive: Some(archive),
             bytes,
             from,

@@ -54,7 +54,7 @@ impl Registry {
         };
         let header = HeaderValue::try_from(value.ok_or_else(|| denied(login.as_ref()))?);
         let mut header =
-            header.map_err(|_| RegistryError::Refused("returned a token that is not a valid header value".into()))?;
+            header.map_err(|_| RegistryError::Rejected("returned a token that is not a valid header value".into()))?;
         header.set_sensitive(true);
         Ok(Authorization { header, login })
     }
@@ -66,41 +66,42 @@ impl Registry {
         parameters: &str,
         login: Option<&Login>,
     ) -> Result<Option<String>, RegistryError> {
-        let refused = |problem: String| RegistryError::Refused(format!("uses the token server {realm}: {problem}"));
-        let url = transport::address(realm).map_err(refused)?;
+        let token_error =
+            |problem: String| RegistryError::Rejected(format!("uses the token server {realm}: {problem}"));
+        let url = transport::address(realm).map_err(token_error)?;
         if url.scheme_str() != Some("https") && self.base.lock().starts_with("https:") {
-            return Err(refused("the URL is not https".into()));
+            return Err(token_error("the URL is not https".into()));
         }
         let is_exchange = matches!(login, Some(Login::IdentityToken(_)));
-        let answer = if let Some(Login::IdentityToken(token)) = login {
+        let reply = if let Some(Login::IdentityToken(token)) = login {
             let token = utf8_percent_encode(token, ESCAPED);
             let form = format!("grant_type=refresh_token&client_id=proffer&{parameters}&refresh_token={token}");
             self.downloader.post(&url, form).await
         } else {
             let separator = if realm.contains('?') { '&' } else { '?' };
-            let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(refused)?;
+            let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(token_error)?;
             let basic = login.and_then(|login| HeaderValue::try_from(login.basic()?).ok());
             let headers = HeaderMap::from_iter(basic.map(|basic| (header::AUTHORIZATION, basic)));
             self.downloader.request(&Method::GET, &url, &headers, false).await
         };
-        let answer = answer.map_err(|error| match error {
-            transport::Error::Transient(text) => RegistryError::Broken(format!("token server {realm}: {text}")),
+        let reply = reply.map_err(|error| match error {
+            transport::Error::Transient(text) => RegistryError::Unreachable(format!("token server {realm}: {text}")),
             error => error.into(),
         })?;
-        RegistryError::check_busy(&answer)?;
-        match answer.response.status() {
+        RegistryError::check_busy(&reply)?;
+        match reply.response.status() {
             status if status.is_success() => {}
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Ok(None),
             // `invalid_grant` (RFC 6749, section 5.2).
             StatusCode::BAD_REQUEST if is_exchange => return Ok(None),
-            status => return Err(refused(format!("the token request returned {status}"))),
+            status => return Err(token_error(format!("the token request returned {status}"))),
         }
-        let bytes = answer.read_to_end(SHORT_BODY_BYTES_MAX).await?;
+        let bytes = reply.read_to_end(SHORT_BODY_BYTES_MAX).await?;
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
-        let token = token.and_then(|answer| answer.token.filter(|token| !token.is_empty()).or(answer.access_token));
+        let token = token.and_then(|reply| reply.token.filter(|token| !token.is_empty()).or(reply.access_token));
         token
             .map(Some)
-            .ok_or_else(|| refused("the response contains no token".into()))
+            .ok_or_else(|| token_error("the response contains no token".into()))
     }
 }
 

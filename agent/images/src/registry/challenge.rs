@@ -23,10 +23,10 @@ pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
         let Ok(text) = value.to_str() else { continue };
         let lower = text.to_ascii_lowercase();
         has_basic |= lower.starts_with("basic") || lower.contains(", basic ");
-        let Some(at) = lower.find("bearer ") else { continue };
-        let parameters = parameters(&text[at + "bearer ".len()..]);
+        let Some(start) = lower.find("bearer ") else { continue };
+        let parameters = parameters(&text[start + "bearer ".len()..]);
         let get = |name: &str| {
-            let found = parameters.iter().find(|(own, _)| own.eq_ignore_ascii_case(name));
+            let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
             found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
         };
         if let Some(realm) = get("realm") {

@@ -20,26 +20,26 @@ pub(crate) enum RegistryError {
         retry_after: Option<Duration>,
     },
     /// A connection failed.
-    Broken(String),
+    Unreachable(String),
     Helper(String),
     /// A permanent error response. The text is appended to the registry's name.
-    Refused(String),
+    Rejected(String),
     /// A permanent failure of TLS, a proxy or a redirect.
     Transport(String),
 }
 
 impl RegistryError {
     /// Fails if the status asks the client to retry later.
-    pub(super) fn check_busy(answer: &Download) -> Result<(), RegistryError> {
-        let status = answer.response.status();
+    pub(super) fn check_busy(reply: &Download) -> Result<(), RegistryError> {
+        let status = reply.response.status();
         let is_busy = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
         if !is_busy && !status.is_server_error() {
             return Ok(());
         }
-        let after = answer.response.headers().get(header::RETRY_AFTER);
+        let after = reply.response.headers().get(header::RETRY_AFTER);
         let after = after.and_then(|after| after.to_str().ok());
         Err(RegistryError::Busy {
-            server: answer.origin.to_string(),
+            server: reply.origin.to_string(),
             status,
             retry_after: after.and_then(|after| match after.trim().parse() {
                 Ok(seconds) => Some(Duration::from_secs(seconds)),
@@ -77,9 +77,9 @@ impl RegistryError {
                     retry_after.map_or_else(String::new, |pause| format!(", retry after {} s", pause.as_secs()));
                 format!("{server} {state} ({}{again})", status.as_u16())
             }
-            RegistryError::Broken(text) => format!("{host} is unreachable: {text}"),
+            RegistryError::Unreachable(text) => format!("{host} is unreachable: {text}"),
             RegistryError::Helper(text) => format!("failed to get credentials for {host}: {text}"),
-            RegistryError::Refused(text) => format!("{host} {text}"),
+            RegistryError::Rejected(text) => format!("{host} {text}"),
             RegistryError::Transport(text) => format!("{host}: {text}"),
         }
     }
@@ -88,7 +88,7 @@ impl RegistryError {
 impl From<transport::Error> for RegistryError {
     fn from(error: transport::Error) -> Self {
         match error {
-            transport::Error::Transient(text) => RegistryError::Broken(text),
+            transport::Error::Transient(text) => RegistryError::Unreachable(text),
             error => RegistryError::Transport(error.to_string()),
         }
     }

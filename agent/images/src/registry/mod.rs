@@ -22,7 +22,7 @@ use self::authorize::{Authorization, denied};
 pub(crate) use self::error::RegistryError;
 pub(crate) use self::hosts::Hosts;
 use crate::checksum::{self, Checksum};
-use crate::credentials::{Credentials, Login, Logins};
+use crate::credentials::{Credentials, DockerConfig, Login};
 use crate::manifest;
 use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
@@ -50,7 +50,7 @@ pub(crate) struct RegistryDocument {
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) hosts: &'a Hosts,
-    pub(crate) logins: &'a Logins,
+    pub(crate) logins: &'a DockerConfig,
     pub(crate) settings: &'a Settings,
     /// How long a busy registry is retried.
     pub(crate) retry_time: Duration,
@@ -88,15 +88,15 @@ struct ErrorDetail {
 }
 
 impl Context<'_> {
-    /// The mirrors of an image's registry, and last the registry itself. A task's `own` login is for the registry only.
-    pub(crate) fn sources(&self, name: &Name, own: Option<&Login>) -> Result<Vec<Registry>, String> {
+    /// The mirrors of an image's registry, and last the registry itself. A task's `task_login` login is for the registry only.
+    pub(crate) fn sources(&self, name: &Name, task_login: Option<&Login>) -> Result<Vec<Registry>, String> {
         let host = name.host(self.hosts.default_host());
         let repository = name.repository(host);
         let mut sources = Vec::new();
         for mirror in &self.hosts.get(host).mirrors {
             sources.extend(self.clients(mirror, &repository, None, None)?);
         }
-        sources.extend(self.clients(host, &repository, own, Some(self.retry_time))?);
+        sources.extend(self.clients(host, &repository, task_login, Some(self.retry_time))?);
         Ok(sources)
     }
 
@@ -106,7 +106,7 @@ impl Context<'_> {
         &self,
         address: &str,
         repository: &str,
-        own: Option<&Login>,
+        task_login: Option<&Login>,
         retry_time: Option<Duration>,
     ) -> Result<Vec<Registry>, String> {
         let (scheme, name) = address.split_once("://").map_or((None, address), |(a, b)| (Some(a), b));
@@ -131,8 +131,8 @@ impl Context<'_> {
             (_, Some(prefixed)) => (prefixed, false),
             (_, None) => (full.as_str(), true),
         };
-        let credentials = match own {
-            Some(own) => own.clone().into(),
+        let credentials = match task_login {
+            Some(task_login) => task_login.clone().into(),
             None => self.logins.credentials(authority, prefixed)?,
         };
         let below_path = is_ambiguous.then(|| (format!("{base}/{path}"), repository));
@@ -162,21 +162,21 @@ impl Registry {
     pub(crate) async fn resolve(&self, tag: &str) -> Result<Checksum, RegistryError> {
         let attempt = async || {
             match self.request_manifest(Method::HEAD, tag).await {
-                Ok(answer) => {
-                    let digest = answer.response.headers().get("docker-content-digest");
+                Ok(reply) => {
+                    let digest = reply.response.headers().get("docker-content-digest");
                     if let Some(digest) = digest.and_then(|digest| digest.to_str().ok()?.parse().ok()) {
                         return Ok(digest);
                     }
                 }
                 // Not every server supports HEAD, and its errors have no body.
-                Err(RegistryError::Refused(_) | RegistryError::Missing(_) | RegistryError::Denied(_)) => {}
+                Err(RegistryError::Rejected(_) | RegistryError::Missing(_) | RegistryError::Denied(_)) => {}
                 Err(problem) => return Err(problem),
             }
-            let answer = self.request_manifest(Method::GET, tag).await?;
-            Ok(self.read_document(answer).await?.digest)
+            let reply = self.request_manifest(Method::GET, tag).await?;
+            Ok(self.read_document(reply).await?.digest)
         };
         let resolved = tokio::time::timeout(CHECK_TIMEOUT, self.retry(Some(CHECK_RETRY_TIME), attempt)).await;
-        resolved.map_err(|_| RegistryError::Broken(format!("no response within {} s", CHECK_TIMEOUT.as_secs())))?
+        resolved.map_err(|_| RegistryError::Unreachable(format!("no response within {} s", CHECK_TIMEOUT.as_secs())))?
     }
 
     pub(crate) async fn manifest(&self, reference: &str) -> Result<RegistryDocument, RegistryError> {
@@ -214,8 +214,8 @@ impl Registry {
                 return self.request(Method::GET, &format!("blobs/{digest}"), &headers).await;
             };
             let url = transport::address(url).map_err(RegistryError::Transport)?;
-            let answer = self.downloader.request(&Method::GET, &url, &headers, true);
-            check_external_response(answer.await?)
+            let reply = self.downloader.request(&Method::GET, &url, &headers, true);
+            check_external_response(reply.await?)
         };
         self.retry(None, attempt).await
     }
@@ -232,13 +232,13 @@ impl Registry {
         limit: Option<Duration>,
         attempt: impl AsyncFn() -> Result<T, RegistryError>,
     ) -> Result<T, RegistryError> {
-        let (began, mut failures, mut backoff) = (Instant::now(), 0, BUSY_BACKOFF.0);
+        let (started, mut failures, mut backoff) = (Instant::now(), 0, BUSY_BACKOFF.0);
         loop {
             let problem = match attempt().await {
                 Ok(done) => return Ok(done),
                 Err(problem) => problem,
             };
-            let fits = |pause: Duration, time: Duration| began.elapsed().saturating_add(pause) <= time;
+            let fits = |pause: Duration, time: Duration| started.elapsed().saturating_add(pause) <= time;
             let pause = match &problem {
                 RegistryError::Busy { retry_after, .. } => {
                     // Jitter keeps agents from retrying at the same time.
@@ -247,7 +247,7 @@ impl Registry {
                     (failures, backoff) = (0, BUSY_BACKOFF.1.min(backoff * 2));
                     self.retry_time.is_some_and(|time| fits(pause, time)).then_some(pause)
                 }
-                RegistryError::Broken(_) | RegistryError::Helper(_) => {
+                RegistryError::Unreachable(_) | RegistryError::Helper(_) => {
                     failures += 1;
                     self.pause(failures)
                 }
@@ -278,37 +278,37 @@ impl Registry {
             }
             let url = format!("{}/v2/{}/{path}", self.base.lock(), self.repository);
             let url = transport::address(&url).map_err(RegistryError::Transport)?;
-            let answer = match self.downloader.request(&method, &url, &headers, true).await {
+            let reply = match self.downloader.request(&method, &url, &headers, true).await {
                 Err(transport::Error::NotTls(_)) if self.fall_back_to_http() => continue,
-                answer => answer?,
+                reply => reply?,
             };
-            if answer.origin != Origin::of(&url) {
-                return check_external_response(answer);
+            if reply.origin != Origin::of(&url) {
+                return check_external_response(reply);
             }
-            RegistryError::check_busy(&answer)?;
-            match (answer.response.status(), challenge::of(answer.response.headers())) {
-                (status, _) if status.is_success() => return Ok(answer),
+            RegistryError::check_busy(&reply)?;
+            match (reply.response.status(), challenge::of(reply.response.headers())) {
+                (status, _) if status.is_success() => return Ok(reply),
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if !has_logged_in => {
                     has_logged_in = true;
                     // Drain the body, so that the connection can be reused.
-                    self.error_detail(answer).await;
+                    self.error_detail(reply).await;
                     authorization = Some(self.authorize(challenge).await?);
                     self.authorization.lock().clone_from(&authorization);
                 }
                 (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
                     return Err(denied(authorization.and_then(|used| used.login).as_ref()));
                 }
-                (StatusCode::NOT_FOUND, _) => return Err(RegistryError::Missing(self.error_detail(answer).await.code)),
+                (StatusCode::NOT_FOUND, _) => return Err(RegistryError::Missing(self.error_detail(reply).await.code)),
                 (status, _) => {
-                    let text = format!("returned {status} {}", self.error_detail(answer).await.message);
-                    return Err(RegistryError::Refused(text.trim_end().to_owned()));
+                    let text = format!("returned {status} {}", self.error_detail(reply).await.message);
+                    return Err(RegistryError::Rejected(text.trim_end().to_owned()));
                 }
             }
         }
     }
 
-    async fn read_document(&self, answer: Download) -> Result<RegistryDocument, RegistryError> {
-        let bytes = answer.read_to_end(manifest::BYTES_MAX).await?;
+    async fn read_document(&self, reply: Download) -> Result<RegistryDocument, RegistryError> {
+        let bytes = reply.read_to_end(manifest::BYTES_MAX).await?;
         let digest = checksum::of(&bytes);
         Ok(RegistryDocument { bytes, digest })
     }
@@ -326,8 +326,8 @@ impl Registry {
         }
     }
 
-    async fn error_detail(&self, answer: Download) -> ErrorDetail {
-        let bytes = answer.read_to_end(SHORT_BODY_BYTES_MAX).await;
+    async fn error_detail(&self, reply: Download) -> ErrorDetail {
+        let bytes = reply.read_to_end(SHORT_BODY_BYTES_MAX).await;
         let body: ErrorBody = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let mut detail = body.errors.into_iter().next().unwrap_or_default();
         detail.message = detail
@@ -342,21 +342,21 @@ impl Registry {
 
 /// Checks the response of a server that the registry redirected to, such as a blob store. Such a server never gets
 /// credentials.
-fn check_external_response(answer: Download) -> Result<Download, RegistryError> {
-    RegistryError::check_busy(&answer)?;
-    let (status, server) = (answer.response.status(), &answer.origin);
+fn check_external_response(reply: Download) -> Result<Download, RegistryError> {
+    RegistryError::check_busy(&reply)?;
+    let (status, server) = (reply.response.status(), &reply.origin);
     let hint = match status {
-        status if status.is_success() => return Ok(answer),
+        status if status.is_success() => return Ok(reply),
         StatusCode::UNAUTHORIZED => "; the registry's login is not sent to another host",
         _ => "",
     };
     let problem = format!("redirects to {server}, which returned {status}{hint}");
-    Err(RegistryError::Refused(problem))
+    Err(RegistryError::Rejected(problem))
 }
 
 /// Returns true if `HOST[:PORT][/PATH]` is a loopback address.
-fn is_local(place: &str) -> bool {
-    let authority = place.split('/').next().unwrap_or(place);
+fn is_local(address: &str) -> bool {
+    let authority = address.split('/').next().unwrap_or(address);
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())

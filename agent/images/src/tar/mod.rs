@@ -74,22 +74,22 @@ struct Extensions {
 pub struct Reader<R> {
     input: R,
     /// The unread bytes of the current entry.
-    left: u64,
+    remaining: u64,
     /// The padding after the current entry.
     padding: u64,
     /// The input may end within the padding.
     is_padding_optional: bool,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl<R: Read> Reader<R> {
     pub fn new(input: R) -> Self {
         Reader {
             input,
-            left: 0,
+            remaining: 0,
             padding: 0,
             is_padding_optional: false,
-            is_over: false,
+            is_finished: false,
         }
     }
 
@@ -107,7 +107,7 @@ impl<R: Read> Reader<R> {
         let mut extensions = Extensions::default();
         while let Some(header) = self.next_header()? {
             let size = header.entry_size()?;
-            self.begin(size);
+            self.start_entry(size);
             match header.entry_type() {
                 EntryType::GNULongName => extensions.path = Some(self.long_name()?),
                 EntryType::GNULongLink => extensions.link = Some(self.long_name()?),
@@ -123,23 +123,25 @@ impl<R: Read> Reader<R> {
     pub fn finish(mut self) -> io::Result<()> {
         let rest = io::copy(&mut (&mut self.input).take(TRAILER_BYTES_MAX), &mut io::sink())?;
         match rest {
-            TRAILER_BYTES_MAX => Err(io::Error::other("too much data after the end of the archive")),
+            TRAILER_BYTES_MAX => Err(io::Error::other(
+                "the tar archive has too much data after its end marker",
+            )),
             _ => Ok(()),
         }
     }
 
-    fn begin(&mut self, size: u64) {
-        (self.left, self.padding) = (size, (BLOCK_BYTES - size % BLOCK_BYTES) % BLOCK_BYTES);
+    fn start_entry(&mut self, size: u64) {
+        (self.remaining, self.padding) = (size, (BLOCK_BYTES - size % BLOCK_BYTES) % BLOCK_BYTES);
     }
 
     fn next_header(&mut self) -> io::Result<Option<Header>> {
-        let (left, padding) = (std::mem::take(&mut self.left), std::mem::take(&mut self.padding));
-        let rest = left.saturating_add(padding);
-        let required = if self.is_padding_optional { left } else { rest };
+        let (remaining, padding) = (std::mem::take(&mut self.remaining), std::mem::take(&mut self.padding));
+        let rest = remaining.saturating_add(padding);
+        let required = if self.is_padding_optional { remaining } else { rest };
         if io::copy(&mut (&mut self.input).take(rest), &mut io::sink())? < required {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
-        if self.is_over {
+        if self.is_finished {
             return Ok(None);
         }
         let mut header = Header::new_old();
@@ -147,7 +149,7 @@ impl<R: Read> Reader<R> {
         (&mut self.input).take(BLOCK_BYTES).read_to_end(&mut bytes)?;
         // Like tar, accept an archive without the two zero blocks at the end.
         if bytes.iter().all(|byte| *byte == 0) {
-            self.is_over = true;
+            self.is_finished = true;
             return Ok(None);
         }
         if bytes.len() as u64 != BLOCK_BYTES {
@@ -167,7 +169,7 @@ impl<R: Read> Reader<R> {
     fn entry(&mut self, header: &Header, extensions: Extensions) -> io::Result<Entry> {
         let kind = header.entry_type();
         if let Some(size) = extensions.size {
-            self.begin(size);
+            self.start_entry(size);
         }
         let name = extensions.path.unwrap_or_else(|| header.path_bytes().into_owned());
         let kind = match kind {
@@ -184,10 +186,10 @@ impl<R: Read> Reader<R> {
         };
         // These have no content, whatever size the header gives.
         if !matches!(kind, Kind::File | Kind::Other) {
-            self.begin(0);
+            self.start_entry(0);
         }
         let sparse = match header.entry_type() {
-            EntryType::GNUSparse => Some(Sparse::of_gnu(header, &mut self.input)?),
+            EntryType::GNUSparse => Some(Sparse::from_gnu_header(header, &mut self.input)?),
             _ => extensions.sparse.finish(self)?,
         };
         let link = extensions.link;
@@ -202,7 +204,7 @@ impl<R: Read> Reader<R> {
             uid: extensions.uid.or(header.uid().ok()).unwrap_or(0),
             gid: extensions.gid.or(header.gid().ok()).unwrap_or(0),
             modified: extensions.modified.unwrap_or_else(|| (seconds(), 0)),
-            size: self.left,
+            size: self.remaining,
             device: (
                 header.device_major().ok().flatten().unwrap_or(0),
                 header.device_minor().ok().flatten().unwrap_or(0),
@@ -219,7 +221,7 @@ impl<R: Read> Reader<R> {
     }
 
     fn extension(&mut self) -> io::Result<Vec<u8>> {
-        if self.left > EXTENSION_BYTES_MAX {
+        if self.remaining > EXTENSION_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "a tar header is larger than {EXTENSION_BYTES_MAX} bytes"
             )));
@@ -232,15 +234,15 @@ impl<R: Read> Reader<R> {
 
 impl<R: Read> Read for Reader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
-        if most == 0 {
+        let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
+        if limit == 0 {
             return Ok(0);
         }
-        let count = self.input.read(&mut buffer[..most])?;
+        let count = self.input.read(&mut buffer[..limit])?;
         if count == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
-        self.left -= count as u64;
+        self.remaining -= count as u64;
         Ok(count)
     }
 }

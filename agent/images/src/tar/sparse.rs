@@ -21,10 +21,10 @@ pub struct Sparse {
 
 impl Sparse {
     /// Reads the map from an old GNU header and its extension blocks.
-    pub(super) fn of_gnu(header: &Header, input: &mut impl Read) -> io::Result<Self> {
+    pub(super) fn from_gnu_header(header: &Header, input: &mut impl Read) -> io::Result<Self> {
         let gnu = header
             .as_gnu()
-            .ok_or_else(|| io::Error::other("sparse file without a sparse map"))?;
+            .ok_or_else(|| io::Error::other("a sparse file in the archive has no sparse map"))?;
         let mut sparse = Sparse {
             size: gnu.real_size()?,
             ..Sparse::default()
@@ -36,12 +36,12 @@ impl Sparse {
             sparse.check()
         };
         add(&mut sparse, &gnu.sparse)?;
-        let mut goes_on = gnu.is_extended();
-        while goes_on {
-            let mut more = GnuExtSparseHeader::new();
-            input.read_exact(more.as_mut_bytes())?;
-            add(&mut sparse, more.sparse())?;
-            goes_on = more.is_extended();
+        let mut is_extended = gnu.is_extended();
+        while is_extended {
+            let mut extension = GnuExtSparseHeader::new();
+            input.read_exact(extension.as_mut_bytes())?;
+            add(&mut sparse, extension.sparse())?;
+            is_extended = extension.is_extended();
         }
         Ok(sparse)
     }
@@ -53,11 +53,13 @@ impl Sparse {
             let next = offset
                 .checked_add(*length)
                 .filter(|next| *offset >= end && *next <= self.size);
-            end = next.ok_or_else(|| io::Error::other("sparse file with overlapping or out-of-range segments"))?;
+            end = next.ok_or_else(|| {
+                io::Error::other("a sparse file in the archive has overlapping or out-of-range segments")
+            })?;
         }
         match self.parts.len() as u64 > PARTS_MAX {
             true => Err(io::Error::other(format!(
-                "sparse file with more than {PARTS_MAX} segments"
+                "a sparse file in the archive has more than {PARTS_MAX} segments"
             ))),
             false => Ok(()),
         }
@@ -83,7 +85,8 @@ impl Extension {
             b"offset" => self.offset = Some(number(value)?),
             b"numbytes" => {
                 let offset = self.offset.take();
-                let offset = offset.ok_or_else(|| io::Error::other("sparse file with a segment that has no offset"))?;
+                let offset = offset
+                    .ok_or_else(|| io::Error::other("a sparse file in the archive has a segment without an offset"))?;
                 self.sparse.parts.push((offset, number(value)?));
             }
             b"map" => {
@@ -100,18 +103,18 @@ impl Extension {
     /// Completes the map. Format 1.0 stores it at the start of the content.
     pub(super) fn finish<R: Read>(mut self, content: &mut Reader<R>) -> io::Result<Option<Sparse>> {
         if self.is_in_content {
-            let before = content.left;
-            let count = line(content)?;
+            let before = content.remaining;
+            let count = read_number_line(content)?;
             if count > PARTS_MAX {
                 return Err(io::Error::other(format!(
-                    "sparse file with more than {PARTS_MAX} segments"
+                    "a sparse file in the archive has more than {PARTS_MAX} segments"
                 )));
             }
             for _ in 0..count {
-                let part = (line(content)?, line(content)?);
+                let part = (read_number_line(content)?, read_number_line(content)?);
                 self.sparse.parts.push(part);
             }
-            let rest = (512 - (before - content.left) % 512) % 512;
+            let rest = (512 - (before - content.remaining) % 512) % 512;
             io::copy(&mut content.take(rest), &mut io::sink())?;
         } else if !self.has_list {
             return Ok(None);
@@ -121,14 +124,18 @@ impl Extension {
     }
 }
 
-fn line(content: &mut impl Read) -> io::Result<u64> {
+fn read_number_line(content: &mut impl Read) -> io::Result<u64> {
     let (mut text, mut byte) = (Vec::new(), [0]);
     loop {
         content.read_exact(&mut byte)?;
         match byte[0] {
             b'\n' => return number(&text),
             digit if text.len() < 20 => text.push(digit),
-            _ => return Err(io::Error::other("sparse file with a corrupt sparse map")),
+            _ => {
+                return Err(io::Error::other(
+                    "a sparse file in the archive has a corrupt sparse map",
+                ));
+            }
         }
     }
 }

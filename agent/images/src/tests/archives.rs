@@ -59,8 +59,8 @@ fn a_layout_may_hold_several_images() {
     let one = content.image("one", &[tar(&[file("a", "1")])], "{}");
     let two = content.image("two", &[tar(&[file("a", "2")])], "{}");
     for (name, bytes) in &content.0 {
-        if let Some((_, digits)) = name.split_once("sha256:") {
-            write(&layout.join("blobs/sha256").join(digits), bytes);
+        if let Some((_, hex)) = name.split_once("sha256:") {
+            write(&layout.join("blobs/sha256").join(hex), bytes);
         }
     }
     let entry = |digest: &str, tag: &str| {

@@ -328,8 +328,8 @@ fn nothing_leaves_the_directory_of_a_layer() {
         ),
         (vec![link("x", EntryType::Link, "../../x")], "`..`"),
         (vec![link("x", EntryType::Link, "nowhere")], "does not exist"),
-        (vec![file(".wh.", "")], "whiteout without a file name"),
-        (vec![file("d/.wh...", "")], "whiteout without a file name"),
+        (vec![file(".wh.", "")], "does not name a file"),
+        (vec![file("d/.wh...", "")], "does not name a file"),
     ] {
         let mut content = Content::default();
         content.image("1", &[tar(&entries)], "{}");
