@@ -229,8 +229,8 @@ impl Store {
             Some(shared) => Arc::clone(shared),
             None => {
                 let shared = Arc::new(SharedPull::default());
-                let (store, task_login, key) = (Arc::clone(self), Arc::clone(&shared), pull_key.clone());
-                let run_pull = move || store.run_pull(task_login, &key, &request);
+                let (store, pull, key) = (Arc::clone(self), Arc::clone(&shared), pull_key.clone());
+                let run_pull = move || store.run_pull(pull, &key, &request);
                 let started = std::thread::Builder::new().name("image".into()).spawn(run_pull);
                 started.map_err(|error| format!("failed to start the pull thread: {error}"))?;
                 active_pulls.insert(pull_key.clone(), Arc::clone(&shared));

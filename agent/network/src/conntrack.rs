@@ -46,15 +46,16 @@ pub(crate) fn flush_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::R
     }
     let addresses: BTreeSet<[u8; 4]> = addresses.iter().map(Ipv4Addr::octets).collect();
     delete(socket, &socket.list(&all())?, |entry| {
-        let sources = [ORIGINAL, REPLY].map(|side| attribute(entry, &[side, ADDRESSES, SOURCE])?.first_chunk());
+        let sources =
+            [ORIGINAL, REPLY].map(|direction| attribute(entry, &[direction, ADDRESSES, SOURCE])?.first_chunk());
         sources.into_iter().flatten().any(|source| addresses.contains(source))
     })
 }
 
 fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
-    for side in [ORIGINAL, REPLY] {
-        let ask = |message: Message| {
-            message.with_nested(side, |tuple| {
+    for direction in [ORIGINAL, REPLY] {
+        let add_tuple = |message: Message| {
+            message.with_nested(direction, |tuple| {
                 tuple.with_nested(ADDRESSES, |addresses| {
                     // The kernel requires both addresses, and compares only the one that the filter selects.
                     addresses
@@ -64,8 +65,8 @@ fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
             })
         };
         let octets = address.octets();
-        let matches = |entry: &[u8]| attribute(entry, &[side, ADDRESSES, SOURCE]) == Some(&octets);
-        flush(socket, (side, BY_SOURCE), ask, matches)?;
+        let matches = |entry: &[u8]| attribute(entry, &[direction, ADDRESSES, SOURCE]) == Some(&octets);
+        flush(socket, (direction, BY_SOURCE), add_tuple, matches)?;
     }
     Ok(())
 }
@@ -78,7 +79,7 @@ pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result
     if numbers.is_empty() {
         return Ok(());
     }
-    let ask = |message: Message| {
+    let add_tuple = |message: Message| {
         message.with_nested(ORIGINAL, |tuple| {
             tuple.with_nested(PORTS, |ports| ports.with(PROTOCOL, &[udp.number()]))
         })
@@ -88,7 +89,7 @@ pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result
         attribute(entry, &[ORIGINAL, PORTS, PROTOCOL]) == Some(&[udp.number()])
             && numbers.iter().any(|number| port == Some(number))
     };
-    flush(socket, (ORIGINAL, BY_PROTOCOL), ask, matches)
+    flush(socket, (ORIGINAL, BY_PROTOCOL), add_tuple, matches)
 }
 
 /// Deletes the entries of connections from these containers and to these host ports that were tracked while the NAT
@@ -108,11 +109,11 @@ pub(crate) fn flush_untranslated(
         let port = original([PORTS, DESTINATION_PORT]).and_then(|port| port.first_chunk().copied());
         let port = protocol.zip(port.map(u16::from_be_bytes));
         let source = number(original([ADDRESSES, SOURCE])).map(Ipv4Addr::from_bits);
-        let is_ours = source.is_some_and(&is_container)
+        let is_container_traffic = source.is_some_and(&is_container)
             || port.is_some_and(|(protocol, port)| is_host_port(HostPort { protocol, port }));
         let status = number(attribute(entry, &[STATUS])).unwrap_or(0);
-        let works = status & TRANSLATED != 0 || protocol == Some(Protocol::Tcp) && status & SEEN_REPLY != 0;
-        is_ours && !works
+        let is_working = status & TRANSLATED != 0 || protocol == Some(Protocol::Tcp) && status & SEEN_REPLY != 0;
+        is_container_traffic && !is_working
     })
 }
 
@@ -123,30 +124,30 @@ fn all() -> Message {
 
 fn flush(
     socket: &Socket,
-    (side, by): (u16, u32),
-    ask: impl Fn(Message) -> Message,
+    (direction, filter_flag): (u16, u32),
+    add_tuple: impl Fn(Message) -> Message,
     matches: impl Fn(&[u8]) -> bool,
 ) -> io::Result<()> {
     // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: numbered as the sides are.
-    let some = ask(all()).with_nested(FILTER, |filter| {
-        let flags = [ORIGINAL, REPLY].map(|own| if own == side { by } else { 0 });
+    let batch = add_tuple(all()).with_nested(FILTER, |filter| {
+        let flags = [ORIGINAL, REPLY].map(|candidate| if candidate == direction { filter_flag } else { 0 });
         filter
             .with(ORIGINAL, &flags[0].to_ne_bytes())
             .with(REPLY, &flags[1].to_ne_bytes())
     });
     // Kernels before 5.8 cannot filter, so fall back to a full dump.
-    let found = socket.list(&some).or_else(|_| socket.list(&all()))?;
-    delete(socket, &found, matches)
+    let dump = socket.list(&batch).or_else(|_| socket.list(&all()))?;
+    delete(socket, &dump, matches)
 }
 
-fn delete(socket: &Socket, found: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) -> io::Result<()> {
-    let entries = found.iter().filter_map(|entry| entry.get(IPV4.len()..));
+fn delete(socket: &Socket, dump: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) -> io::Result<()> {
+    let entries = dump.iter().filter_map(|entry| entry.get(IPV4.len()..));
     let entries: Vec<&[u8]> = entries.filter(|entry| matches(entry)).collect();
-    for some in entries.chunks(DELETE_BATCH_SIZE) {
+    for batch in entries.chunks(DELETE_BATCH_SIZE) {
         let delete = |entry: &&[u8]| {
-            let kept = [ORIGINAL, ID, ZONE].into_iter();
-            let kept = kept.filter_map(|kind| Some((kind, attribute(entry, &[kind])?)));
-            kept.fold(
+            let key_attributes = [ORIGINAL, ID, ZONE].into_iter();
+            let key_attributes = key_attributes.filter_map(|kind| Some((kind, attribute(entry, &[kind])?)));
+            key_attributes.fold(
                 Message::new(DELETE, ACKNOWLEDGE, &IPV4),
                 |message, (kind, value)| match kind {
                     ORIGINAL => message.with_nested(kind, |tuple| tuple.with_bytes(value)),
@@ -154,7 +155,7 @@ fn delete(socket: &Socket, found: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) -
                 },
             )
         };
-        match socket.request(some.iter().map(delete).collect()) {
+        match socket.request(batch.iter().map(delete).collect()) {
             // The entry has expired in the meantime.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result?,

@@ -32,7 +32,7 @@ use crate::{conntrack, faults, links};
 pub const DEFAULT: &str = "default";
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The number of attempts to find an address that no other agent on this host uses.
-const TRIES_MAX: u32 = 1000;
+const ATTEMPTS_MAX: u32 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct DefaultNetwork {
@@ -54,9 +54,9 @@ struct State {
     links: HashMap<Ipv4Addr, Link>,
     /// The links of terminated containers: since the last reconciliation, and before it. The kernel normally removes
     /// links in batches together with their namespaces, but an unclosed connection keeps a namespace alive for minutes.
-    ended: [Vec<Link>; 2],
+    stale_links: [Vec<Link>; 2],
     /// For each container, the consecutive reconciliations that found its link missing.
-    unlinked: HashMap<String, u32>,
+    missing_link_counts: HashMap<String, u32>,
     /// The addresses of containers in CNI networks.
     exempt: HashMap<String, Vec<Ipv4Addr>>,
     /// The warning about dropped foreign packets has been logged.
@@ -104,8 +104,8 @@ impl DefaultNetwork {
                 forwards: BTreeMap::new(),
                 table: None,
                 links: HashMap::new(),
-                ended: Default::default(),
-                unlinked: HashMap::new(),
+                stale_links: Default::default(),
+                missing_link_counts: HashMap::new(),
                 exempt: HashMap::new(),
                 has_reported_drops: false,
             }),
@@ -182,40 +182,42 @@ impl DefaultNetwork {
 
     /// Returns the attempts for calling [`connect`](Self::connect) with different addresses.
     pub(crate) fn tries() -> std::ops::Range<u32> {
-        0..TRIES_MAX
+        0..ATTEMPTS_MAX
     }
 
     /// Forwards host ports to a container. This replaces forwards to a container that is still being cleaned up.
     pub(crate) fn forward_ports(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
-        let led = self
+        let forwarded = self
             .sockets()
             .and_then(|sockets| self.try_forward_ports(sockets, address, ports));
-        led.map_err(system(format!("forward host ports to {address}")))
+        forwarded.map_err(system(format!("forward host ports to {address}")))
     }
 
     fn try_forward_ports(&self, sockets: &Sockets, address: Ipv4Addr, ports: &[PortMapping]) -> io::Result<()> {
         if ports.is_empty() {
             return Ok(());
         }
-        let with: Forwards = ports
+        let added: Forwards = ports
             .iter()
             .map(|port| (port.host_port(), SocketAddrV4::new(address, port.container)))
             .collect();
         let mut state = self.state.lock();
-        let before = with.keys().filter_map(|port| Some((*port, *state.forwards.get(port)?)));
-        let without: Forwards = before.collect();
+        let before = added
+            .keys()
+            .filter_map(|port| Some((*port, *state.forwards.get(port)?)));
+        let removed: Forwards = before.collect();
         if let Some(table) = state.table.clone()
-            && table.change(&sockets.rules, &without, &with).is_err()
+            && table.change(&sockets.rules, &removed, &added).is_err()
         {
             self.repair(sockets, &mut state)?;
-            table.change(&sockets.rules, &without, &with)?;
+            table.change(&sockets.rules, &removed, &added)?;
         }
-        state.forwards.extend(with.iter().map(|(port, to)| (*port, *to)));
+        state.forwards.extend(added.iter().map(|(port, to)| (*port, *to)));
         drop(state);
-        let ports: Vec<HostPort> = with.into_keys().collect();
-        let former: BTreeSet<Ipv4Addr> = without.into_values().map(|to| *to.ip()).collect();
+        let ports: Vec<HostPort> = added.into_keys().collect();
+        let previous_addresses: BTreeSet<Ipv4Addr> = removed.into_values().map(|to| *to.ip()).collect();
         conntrack::flush_udp_ports(&sockets.connections, &ports)?;
-        self.flush_conntrack(&Vec::from_iter(former))
+        self.flush_conntrack(&Vec::from_iter(previous_addresses))
     }
 
     /// Disconnects a container and releases its address.
@@ -241,18 +243,18 @@ impl DefaultNetwork {
     pub(crate) fn remove_forwards(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
-        let own = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
-        let own: Forwards = own.map(|(port, to)| (*port, *to)).collect();
+        let container_forwards = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
+        let container_forwards: Forwards = container_forwards.map(|(port, to)| (*port, *to)).collect();
         if let Some(table) = &state.table {
-            match table.change(&sockets.rules, &own, &Forwards::new()) {
+            match table.change(&sockets.rules, &container_forwards, &Forwards::new()) {
                 // The table was flushed externally. The next reconciliation reports it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 result => result?,
             }
         }
-        state.forwards.retain(|port, _| !own.contains_key(port));
+        state.forwards.retain(|port, _| !container_forwards.contains_key(port));
         let link = state.links.remove(&address);
-        state.ended[0].extend(link);
+        state.stale_links[0].extend(link);
         Ok(())
     }
 
@@ -297,8 +299,8 @@ impl DefaultNetwork {
             return Ok(());
         };
         let sockets = self.sockets()?;
-        let mut ended = std::mem::take(&mut state.ended).into_iter().flatten();
-        ended.try_for_each(|link| link.remove(&sockets.links))?;
+        let mut stale_links = std::mem::take(&mut state.stale_links).into_iter().flatten();
+        stale_links.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
         if table.is_router {
             let tables = nat_table::tables(&sockets.rules)?;

@@ -22,23 +22,23 @@ pub(crate) const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     /// The configured servers. If empty, the host's are used.
-    named: Vec<SocketAddrV4>,
+    configured: Vec<SocketAddrV4>,
     search: Vec<String>,
 }
 
 impl Resolver {
-    pub(crate) fn new(named: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
-        Resolver { named, search }
+    pub(crate) fn new(configured: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
+        Resolver { configured, search }
     }
 
     /// Returns true if the operator configured the servers.
     pub(crate) fn is_explicit(&self) -> bool {
-        !self.named.is_empty()
+        !self.configured.is_empty()
     }
 
     /// The server that containers ask first. Queries to the host's address are redirected to it.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
-        self.named
+        self.configured
             .first()
             .copied()
             .or_else(|| first_ipv4(&host_config().servers))
@@ -52,20 +52,25 @@ impl Resolver {
             names.search.clone_from(&self.search);
         }
         let host_config = || first_ipv4(&names.servers).filter(|server| server.ip().is_loopback());
-        let redirected = self.named.first().copied().or_else(host_config).filter(|_| is_default);
-        let plain = |server: &SocketAddrV4| server.port() == DNS_PORT && !server.ip().is_loopback();
-        let own = self
-            .named
+        let redirected = self
+            .configured
+            .first()
+            .copied()
+            .or_else(host_config)
+            .filter(|_| is_default);
+        let is_direct = |server: &SocketAddrV4| server.port() == DNS_PORT && !server.ip().is_loopback();
+        let direct = self
+            .configured
             .iter()
-            .filter(|server| Some(**server) != redirected && plain(server));
-        let mut servers: Vec<IpAddr> = own.map(|server| (*server.ip()).into()).collect();
-        if self.named.is_empty() {
+            .filter(|server| Some(**server) != redirected && is_direct(server));
+        let mut servers: Vec<IpAddr> = direct.map(|server| (*server.ip()).into()).collect();
+        if self.configured.is_empty() {
             if !is_default && names.servers.iter().all(IpAddr::is_loopback) {
                 names.servers = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
             }
             // IPv6 servers are unreachable from the default network.
-            let is_reached = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
-            servers.extend(names.servers.iter().copied().filter(is_reached));
+            let is_reachable = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
+            servers.extend(names.servers.iter().copied().filter(is_reachable));
         }
         if redirected.is_some() {
             servers.insert(0, HOST_ADDRESS.into());
@@ -78,9 +83,9 @@ impl Resolver {
 fn host_config() -> DnsConfig {
     let mut names = read(HOST_RESOLV_CONF);
     if first_ipv4(&names.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
-        let behind = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
-        if !behind.is_empty() {
-            names.servers = behind;
+        let upstream = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
+        if !upstream.is_empty() {
+            names.servers = upstream;
         }
     }
     // The C library asks the local host if no server is named. A server at ::1 usually listens on 127.0.0.1, too.
@@ -130,7 +135,9 @@ pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], name
     for address in addresses {
         let _ = writeln!(hosts, "{address} {hostname}");
     }
-    hosts.push_str(&others(&std::fs::read_to_string("/etc/hosts").unwrap_or_default()));
+    hosts.push_str(&non_local_entries(
+        &std::fs::read_to_string("/etc/hosts").unwrap_or_default(),
+    ));
     for (name, text) in FILES.into_iter().zip([resolver, hosts, format!("{hostname}\n")]) {
         let path = directory.join(name);
         std::fs::write(&path, text)?;
@@ -141,13 +148,17 @@ pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], name
 }
 
 /// Returns the entries of the host's file, without loopback and multicast addresses.
-fn others(hosts: &str) -> String {
-    let is_other = |line: &&str| {
+fn non_local_entries(hosts: &str) -> String {
+    let is_non_local = |line: &&str| {
         let address = line.split_ascii_whitespace().next();
         let address = address.and_then(|address| address.parse::<IpAddr>().ok());
         address.is_some_and(|address| !address.is_loopback() && !address.is_multicast())
     };
-    hosts.lines().filter(is_other).map(|line| format!("{line}\n")).collect()
+    hosts
+        .lines()
+        .filter(is_non_local)
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -156,9 +167,9 @@ mod tests {
 
     #[test]
     fn a_named_server_is_asked_at_the_hosts_address() {
-        let resolver = |named: &[&str]| {
-            let named = named.iter().map(|server| server.parse().unwrap()).collect();
-            Resolver::new(named, vec!["example.org".into()])
+        let resolver = |configured: &[&str]| {
+            let configured = configured.iter().map(|server| server.parse().unwrap()).collect();
+            Resolver::new(configured, vec!["example.org".into()])
         };
         let servers = |resolver: &Resolver, is_default| -> Vec<String> {
             resolver
@@ -182,6 +193,6 @@ mod tests {
     #[test]
     fn the_hosts_own_names_stay_with_it() {
         let hosts = "127.0.0.1 localhost\n127.0.1.1 node1\n# a comment\n10.0.0.5 db\n::1 ip6\nff02::1 all\n";
-        assert_eq!(others(hosts), "10.0.0.5 db\n");
+        assert_eq!(non_local_entries(hosts), "10.0.0.5 db\n");
     }
 }

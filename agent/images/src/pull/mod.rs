@@ -130,7 +130,7 @@ impl Pull {
         version: String,
     ) -> Result<VersionedImage, String> {
         let failed = |cause: String| format!("{}: {cause}", path.display());
-        let found = LocalImage::staged(path)
+        let found = LocalImage::open(path)
             .and_then(|local| local.read_image(name))
             .map_err(failed)?;
         let (config, archives) = read_config(&found.config, found.layers.len()).map_err(failed)?;
@@ -334,14 +334,14 @@ fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), S
 fn name_layers(blobs: Vec<(BlobSource, u64, Checksum)>) -> Vec<Blob> {
     let mut chain: Option<Checksum> = None;
     let name = |(from, bytes, archive): (BlobSource, u64, Checksum)| {
-        let expected = match chain {
+        let chain_id = match chain {
             None => archive,
             Some(lower_layers) => checksum::of(format!("{lower_layers} {archive}").as_bytes()),
         };
-        chain = Some(expected);
+        chain = Some(chain_id);
         Blob {
             name: archive.hex(),
-            chain_name: format!("chain-{}", expected.hex()),
+            chain_name: format!("chain-{}", chain_id.hex()),
             archive: Some(archive),
             bytes,
             from,

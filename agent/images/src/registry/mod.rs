@@ -88,7 +88,7 @@ struct ErrorDetail {
 }
 
 impl Context<'_> {
-    /// The mirrors of an image's registry, and last the registry itself. A task's `task_login` login is for the registry only.
+    /// The mirrors of an image's registry, and last the registry itself. `task_login` is for the registry only.
     pub(crate) fn sources(&self, name: &Name, task_login: Option<&Login>) -> Result<Vec<Registry>, String> {
         let host = name.host(self.hosts.default_host());
         let repository = name.repository(host);

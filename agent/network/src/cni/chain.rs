@@ -60,19 +60,19 @@ impl<'a> Chain<'a> {
     }
 
     fn choose_version(&self) -> Result<String, String> {
-        let named = &self.configuration.versions;
-        let asked = json!({ "cniVersion": named[0] });
+        let configured = &self.configuration.versions;
+        let request = json!({ "cniVersion": configured[0] });
         let mut supported: Vec<(String, Vec<String>)> = Vec::new();
         for (program, kind) in &self.programs {
-            if supported.iter().any(|(known, _)| known == kind) {
+            if supported.iter().any(|(checked, _)| checked == kind) {
                 continue;
             }
             let environment = [("CNI_COMMAND", "VERSION".into())];
-            let answer = plugin::run(program, &environment, &asked, self.timeout);
-            let versions = answer.map_or_else(|_| version::oldest(), |answer| version::read(&answer));
+            let response = plugin::run(program, &environment, &request, self.timeout);
+            let versions = response.map_or_else(|_| version::oldest(), |response| version::read(&response));
             supported.push(((*kind).to_owned(), versions));
         }
-        version::choose(named, &supported).map(str::to_owned)
+        version::choose(configured, &supported).map(str::to_owned)
     }
 
     /// Runs ADD, and returns the result of the last plugin. Rolls back on failure.
@@ -86,13 +86,13 @@ impl<'a> Chain<'a> {
         for index in 0..self.programs.len() {
             match self.run("ADD", index, target, (runtime, arguments), result.as_ref()) {
                 // Empty output keeps the previous result.
-                Ok(answer) if answer.is_empty() && result.is_some() => {}
-                Ok(answer) => result = Some(Value::Object(answer)),
+                Ok(response) if response.is_empty() && result.is_some() => {}
+                Ok(response) => result = Some(Value::Object(response)),
                 Err(problem) => {
-                    if let Err(further) = self.delete(target, runtime, arguments, result.as_ref()) {
+                    if let Err(rollback_error) = self.delete(target, runtime, arguments, result.as_ref()) {
                         tracing::warn!(
                             container_id = target.container,
-                            problem = further,
+                            problem = rollback_error,
                             "failed to roll back a failed CNI ADD"
                         );
                     }
@@ -136,15 +136,17 @@ impl<'a> Chain<'a> {
         input.insert("name".into(), self.configuration.name.clone().into());
         input.insert("cniVersion".into(), self.version.clone().into());
         let capabilities = input.remove("capabilities").unwrap_or_default();
-        let granted = runtime.iter().filter(|(name, _)| capabilities[name.as_str()] == true);
-        let granted: Map<String, Value> = granted.map(|(name, value)| (name.clone(), value.clone())).collect();
-        if !granted.is_empty() {
-            input.insert("runtimeConfig".into(), granted.into());
+        let runtime_config = runtime.iter().filter(|(name, _)| capabilities[name.as_str()] == true);
+        let runtime_config: Map<String, Value> = runtime_config
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+        if !runtime_config.is_empty() {
+            input.insert("runtimeConfig".into(), runtime_config.into());
         }
         if let Some(arguments) = arguments.as_object().filter(|arguments| !arguments.is_empty()) {
-            let own = input.entry("args").or_insert_with(|| json!({}));
-            if let Some(own) = own.as_object_mut() {
-                own.extend(arguments.iter().map(|(name, value)| (name.clone(), value.clone())));
+            let plugin_args = input.entry("args").or_insert_with(|| json!({}));
+            if let Some(plugin_args) = plugin_args.as_object_mut() {
+                plugin_args.extend(arguments.iter().map(|(name, value)| (name.clone(), value.clone())));
             }
         }
         if let Some(result) = result {
@@ -158,8 +160,8 @@ impl<'a> Chain<'a> {
             ("CNI_PATH", self.path.clone()),
             (orphans::VARIABLE, target.records.into()),
         ];
-        let answer = plugin::run(program, &environment, &Value::Object(input), self.timeout);
+        let response = plugin::run(program, &environment, &Value::Object(input), self.timeout);
         faults::PLUGIN_ENDED.pass();
-        answer.map_err(|problem| format!("{kind}: {problem}"))
+        response.map_err(|problem| format!("{kind}: {problem}"))
     }
 }

@@ -23,29 +23,29 @@ pub(crate) struct Configuration {
 impl Configuration {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut file: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let texts = |value: Option<&Value>| -> Vec<String> {
+        let strings = |value: Option<&Value>| -> Vec<String> {
             match value {
                 Some(Value::String(text)) => vec![text.clone()],
-                Some(Value::Array(texts)) => texts.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+                Some(Value::Array(strings)) => strings.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
                 _ => Vec::new(),
             }
         };
-        let mut versions = texts(file.get("cniVersion"));
-        versions.extend(texts(file.get("cniVersions")));
+        let mut versions = strings(file.get("cniVersion"));
+        versions.extend(strings(file.get("cniVersions")));
         if versions.is_empty() {
             versions = super::version::oldest();
         }
         let name = file.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
         if name.is_empty() {
-            return Err("`name` is missing".into());
+            return Err("the network configuration has no `name`".into());
         }
         let plugins = match file.remove("plugins") {
             Some(Value::Array(plugins)) => plugins.into_iter().filter_map(as_object).collect(),
-            Some(_) => return Err("`plugins` is not a list".into()),
+            Some(_) => return Err("`plugins` in the network configuration is not a list".into()),
             None => vec![file],
         };
         let has_type = |plugin: &Map<String, Value>| plugin.get("type").is_some_and(Value::is_string);
-        if plugins.is_empty() || !plugins.iter().all(has_type) {
+        if plugins.is_empty() || !plugins.iter().configurations(has_type) {
             return Err("at least one plugin is required, and each needs a `type`".into());
         }
         Ok(Configuration {
@@ -62,17 +62,17 @@ impl Configuration {
         let mut file: Map<String, Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         let is_list = file.contains_key("plugins") || !file.contains_key("type");
         let name = file.get("name").and_then(Value::as_str).unwrap_or_default();
-        let is_file_name = Path::new(name).file_name().is_some_and(|own| own == name);
+        let is_file_name = Path::new(name).file_name().is_some_and(|value| value == name);
         let is_inlined = file.get("loadOnlyInlinedPlugins") == Some(&Value::Bool(true));
-        let further = match is_list && is_file_name && !is_inlined {
+        let extra_files = match is_list && is_file_name && !is_inlined {
             true => files(&path.with_file_name(name), &["conf"]),
             false => Vec::new(),
         };
-        if further.is_empty() {
+        if extra_files.is_empty() {
             return Self::parse(&text);
         }
         if let Value::Array(plugins) = file.entry("plugins").or_insert_with(|| Value::Array(Vec::new())) {
-            for path in further {
+            for path in extra_files {
                 let plugin = read(&path).and_then(|text| Ok(serde_json::from_str::<Map<_, _>>(&text)?));
                 plugins.push(plugin.map_err(|error| format!("{}: {error}", path.display()))?.into());
             }
@@ -86,7 +86,7 @@ impl Configuration {
         self.plugins.iter().any(|plugin| {
             plugin
                 .get("capabilities")
-                .is_some_and(|own| own["portMappings"] == true)
+                .is_some_and(|value| value["portMappings"] == true)
                 || plugin.get("type").is_some_and(|kind| kind == "mesos-cni-port-mapper")
         })
     }
@@ -116,16 +116,16 @@ fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
 
 /// Reads all valid networks. The first file wins if two have the same network name.
 fn read_all(directory: &Path) -> Vec<Configuration> {
-    let mut all: Vec<Configuration> = Vec::new();
-    for found in files(directory, &EXTENSIONS)
+    let mut configurations: Vec<Configuration> = Vec::new();
+    for configuration in files(directory, &EXTENSIONS)
         .iter()
         .flat_map(|path| Configuration::load(path))
     {
-        if !all.iter().any(|other| other.name == found.name) {
-            all.push(found);
+        if !configurations.iter().any(|other| other.name == configuration.name) {
+            configurations.push(configuration);
         }
     }
-    all
+    configurations
 }
 
 pub(crate) fn report_invalid(directory: &Path) {

@@ -16,8 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the process groups of the plugins that were started with this record directory.
 pub(crate) fn kill_orphans(records: &Path) {
-    let until = Instant::now() + TIMEOUT;
-    while Instant::now() < until {
+    let deadline = Instant::now() + TIMEOUT;
+    while Instant::now() < deadline {
         let groups = groups(records);
         if groups.is_empty() {
             return;
@@ -35,12 +35,12 @@ fn groups(records: &Path) -> HashSet<Pid> {
     let variable = [VARIABLE.as_bytes(), b"=", records.as_os_str().as_bytes()].concat();
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let is_theirs = |pid: &i32| {
+    let is_marked = |pid: &i32| {
         let variables = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        variables.split(|byte| *byte == 0).any(|own| own == variable)
+        variables.split(|byte| *byte == 0).any(|entry| entry == variable)
     };
     let groups = pids
-        .filter(is_theirs)
+        .filter(is_marked)
         .filter_map(|pid| getpgid(Pid::from_raw(pid)).ok());
     groups.filter(|group| *group != getpgrp()).collect()
 }

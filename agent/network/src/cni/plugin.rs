@@ -47,32 +47,35 @@ pub(super) fn run(
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let mut child = spawn(&mut command).map_err(|error| format!("failed to start: {error}"))?;
+    let mut child = spawn(&mut command).map_err(|error| format!("failed to start the plugin: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let text = input.to_string();
-    if let Some(mut to) = child.stdin.take() {
+    if let Some(mut stdin) = child.stdin.take() {
         // Write on a thread, so that a plugin that does not read cannot block the agent.
-        thread::spawn(move || to.write_all(text.as_bytes()));
+        thread::spawn(move || stdin.write_all(text.as_bytes()));
     }
     faults::PLUGIN_STARTED.pass();
     let (output, errors) = (read(output), read(errors));
-    let ended = wait(&mut child, &output, timeout);
-    if ended.is_err() {
+    let exit = wait(&mut child, &output, timeout);
+    if exit.is_err() {
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let _ = group.map(|group| kill_process_group(group, Signal::KILL));
         let _ = child.wait();
     }
-    let (status, stdout) = ended?;
-    let answer = serde_json::from_slice::<Value>(&stdout);
+    let (status, stdout) = exit?;
+    let response = serde_json::from_slice::<Value>(&stdout);
     let errors = || {
         let errors = errors.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
         excerpt(&errors)
     };
-    match (status.success(), answer) {
-        (true, Ok(Value::Object(answer))) => Ok(answer),
+    match (status.success(), response) {
+        (true, Ok(Value::Object(response))) => Ok(response),
         (true, _) if stdout.iter().all(u8::is_ascii_whitespace) => Ok(Map::new()),
-        (true, _) => Err(format!("output is not a JSON object: {}", excerpt(&stdout))),
-        (false, Ok(Value::Object(answer))) if answer.contains_key("msg") => Err(failure(&answer)),
+        (true, _) => Err(format!(
+            "the plugin's output is not a JSON object: {}",
+            excerpt(&stdout)
+        )),
+        (false, Ok(Value::Object(response))) if response.contains_key("msg") => Err(format_error(&response)),
         (false, _) => Err(format!("failed with {status}: {}{}", excerpt(&stdout), errors())),
     }
 }
@@ -89,42 +92,42 @@ fn spawn(command: &mut Command) -> io::Result<Child> {
 }
 
 /// Reads a stream on a thread, up to one byte past the limit.
-fn read(from: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
-    let (tell, told) = channel();
+fn read(stream: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
+    let (sender, receiver) = channel();
     thread::spawn(move || {
         let mut stdout = Vec::new();
-        if let Some(from) = from {
-            let _ = from.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut stdout);
+        if let Some(stream) = stream {
+            let _ = stream.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut stdout);
         }
-        let _ = tell.send(stdout);
+        let _ = sender.send(stdout);
     });
-    told
+    receiver
 }
 
 fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, timeout: Duration) -> Result<(ExitStatus, Vec<u8>), String> {
-    let began = Instant::now();
-    let late = || format!("timed out after {} s", timeout.as_secs_f64());
-    let stdout = output.recv_timeout(timeout).map_err(|_| late())?;
+    let started = Instant::now();
+    let timeout_error = || format!("timed out after {} s", timeout.as_secs_f64());
+    let stdout = output.recv_timeout(timeout).map_err(|_| timeout_error())?;
     if stdout.len() as u64 > OUTPUT_BYTES_MAX {
-        return Err("output is larger than 1 MiB".into());
+        return Err("the plugin's output is larger than 1 MiB".into());
     }
     // The plugin has closed its output, so it is about to exit.
-    let mut pause = Duration::from_micros(50);
+    let mut backoff = Duration::from_micros(50);
     loop {
         match child.try_wait() {
             Ok(Some(status)) => return Ok((status, stdout)),
-            Ok(None) if began.elapsed() < timeout => thread::sleep(pause),
-            Ok(None) => return Err(late()),
-            Err(error) => return Err(format!("failed to wait for the process: {error}")),
+            Ok(None) if started.elapsed() < timeout => thread::sleep(backoff),
+            Ok(None) => return Err(timeout_error()),
+            Err(error) => return Err(format!("failed to wait for the plugin process: {error}")),
         }
-        pause = (pause * 2).min(Duration::from_millis(20));
+        backoff = (backoff * 2).min(Duration::from_millis(20));
     }
 }
 
 /// Formats a CNI error as `7 Invalid Configuration: …`.
-fn failure(answer: &Map<String, Value>) -> String {
-    let text = |key: &str| answer.get(key).and_then(Value::as_str).unwrap_or_default();
-    let code = answer.get("code").and_then(Value::as_u64);
+fn format_error(response: &Map<String, Value>) -> String {
+    let text = |key: &str| response.get(key).and_then(Value::as_str).unwrap_or_default();
+    let code = response.get("code").and_then(Value::as_u64);
     let code = code.map_or_else(String::new, |code| format!("{code} "));
     let details = Some(text("details")).filter(|details| !details.is_empty());
     let details = details.map_or_else(String::new, |details| format!(": {details}"));

@@ -24,36 +24,39 @@ impl CniResult {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let interfaces = list(&result["interfaces"]);
         // Host-side interfaces have no `sandbox`.
-        let is_inside = |address: &Value| {
+        let is_in_container = |address: &Value| {
             let interface = address["interface"]
                 .as_u64()
                 .and_then(|index| interfaces.get(index as usize));
             interface.is_none_or(|interface| interface["sandbox"].as_str().is_some_and(|path| !path.is_empty()))
         };
         let addresses = list(&result["ips"]);
-        let addresses = addresses.iter().filter(|address| is_inside(address));
-        let new = addresses.map(|address| address["address"].clone());
+        let addresses = addresses.iter().filter(|address| is_in_container(address));
+        let current = addresses.map(|address| address["address"].clone());
         // Version 0.2 and before.
-        let old = ["ip4", "ip6"].map(|family| result[family]["ip"].clone());
+        let legacy = ["ip4", "ip6"].map(|family| result[family]["ip"].clone());
         let dns = &result["dns"];
-        let texts = |value: &Value| {
+        let strings = |value: &Value| {
             list(value)
                 .iter()
                 .filter_map(Value::as_str)
                 .map(str::to_owned)
                 .collect::<Vec<_>>()
         };
-        let mut search = texts(&dns["search"]);
+        let mut search = strings(&dns["search"]);
         search.extend(dns["domain"].as_str().filter(|_| search.is_empty()).map(str::to_owned));
         CniResult {
-            addresses: new.chain(old).filter_map(|address| ip(address.as_str()?)).collect(),
+            addresses: current
+                .chain(legacy)
+                .filter_map(|address| ip(address.as_str()?))
+                .collect(),
             names: DnsConfig {
-                servers: texts(&dns["nameservers"])
+                servers: strings(&dns["nameservers"])
                     .iter()
                     .filter_map(|server| server.parse().ok())
                     .collect(),
                 search,
-                options: texts(&dns["options"]),
+                options: strings(&dns["options"]),
             },
         }
     }
@@ -76,7 +79,7 @@ mod tests {
             let outcome = CniResult::read(&result);
             outcome.addresses.iter().map(IpAddr::to_string).collect()
         };
-        let new = json!({
+        let current = json!({
             "cniVersion": "1.0.0",
             "interfaces": [{"name": "cni0"}, {"name": "eth0", "sandbox": "/run/netns/a"}],
             "ips": [
@@ -85,11 +88,11 @@ mod tests {
                 {"interface": 0, "address": "10.1.0.1/16"}
             ]
         });
-        assert_eq!(addresses(new), ["10.1.0.5", "3ffe:ffff:0:1ff::1"]);
+        assert_eq!(addresses(current), ["10.1.0.5", "3ffe:ffff:0:1ff::1"]);
         let middle = json!({"cniVersion": "0.3.1", "ips": [{"version": "4", "address": "10.1.0.6/16"}]});
         assert_eq!(addresses(middle), ["10.1.0.6"]);
-        let old = json!({"ip4": {"ip": "10.1.0.7/24"}, "ip6": {"ip": "fd00::7/64"}});
-        assert_eq!(addresses(old), ["10.1.0.7", "fd00::7"]);
+        let legacy = json!({"ip4": {"ip": "10.1.0.7/24"}, "ip6": {"ip": "fd00::7/64"}});
+        assert_eq!(addresses(legacy), ["10.1.0.7", "fd00::7"]);
         assert!(addresses(json!(null)).is_empty());
     }
 

@@ -8,31 +8,32 @@ const SUPPORTED: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.
 const FIRST_WITH_RESULT_AT_DELETE: &str = "0.4.0";
 
 /// Returns the newest version that the configuration lists and all plugins support.
-pub(super) fn choose<'a>(named: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
-    let rank = |version: &str| SUPPORTED.iter().position(|spoken| *spoken == version);
-    let spoken = named.iter().filter(|version| rank(version).is_some());
-    let spoken = spoken.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
-    if let Some(newest) = spoken.max_by_key(|version| rank(version)) {
+pub(super) fn choose<'a>(configured: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
+    let rank = |version: &str| SUPPORTED.iter().position(|candidate| *candidate == version);
+    let candidate = configured.iter().filter(|version| rank(version).is_some());
+    let candidate = candidate.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
+    if let Some(newest) = candidate.max_by_key(|version| rank(version)) {
         return Ok(newest);
     }
-    let named = named.join(", ");
-    let lacks =
-        |(_, supported): &&(String, Vec<String>)| !supported.iter().any(|version| named.contains(version.as_str()));
-    Err(match plugins.iter().find(lacks) {
+    let configured = configured.join(", ");
+    let is_incompatible = |(_, supported): &&(String, Vec<String>)| {
+        !supported.iter().any(|version| configured.contains(version.as_str()))
+    };
+    Err(match plugins.iter().find(is_incompatible) {
         Some((plugin, supported)) => format!(
-            "{plugin}: supports CNI {}, but the configuration requires {named}",
+            "{plugin}: supports CNI {}, but the configuration requires {configured}",
             supported.join(", ")
         ),
         None => format!(
-            "the configuration requires CNI {named}; supported versions are {}",
+            "the configuration requires CNI {configured}; supported versions are {}",
             SUPPORTED.join(", ")
         ),
     })
 }
 
 /// Parses the response to VERSION.
-pub(super) fn read(answer: &Map<String, Value>) -> Vec<String> {
-    let versions = answer.get("supportedVersions").and_then(Value::as_array);
+pub(super) fn read(response: &Map<String, Value>) -> Vec<String> {
+    let versions = response.get("supportedVersions").and_then(Value::as_array);
     let versions = versions.into_iter().flatten().filter_map(Value::as_str);
     versions.map(str::to_owned).collect()
 }
@@ -43,7 +44,7 @@ pub(super) fn oldest() -> Vec<String> {
 }
 
 pub(super) fn passes_result_to_delete(version: &str) -> bool {
-    let rank = |version: &str| SUPPORTED.iter().position(|spoken| *spoken == version);
+    let rank = |version: &str| SUPPORTED.iter().position(|candidate| *candidate == version);
     rank(version) >= rank(FIRST_WITH_RESULT_AT_DELETE)
 }
 

@@ -29,24 +29,28 @@ pub(super) struct Inspection {
 impl DefaultNetwork {
     /// Returns why the default network is unavailable, with the remedy. Logs each change.
     pub(crate) fn obstacle(&self, has_cni: bool) -> Option<String> {
-        let mut last = self.inspection.lock();
+        let mut previous = self.inspection.lock();
         let start = Instant::now();
-        let mut found = Inspection::default();
-        found.obstacle = self
-            .inspect(has_cni, &mut found)
+        let mut inspection = Inspection::default();
+        inspection.obstacle = self
+            .inspect(has_cni, &mut inspection)
             .unwrap_or_else(|error| Some(format!("failed to inspect the host network: {error}")));
         let reuse = (start.elapsed() * REUSE_FACTOR).min(REUSE_MAX);
-        found.reused_until = found.obstacle.is_none().then(|| Instant::now() + reuse);
-        match &found.obstacle {
-            same if *same == last.obstacle => {}
+        inspection.reused_until = inspection.obstacle.is_none().then(|| Instant::now() + reuse);
+        match &inspection.obstacle {
+            same if *same == previous.obstacle => {}
             Some(reason) => tracing::warn!(reason, "the default network is unavailable on this host"),
             None => tracing::info!("the default network is available again"),
         }
-        if let Some(reason) = found.warning.as_ref().filter(|_| found.warning != last.warning) {
+        if let Some(reason) = inspection
+            .warning
+            .as_ref()
+            .filter(|_| inspection.warning != previous.warning)
+        {
             tracing::warn!(reason, "the default network may not work");
         }
-        *last = found;
-        last.obstacle.clone()
+        *previous = inspection;
+        previous.obstacle.clone()
     }
 
     /// Returns true if a successful inspection is recent enough for a launch to reuse.
@@ -62,8 +66,8 @@ impl DefaultNetwork {
         self.config.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
     }
 
-    /// Returns the obstacle, and stores the warning and the MTU in `found`.
-    fn inspect(&self, has_cni: bool, found: &mut Inspection) -> io::Result<Option<String>> {
+    /// Returns the obstacle, and stores the warning and the MTU in `inspection`.
+    fn inspect(&self, has_cni: bool, inspection: &mut Inspection) -> io::Result<Option<String>> {
         let sockets = self.sockets()?;
         match nat_table::check_support(&sockets.rules) {
             Ok(()) => {}
@@ -78,7 +82,7 @@ impl DefaultNetwork {
         }
         let subnet = self.config.subnet;
         let routes = Routes::read(&sockets.links)?;
-        found.mtu = routes.mtu();
+        inspection.mtu = routes.mtu();
         if let Some((route, link)) = routes.within(&sockets.links, subnet)? {
             return Ok(Some(format!(
                 "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
@@ -86,13 +90,13 @@ impl DefaultNetwork {
         }
         let name_servers = self.config.resolver.names(true).servers;
         if name_servers.is_empty() {
-            found.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
+            inspection.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
         }
         match firewall::check(&sockets.rules, &self.traffic(&routes, name_servers.first())) {
             Ok(None) => {}
             Ok(block) if self.config.enforces_firewall_check => return Ok(block),
-            Ok(block) => found.warning = block,
-            Err(error) => found.warning = Some(format!("failed to read the firewall rules: {error}")),
+            Ok(block) => inspection.warning = block,
+            Err(error) => inspection.warning = Some(format!("failed to read the firewall rules: {error}")),
         }
         let would_cut_cni_off = has_cni && !self.config.forwards_for_others && !self.is_set_up() && !is_forwarding()?;
         Ok(would_cut_cni_off.then(|| {

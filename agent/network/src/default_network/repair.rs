@@ -19,8 +19,8 @@ impl DefaultNetwork {
         // The marker may predate a reboot, unless a container has survived with it.
         let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
-        let is_there = || matches!(self.table(false).forwards(&sockets.rules), Ok(Some(_)));
-        match has_containers || is_there() {
+        let table_exists = || matches!(self.table(false).forwards(&sockets.rules), Ok(Some(_)));
+        match has_containers || table_exists() {
             true => self.set_up(sockets, &mut state, is_marked),
             false => Ok(()),
         }
@@ -32,7 +32,7 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         match &state.table {
             None => self.set_up(sockets, &mut state, false),
-            Some(made) if self.table(made.is_router).is_intact(&sockets.rules)? && is_forwarding()? => Ok(()),
+            Some(current) if self.table(current.is_router).is_intact(&sockets.rules)? && is_forwarding()? => Ok(()),
             Some(_) => self.repair(sockets, &mut state),
         }
     }
@@ -58,8 +58,8 @@ impl DefaultNetwork {
             );
         }
         report_lost_links(sockets, &mut state, containers);
-        let [lately, before] = &mut state.ended;
-        let overdue = std::mem::replace(before, std::mem::take(lately));
+        let [recent, previous] = &mut state.stale_links;
+        let overdue = std::mem::replace(previous, std::mem::take(recent));
         drop(state);
         overdue.into_iter().try_for_each(|link| link.remove(&sockets.links))
     }
@@ -88,12 +88,14 @@ impl DefaultNetwork {
     }
 
     pub(super) fn repair(&self, sockets: &Sockets, state: &mut State) -> io::Result<()> {
-        let Some(made) = state.table.clone() else { return Ok(()) };
-        let table = self.table(made.is_router);
-        let is_outdated = table != made;
+        let Some(current) = state.table.clone() else {
+            return Ok(());
+        };
+        let table = self.table(current.is_router);
+        let is_outdated = table != current;
         if self.apply(sockets, state, table)? && !is_outdated {
             tracing::warn!(
-                table = made.name,
+                table = current.name,
                 "repaired the nftables table, which was modified externally"
             );
         }
@@ -106,16 +108,16 @@ impl DefaultNetwork {
     /// Makes the kernel's table match `table`. Returns true if it differed.
     fn apply(&self, sockets: &Sockets, state: &mut State, table: Table) -> io::Result<bool> {
         let differs = match table.forwards(&sockets.rules)? {
-            Some(found) if table.is_intact(&sockets.rules)? => {
-                let only_in = |these: &Forwards, those: &Forwards| -> Forwards {
-                    let other = these.iter().filter(|(port, to)| those.get(port) != Some(to));
+            Some(actual) if table.is_intact(&sockets.rules)? => {
+                let only_in = |left: &Forwards, right: &Forwards| -> Forwards {
+                    let other = left.iter().filter(|(port, to)| right.get(port) != Some(to));
                     other.map(|(port, to)| (*port, *to)).collect()
                 };
-                let (without, with) = (only_in(&found, &state.forwards), only_in(&state.forwards, &found));
-                table.change(&sockets.rules, &without, &with)?;
-                let misled: Vec<HostPort> = without.into_keys().collect();
-                conntrack::flush_udp_ports(&sockets.connections, &misled)?;
-                !misled.is_empty() || !with.is_empty()
+                let (removed, added) = (only_in(&actual, &state.forwards), only_in(&state.forwards, &actual));
+                table.change(&sockets.rules, &removed, &added)?;
+                let stale_ports: Vec<HostPort> = removed.into_keys().collect();
+                conntrack::flush_udp_ports(&sockets.connections, &stale_ports)?;
+                !stale_ports.is_empty() || !added.is_empty()
             }
             _ => {
                 table.make(&sockets.rules, &state.forwards)?;
@@ -158,14 +160,14 @@ fn enable_forwarding() -> io::Result<bool> {
 /// Warns once for each container whose link is missing in two consecutive reconciliations. One is not enough: the
 /// kernel removes the link when the container's last process exits, and the agent notices that slightly later.
 fn report_lost_links(sockets: &Sockets, state: &mut State, containers: &HashMap<Ipv4Addr, String>) {
-    let before = std::mem::take(&mut state.unlinked);
+    let previous = std::mem::take(&mut state.missing_link_counts);
     for (address, container) in containers {
         if Link::of(&sockets.links, *address).is_none() {
-            let times = before.get(container).map_or(1, |times| times.saturating_add(1));
-            if times == 2 {
+            let count = previous.get(container).map_or(1, |count| count.saturating_add(1));
+            if count == 2 {
                 tracing::warn!(container_id = container, %address, "container lost its network: its veth link was removed externally");
             }
-            state.unlinked.insert(container.clone(), times);
+            state.missing_link_counts.insert(container.clone(), count);
         }
     }
 }

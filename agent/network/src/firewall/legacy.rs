@@ -40,18 +40,23 @@ fn parse(text: &str) -> Table<'static> {
                     ("INPUT", Hook::Input),
                     ("OUTPUT", Hook::Output),
                 ];
-                base_chains.extend(hooks.iter().find(|(own, _)| *own == name).map(|(_, hook)| BaseChain {
-                    name: name.clone(),
-                    hook: *hook,
-                    accepts_by_policy: policy != "DROP",
-                }));
+                base_chains.extend(
+                    hooks
+                        .iter()
+                        .find(|(chain_name, _)| *chain_name == name)
+                        .map(|(_, hook)| BaseChain {
+                            name: name.clone(),
+                            hook: *hook,
+                            accepts_by_policy: policy != "DROP",
+                        }),
+                );
                 chains.insert(name, Vec::new());
             }
             [append, chain, rest @ ..] if append == "-A" => {
                 let end = rest.iter().position(|word| word == "-j" || word == "-g");
                 let (conditions, action) = rest.split_at(end.unwrap_or(rest.len()));
                 let verdict = match action {
-                    [how, target, ..] if how == "-g" => Verdict::Goto(target.clone()),
+                    [flag, target, ..] if flag == "-g" => Verdict::Goto(target.clone()),
                     [_, target, ..] if chains.contains_key(target) => Verdict::Jump(target.clone()),
                     [_, target, ..] => xtables::target(target),
                     _ => Verdict::Continue,
@@ -88,8 +93,8 @@ fn matches(conditions: &[String], packet: &Packet) -> Match {
     while let Some(option) = words.next() {
         if option != "!" {
             let value = words.next_if(|word| *word != "!" && !word.starts_with('-'));
-            let holds = condition(option, value.unwrap_or_default(), packet);
-            all = all.min(Match::of(holds).inverted_if(is_inverted));
+            let result = condition(option, value.unwrap_or_default(), packet);
+            all = all.min(Match::of(result).inverted_if(is_inverted));
         }
         is_inverted = option == "!";
     }

@@ -89,7 +89,7 @@ impl<'a> KernelTable<'a> {
     /// The table's chains or rules.
     fn list(&self, kind: u16) -> io::Result<Vec<Vec<u8>>> {
         let mut all = list(self.socket, &self.request(kind))?;
-        all.retain(|one| text(attribute(one, &[TABLE])).as_ref() == Some(&self.name));
+        all.retain(|object| text(attribute(object, &[TABLE])).as_ref() == Some(&self.name));
         Ok(all)
     }
 

@@ -22,27 +22,28 @@ pub(super) struct BlockingChain {
 
 impl BlockingChain {
     pub(super) fn new(table: &Table<'_>, chain: &BaseChain) -> Self {
-        let has = |name: &str| table.chains.contains_key(name);
+        let has_chain = |name: &str| table.chains.contains_key(name);
         let (name, hook) = (&table.name, chain.hook);
-        let ways: &[&str] = match hook {
+        let directions: &[&str] = match hook {
             Hook::Forward => &["in", "out"],
             Hook::Input => &["in"],
             Hook::Output => &["out"],
         };
-        let each_way = |command: &dyn Fn(&str) -> String| ways.iter().map(|way| command(way)).collect();
+        let per_direction =
+            |command: &dyn Fn(&str) -> String| directions.iter().map(|direction| command(direction)).collect();
         let is_iptables = table.family != Some("inet")
             && ["filter", "mangle", "raw", "security"].contains(&name.as_str())
             && ["FORWARD", "INPUT", "OUTPUT"].contains(&chain.name.as_str());
-        let (firewall, commands, persistence) = if name == "firewalld" || is_iptables && has("FORWARD_ZONES") {
+        let (firewall, commands, persistence) = if name == "firewalld" || is_iptables && has_chain("FORWARD_ZONES") {
             let trust = |when| format!("firewall-cmd {when}--zone=trusted --change-interface={NAME_PREFIX}+");
             ("firewalld".to_owned(), vec![trust("--permanent "), trust("")], None)
-        } else if is_iptables && has("ufw-user-input") {
+        } else if is_iptables && has_chain("ufw-user-input") {
             let route = if hook == Hook::Forward { "route " } else { "" };
-            let allow = |way: &str| format!("ufw {route}prepend allow {way} on {NAME_PREFIX}+");
-            ("ufw".to_owned(), each_way(&allow), None)
+            let allow = |direction: &str| format!("ufw {route}prepend allow {direction} on {NAME_PREFIX}+");
+            ("ufw".to_owned(), per_direction(&allow), None)
         } else if is_iptables {
             let program = table.family.map_or("iptables-legacy", |_| "iptables");
-            let (firewall, chain) = match hook == Hook::Forward && has(DOCKER_USER) {
+            let (firewall, chain) = match hook == Hook::Forward && has_chain(DOCKER_USER) {
                 true => ("Docker", DOCKER_USER),
                 false => (program, chain.name.as_str()),
             };
@@ -51,17 +52,26 @@ impl BlockingChain {
             } else {
                 format!("-t {name} ")
             };
-            let insert = |way: &str| format!("{program} {table}-I {chain} -{} {NAME_PREFIX}+ -j ACCEPT", &way[..1]);
-            (firewall.to_owned(), each_way(&insert), Some(SAVE_IPTABLES))
+            let insert = |direction: &str| {
+                format!(
+                    "{program} {table}-I {chain} -{} {NAME_PREFIX}+ -j ACCEPT",
+                    &direction[..1]
+                )
+            };
+            (firewall.to_owned(), per_direction(&insert), Some(SAVE_IPTABLES))
         } else {
             let table = format!("{} {name}", table.family.unwrap_or_default());
-            let insert = |way: &str| {
-                let rule = format!("{table} {} {}ifname \"{NAME_PREFIX}*\" accept", chain.name, &way[..1]);
+            let insert = |direction: &str| {
+                let rule = format!(
+                    "{table} {} {}ifname \"{NAME_PREFIX}*\" accept",
+                    chain.name,
+                    &direction[..1]
+                );
                 format!("nft 'insert rule {}'", rule.replace('\'', r"'\''"))
             };
             (
                 format!("nftables, table {table}"),
-                each_way(&insert),
+                per_direction(&insert),
                 Some(SAVE_NFTABLES),
             )
         };
@@ -79,8 +89,8 @@ pub(super) fn describe(blocks: &[BlockingChain]) -> Option<String> {
     let causes = distinct(blocks.iter().map(|block| &block.firewall))
         .into_iter()
         .map(|firewall| {
-            let own = blocks.iter().filter(|block| block.firewall == *firewall);
-            let mut hooks = distinct(own.map(|block| block.hook));
+            let chains = blocks.iter().filter(|block| block.firewall == *firewall);
+            let mut hooks = distinct(chains.map(|block| block.hook));
             hooks.sort_unstable();
             let packets = hooks.into_iter().map(|hook| match hook {
                 Hook::Forward => "forwarded packets of containers",
@@ -100,9 +110,9 @@ pub(super) fn describe(blocks: &[BlockingChain]) -> Option<String> {
 
 /// Removes duplicates, keeping the order.
 fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
-    all.fold(Vec::new(), |mut seen, one| {
-        if !seen.contains(&one) {
-            seen.push(one);
+    all.fold(Vec::new(), |mut seen, item| {
+        if !seen.contains(&item) {
+            seen.push(item);
         }
         seen
     })

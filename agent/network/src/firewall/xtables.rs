@@ -19,8 +19,8 @@ pub(super) fn target(name: &str) -> Verdict {
 
 /// Matches if the connection has one of these states.
 fn has_state(packet: &Packet, states: u16) -> Match {
-    let own = packet.state() | if packet.is_dnat { STATE_DNAT } else { 0 };
-    Match::of(Some(own & states != 0))
+    let packet_states = packet.state() | if packet.is_dnat { STATE_DNAT } else { 0 };
+    Match::of(Some(packet_states & states != 0))
 }
 
 /// Evaluates a match from its binary form.
@@ -39,7 +39,7 @@ pub(super) fn matches(name: &str, revision: u32, info: &[u8], packet: &Packet) -
     matches.unwrap_or(Match::Maybe)
 }
 
-fn half(info: &[u8], offset: usize) -> Option<u16> {
+fn read_u16(info: &[u8], offset: usize) -> Option<u16> {
     info.get(offset..)?.first_chunk().copied().map(u16::from_ne_bytes)
 }
 
@@ -48,7 +48,7 @@ fn conntrack(info: &[u8], packet: &Packet) -> Option<Match> {
     const BY_STATE: u16 = 1;
     /// Records that the rule was written as `-m state`.
     const ALIAS: u16 = 1 << 13;
-    let (flags, inverted, states) = (half(info, 146)?, half(info, 148)?, half(info, 150)?);
+    let (flags, inverted, states) = (read_u16(info, 146)?, read_u16(info, 148)?, read_u16(info, 150)?);
     let state = has_state(packet, states).inverted_if(inverted & BY_STATE != 0);
     let others = Match::of((flags & !(BY_STATE | ALIAS) == 0).then_some(true));
     (flags & BY_STATE != 0).then_some(state.min(others))
@@ -64,7 +64,7 @@ fn tcp(info: &[u8], packet: &Packet) -> Option<Match> {
 /// The two ranges with which `struct xt_tcp` and `struct xt_udp` begin.
 fn ports(info: &[u8], inverted: u8, packet: &Packet) -> Option<Match> {
     let side = |offset, bit: u8, port: Option<u16>| {
-        let range = half(info, offset)?..=half(info, offset + 2)?;
+        let range = read_u16(info, offset)?..=read_u16(info, offset + 2)?;
         let is_any = (range == (0..=u16::MAX)).then_some(true);
         Some(Match::of(is_any.or(port.map(|port| range.contains(&port)))).inverted_if(inverted & bit != 0))
     };
@@ -81,7 +81,7 @@ fn multiport(info: &[u8], packet: &Packet) -> Option<Match> {
     };
     let is_listed = (0..usize::from(info[1]).min(15)).any(|index| {
         let last = index + usize::from(info[32 + index] != 0);
-        (half(info, 2 + 2 * index)..=half(info, 2 + 2 * last)).contains(&Some(port))
+        (read_u16(info, 2 + 2 * index)..=read_u16(info, 2 + 2 * last)).contains(&Some(port))
     });
     Some(Match::of(Some(is_listed)).inverted_if(info[47] != 0))
 }

@@ -160,7 +160,7 @@ impl Evaluation<'_> {
 
     fn compare(&mut self, data: Expression<'_>) -> Option<Match> {
         let (register, operator, value) = (data.number(1)?, data.number(2)?, data.value(3)?);
-        let holds = [
+        let predicate = [
             Ordering::is_eq,
             Ordering::is_ne,
             Ordering::is_lt,
@@ -168,9 +168,9 @@ impl Evaluation<'_> {
             Ordering::is_gt,
             Ordering::is_ge,
         ];
-        let holds = holds.get(operator as usize)?;
-        let own = self.known(register, value.len());
-        Some(Match::of(own.map(|own| holds(own[..].cmp(value)))))
+        let predicate = predicate.get(operator as usize)?;
+        let actual = self.known(register, value.len());
+        Some(Match::of(actual.map(|actual| predicate(actual[..].cmp(value)))))
     }
 
     fn look_up(&mut self, data: Expression<'_>) -> Option<Match> {
