@@ -45,7 +45,7 @@ impl Configuration {
             None => vec![file],
         };
         let has_type = |plugin: &Map<String, Value>| plugin.get("type").is_some_and(Value::is_string);
-        if plugins.is_empty() || !plugins.iter().configurations(has_type) {
+        if plugins.is_empty() || !plugins.iter().all(has_type) {
             return Err("at least one plugin is required, and each needs a `type`".into());
         }
         Ok(Configuration {
