@@ -124,7 +124,7 @@ impl CopyTracker {
 }
 
 /// Finds the copy of a truncated log by the log's last fingerprint.
-pub(super) fn find_copy(log: &Path, is_match: Fingerprint) -> Option<(PathBuf, File)> {
+pub(super) fn find_copy(log: &Path, fingerprint: Fingerprint) -> Option<(PathBuf, File)> {
     let entries = fs::read_dir(log.parent()?).ok()?.flatten();
     let paths = entries.map(|entry| entry.path());
     paths
@@ -132,6 +132,6 @@ pub(super) fn find_copy(log: &Path, is_match: Fingerprint) -> Option<(PathBuf, F
         .find_map(|path| {
             let file = File::open(&path).ok()?;
             let is_file = file.metadata().is_ok_and(|metadata| metadata.is_file());
-            (is_file && is_match.matches_file(&file).is_ok_and(|same| same)).then_some((path, file))
+            (is_file && fingerprint.matches_file(&file).is_ok_and(|same| same)).then_some((path, file))
         })
 }

@@ -195,11 +195,12 @@ impl FileLines {
     fn header_error(&mut self, decode_error: DecodeError) -> ConnectError {
         self.input = None;
         self.reader.lines.seek(LinePosition::BEGINNING);
-        self.source_file.mismatch("invalid header", decode_error, self.bounded)
+        self.source_file
+            .mismatch_error("invalid header", decode_error, self.bounded)
     }
 
-    fn unreadable(&self, error: io::Error) -> ConnectError {
-        self.source_file.unreadable(error, self.bounded)
+    fn read_error(&self, error: io::Error) -> ConnectError {
+        self.source_file.read_error(error, self.bounded)
     }
 
     fn find(&mut self) -> Result<Option<Input>, ConnectError> {
@@ -207,14 +208,14 @@ impl FileLines {
             return Ok(None);
         };
         let input = Input::new(file, &self.source_file.path, &self.decoding);
-        input.map(Some).map_err(|error| self.unreadable(error))
+        input.map(Some).map_err(|error| self.read_error(error))
     }
 
     /// Opens the file, and seeks to the next line.
     fn reopen(&mut self) -> Result<(), ConnectError> {
         let mut mark = self.reader.lines.mark();
         let Some(mut input) = self.find()? else {
-            return self.gone();
+            return self.handle_vanished();
         };
         if matches!(input, Input::Array(_)) {
             mark.newlines = None;
@@ -227,10 +228,10 @@ impl FileLines {
             self.read_head(&mut input, mark)?;
             match self.find()? {
                 Some(reopened) => input = reopened,
-                None => return self.gone(),
+                None => return self.handle_vanished(),
             }
         }
-        input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
+        input.skip_to(mark.offset).map_err(|error| self.read_error(error))?;
         self.reader.lines.seek(mark);
         self.input = Some(input);
         self.needs_truncation_check = true;
@@ -284,7 +285,7 @@ impl FileLines {
         }
     }
 
-    fn gone(&mut self) -> Result<(), ConnectError> {
+    fn handle_vanished(&mut self) -> Result<(), ConnectError> {
         let error = self
             .source_file
             .gone(&format!("{} bytes", self.reader.lines.mark().offset));
@@ -311,9 +312,12 @@ impl FileLines {
                 true => self.reader.read(1, |_| String::new(), &mut ReadResult::default()),
                 false => Ok(self.reader.lines.next().is_some()),
             };
-            if !read.map_err(|decode_error| self.source_file.mismatch("invalid header", decode_error, self.bounded))? {
+            if !read.map_err(|decode_error| {
+                self.source_file
+                    .mismatch_error("invalid header", decode_error, self.bounded)
+            })? {
                 let filled = self.reader.lines.fill(input.reader());
-                if filled.map_err(|error| self.unreadable(error))? == 0 {
+                if filled.map_err(|error| self.read_error(error))? == 0 {
                     break;
                 }
             }
@@ -349,7 +353,7 @@ impl FileLines {
                 Err(error) => {
                     // A decompressor cannot continue after an error.
                     self.input = None;
-                    return Err(self.unreadable(error));
+                    return Err(self.read_error(error));
                 }
             }
         }
@@ -377,7 +381,7 @@ impl FileLines {
             .fingerprint
             .map_or(0, |fingerprint| fingerprint.offset)
             .max(self.reader.lines.read_to());
-        if self.is_reading_copy || size.map_err(|error| self.unreadable(error))? < fingerprint {
+        if self.is_reading_copy || size.map_err(|error| self.read_error(error))? < fingerprint {
             self.restart(result)?;
             return Ok(Progress::More);
         }
@@ -425,7 +429,7 @@ impl FileLines {
         if mark.offset > 0 {
             self.read_head(&mut input, mark)?;
         }
-        input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
+        input.skip_to(mark.offset).map_err(|error| self.read_error(error))?;
         self.reader.lines.seek(mark);
         (self.input, self.is_reading_copy) = (Some(input), true);
         Ok(())
@@ -486,7 +490,7 @@ impl Split for FileLines {
             offset => self.update_fingerprint(offset),
         }
         if matches!(progress, Ok(Progress::More)) && self.source_file.open_files() > READ_AHEAD_FILES_MAX {
-            self.release_read_ahead().map_err(|error| self.unreadable(error))?;
+            self.release_read_ahead().map_err(|error| self.read_error(error))?;
         }
         progress
     }

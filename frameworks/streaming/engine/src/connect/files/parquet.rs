@@ -133,7 +133,7 @@ impl ParquetRows {
         };
         match file.source_file.open()? {
             Some(opened) => file.reader = Some(file.open_reader(opened)?),
-            None if bounded => return Err(file.source_file.gone(&format!("{rows} rows"))),
+            None if bounded => return Err(file.source_file.vanished_error(&format!("{rows} rows"))),
             None => file.ended = true,
         }
         Ok(file)
@@ -155,11 +155,11 @@ impl ParquetRows {
         let (reader, sources) = opened.map_err(|error| match error.downcast::<DecodeError>() {
             Ok(decode_error) => {
                 self.source_file
-                    .mismatch("the columns do not match the declaration", *decode_error, self.bounded)
+                    .mismatch_error("the columns do not match the declaration", *decode_error, self.bounded)
             }
             Err(error) => match error.downcast_ref() {
-                Some(ParquetError::EOF(reason)) => self.source_file.incomplete(reason.clone(), self.bounded),
-                _ => self.source_file.damaged(error, self.bounded),
+                Some(ParquetError::EOF(reason)) => self.source_file.incomplete_error(reason.clone(), self.bounded),
+                _ => self.source_file.corrupt_error(error, self.bounded),
             },
         })?;
         self.sources = sources;
@@ -261,7 +261,7 @@ impl Split for ParquetRows {
             // Reopen after an error.
             None => match self.source_file.open()? {
                 Some(file) => self.open_reader(file)?,
-                None => return Err(self.source_file.gone(&format!("{} rows", self.rows))),
+                None => return Err(self.source_file.vanished_error(&format!("{} rows", self.rows))),
             },
         };
         let next = catch_panic(|| {
@@ -270,7 +270,7 @@ impl Split for ParquetRows {
                 .map(|actual| Ok((actual.num_rows(), self.convert_batch(&actual, result)?)))
                 .transpose()
         });
-        let Some((count, batch)) = next.map_err(|error| self.source_file.damaged(error, self.bounded))? else {
+        let Some((count, batch)) = next.map_err(|error| self.source_file.corrupt_error(error, self.bounded))? else {
             self.ended = true;
             return Ok(Progress::End);
         };

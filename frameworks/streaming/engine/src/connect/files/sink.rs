@@ -289,14 +289,14 @@ impl Sink for FileSink {
             self.has_directory = true;
         }
         let (ended, roll_after) = (self.ended, self.config.roll_after);
-        self.roll_files(|staged| ended || staged.since().elapsed() >= roll_after);
+        self.roll_files(|staged| ended || staged.created_at().elapsed() >= roll_after);
         if self.rolled.is_empty() && self.open_files.is_empty() {
             return Ok(None);
         }
         self.rolled.iter_mut().try_for_each(StagedFile::close)?;
-        let whole = self.rolled.iter().map(|staged| (true, staged));
+        let is_complete = self.rolled.iter().map(|staged| (true, staged));
         let open_files = self.open_files.values().map(|staged| (false, staged));
-        let handle = write_handle(self.attempt, whole.chain(open_files))?;
+        let handle = write_handle(self.attempt, is_complete.chain(open_files))?;
         self.rolled.clear();
         Ok(Some(handle))
     }
@@ -308,11 +308,11 @@ impl Sink for FileSink {
         for entry in &entries {
             if attempt != self.attempt {
                 // The file's final length is that in the newest handle, which is known only after all were passed in.
-                let restored = self.restored.entry(entry.hidden.clone());
+                let restored = self.restored.entry(entry.staging_path.clone());
                 restored
-                    .and_modify(|restored| restored.join(entry))
+                    .and_modify(|restored| restored.merge(entry))
                     .or_insert_with(|| entry.clone());
-            } else if entry.whole {
+            } else if entry.is_complete {
                 entry.publish()?;
                 directories.extend(entry.directory());
             }

@@ -58,16 +58,16 @@ impl SourceConfig {
     pub(in crate::connect) fn open(self) -> FileSource {
         FileSource {
             config: self,
-            names: SharedListing::default(),
-            begun: Vec::new(),
-            list_at: Instant::now(),
+            listing: SharedListing::default(),
+            restored_splits: Vec::new(),
+            next_listing: Instant::now(),
             listed_at: Instant::now(),
             arrivals: ArrivalTracker::default(),
             discovered: Discovered::default(),
             missing: None,
             compressed: CompressedLogs::default(),
             copies: CopyTracker::default(),
-            warned: String::new(),
+            last_warning: String::new(),
         }
     }
 }
@@ -106,7 +106,7 @@ impl SharedListing {
     }
 
     /// The approximate number of open files.
-    pub(super) fn users(&self) -> usize {
+    pub(super) fn open_file_count(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
 }
@@ -115,25 +115,25 @@ impl SharedListing {
 #[derive(Debug)]
 pub(in crate::connect) struct FileSource {
     config: SourceConfig,
-    names: SharedListing,
+    listing: SharedListing,
     /// The splits that earlier attempts started. They are finished regardless of their current names.
-    begun: Vec<String>,
-    list_at: Instant,
+    restored_splits: Vec<String>,
+    next_listing: Instant,
     listed_at: Instant,
     arrivals: ArrivalTracker,
     discovered: Discovered,
     missing: Option<String>,
     compressed: CompressedLogs,
     copies: CopyTracker,
-    warned: String,
+    last_warning: String,
 }
 
 impl Source for FileSource {
     fn begun(&mut self, splits: &[&str]) {
-        self.begun = splits.iter().map(|split| (*split).to_owned()).collect();
+        self.restored_splits = splits.iter().map(|split| (*split).to_owned()).collect();
     }
 
-    fn restore_fingerprints(&mut self, positions: &[(&str, &[u8])]) {
+    fn read_before(&mut self, positions: &[(&str, &[u8])]) {
         let read = positions.iter();
         let read = read.map(|(split, position)| ((*split).to_owned(), stored_fingerprint(position)));
         self.copies.restore_fingerprints(read.collect());
@@ -143,16 +143,16 @@ impl Source for FileSource {
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         let now = Instant::now();
-        if now >= self.list_at {
+        if now >= self.next_listing {
             self.discovered = self.list()?;
             self.listed_at = now;
-            self.list_at = now + now.elapsed() * LISTING_PAUSE_FACTOR;
+            self.next_listing = now + now.elapsed() * LISTING_PAUSE_FACTOR;
         }
         Ok(self.discovered.clone())
     }
 
     fn prepare_last_look(&mut self) -> bool {
-        self.list_at = Instant::now();
+        self.next_listing = Instant::now();
         true
     }
 
@@ -169,7 +169,7 @@ impl Source for FileSource {
     }
 
     fn describe(&self, split: &str) -> String {
-        match self.names.get(split).or_else(|| FileId::parse(split)?.find()) {
+        match self.listing.get(split).or_else(|| FileId::parse(split)?.find()) {
             Some(path) => format!("file {}", path.display()),
             None => "a removed file".to_owned(),
         }
@@ -181,7 +181,7 @@ impl Source for FileSource {
         if position.is_none() && (self.compressed.is_copy(split) || self.copies.is_known_copy(split)) {
             return Ok(Box::new(SkippedCopy));
         }
-        let source_file = SourceFile::new(identity, self.names.clone());
+        let source_file = SourceFile::new(identity, self.listing.clone());
         let SourceConfig { content, bounded, .. } = &self.config;
         Ok(match content {
             Content::Lines(decoding) => Box::new(FileLines::open(source_file, decoding, *bounded, position)?),
@@ -207,70 +207,77 @@ impl Split for SkippedCopy {
 impl FileSource {
     fn list(&mut self) -> Result<Discovered, ConnectError> {
         let GlobMatches { paths, mut error } = self.config.pattern.find();
-        let (mut names, mut compressed, mut directory) = (BTreeMap::new(), Vec::new(), None);
-        let mut plain = Vec::new();
+        let (mut paths_by_split, mut compressed, mut directory) = (BTreeMap::new(), Vec::new(), None);
+        let mut uncompressed = Vec::new();
         for path in &paths {
             match fs::metadata(path) {
                 Ok(metadata) if metadata.is_file() => {
                     let split = FileId::new(path, &metadata).split();
                     if self.config.bounded {
-                        names.insert(split, path.clone());
+                        paths_by_split.insert(split, path.clone());
                     } else if is_gzip(path) {
                         compressed.push((split, path, metadata));
                     } else {
                         self.compressed.observe(&split, path, &metadata);
-                        plain.push((split, path.clone(), metadata));
+                        uncompressed.push((split, path.clone(), metadata));
                     }
                 }
                 Ok(metadata) if metadata.is_dir() => directory = Some(path.clone()),
                 Ok(_) => {}
-                Err(gone) if gone.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(other) => error = error.or(Some(other)),
             }
         }
-        self.arrivals.update(&plain);
+        self.arrivals.update(&uncompressed);
         let may_be_copied = matches!(self.config.content, Content::Lines(_)) && self.config.pattern.may_match_copies();
-        let waiting = match may_be_copied {
-            true => self.copies.classify(&plain),
+        let undecided = match may_be_copied {
+            true => self.copies.classify(&uncompressed),
             false => HashSet::new(),
         };
-        let plain = plain.into_iter().filter(|(split, ..)| !waiting.contains(split));
-        names.extend(plain.map(|(split, path, _)| (split, path)));
+        let uncompressed = uncompressed
+            .into_iter()
+            .filter(|(split, ..)| !undecided.contains(split));
+        paths_by_split.extend(uncompressed.map(|(split, path, _)| (split, path)));
         for (split, path, metadata) in compressed {
             match self.compressed.classify(&split, path, &metadata, &paths) {
                 Ok(Classification::Wait) => {}
                 // Skip a file that has vanished.
-                Err(gone) if gone.kind() == io::ErrorKind::NotFound => {}
-                Ok(_) | Err(_) => drop(names.insert(split, path.clone())),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Ok(_) | Err(_) => drop(paths_by_split.insert(split, path.clone())),
             }
         }
         if let Some(error) = error {
             // An unbounded source follows the files that it can list. A bounded one needs all of them.
-            if self.config.bounded || names.is_empty() {
+            if self.config.bounded || paths_by_split.is_empty() {
                 return Err(ConnectError::again(
                     format!("failed to list {}", self.config.path),
                     error,
                 ));
             }
             let error = error.to_string();
-            if self.warned != error {
+            if self.last_warning != error {
                 tracing::warn!(
                     path = self.config.path,
                     error,
                     "failed to list some directories of a file source"
                 );
-                self.warned = error;
+                self.last_warning = error;
             }
         }
-        self.missing = match names.is_empty() && self.begun.is_empty() {
+        self.missing = match paths_by_split.is_empty() && self.restored_splits.is_empty() {
             true => self.describe_no_match(directory)?,
             false => None,
         };
-        let mut splits: Vec<String> = names.keys().cloned().collect();
-        splits.extend(self.begun.iter().filter(|split| !names.contains_key(*split)).cloned());
-        let mut listed = self.names.lock();
-        listed.failures.retain(|split, _| names.contains_key(split));
-        listed.paths = names.into_iter().collect();
+        let mut splits: Vec<String> = paths_by_split.keys().cloned().collect();
+        splits.extend(
+            self.restored_splits
+                .iter()
+                .filter(|split| !paths_by_split.contains_key(*split))
+                .cloned(),
+        );
+        let mut listed = self.listing.lock();
+        listed.failures.retain(|split, _| paths_by_split.contains_key(split));
+        listed.paths = paths_by_split.into_iter().collect();
         Ok(Discovered {
             splits,
             complete: self.config.bounded,
@@ -278,23 +285,26 @@ impl FileSource {
     }
 
     /// The status for a pattern without matches. Files may still arrive, but the path may also be mistyped.
-    fn describe_no_match(&self, found: Option<PathBuf>) -> Result<Option<String>, ConnectError> {
+    fn describe_no_match(&self, matched_directory: Option<PathBuf>) -> Result<Option<String>, ConnectError> {
         let (path, directory) = (&self.config.path, self.config.pattern.directory());
-        let what = match found {
-            Some(found) if self.config.pattern.is_plain() => {
+        let status = match matched_directory {
+            Some(matched_directory) if self.config.pattern.is_plain() => {
                 let hint = format!("use {path}/* to read the files in it");
                 return Err(ConnectError::hopeless(
-                    format!("{} is a directory", found.display()),
+                    format!("{} is a directory", matched_directory.display()),
                     hint,
                 ));
             }
             Some(_) => format!("{path} matches only directories: use {path}/* to read the files in them"),
-            None if directory.is_dir() => format!("there is no file {path} yet"),
-            None => format!("there is no directory {} yet", directory.display()),
+            None if directory.is_dir() => format!("no file matches {path} yet"),
+            None => format!("directory {} does not exist yet", directory.display()),
         };
         match directory.is_dir() && !self.config.bounded {
-            true => Ok(Some(what)),
-            false => Err(ConnectError::Again { what, source: None }),
+            true => Ok(Some(status)),
+            false => Err(ConnectError::Again {
+                what: status,
+                source: None,
+            }),
         }
     }
 }

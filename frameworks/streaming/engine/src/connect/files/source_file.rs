@@ -11,9 +11,9 @@ use super::source::SharedListing;
 use crate::connect::ConnectError;
 
 /// An unchanged file counts as corrupt after it has failed to decode for this long.
-const DAMAGED_AFTER: Duration = Duration::from_secs(2);
+const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same timeout for a followed file that is incomplete, whose writer may be slow.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -21,15 +21,15 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug)]
 pub(super) struct SourceFile {
     identity: FileId,
-    names: SharedListing,
+    listing: SharedListing,
     pub(super) path: PathBuf,
 }
 
 impl SourceFile {
-    pub(super) fn new(identity: FileId, names: SharedListing) -> SourceFile {
+    pub(super) fn new(identity: FileId, listing: SharedListing) -> SourceFile {
         SourceFile {
             identity,
-            names,
+            listing,
             path: PathBuf::new(),
         }
     }
@@ -40,54 +40,54 @@ impl SourceFile {
     }
 
     /// Classifies an error of the operating system or of a decompressor.
-    pub(super) fn unreadable(&self, error: io::Error, bounded: bool) -> ConnectError {
+    pub(super) fn read_error(&self, error: io::Error, bounded: bool) -> ConnectError {
         match error.kind() {
             _ if error.raw_os_error().is_some() => self.io_error(error),
-            io::ErrorKind::UnexpectedEof => self.incomplete(error, bounded),
-            _ => self.damaged(error, bounded),
+            io::ErrorKind::UnexpectedEof => self.incomplete_error(error, bounded),
+            _ => self.corrupt_error(error, bounded),
         }
     }
 
     /// The content cannot be decoded. The error is retriable until it has persisted while the file did not change.
-    pub(super) fn damaged(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
-        self.undecodable("the file is damaged", error.into(), DAMAGED_AFTER, bounded)
+    pub(super) fn corrupt_error(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+        self.decode_failure("the file is corrupt", error.into(), CORRUPT_TIMEOUT, bounded)
     }
 
     /// The content ends too early.
-    pub(super) fn incomplete(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
-        let timeout = if bounded { DAMAGED_AFTER } else { ABANDONED_AFTER };
-        self.undecodable("the file is truncated", error.into(), timeout, bounded)
+    pub(super) fn incomplete_error(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+        let timeout = if bounded { CORRUPT_TIMEOUT } else { INCOMPLETE_TIMEOUT };
+        self.decode_failure("the file is truncated", error.into(), timeout, bounded)
     }
 
-    fn undecodable(&self, what: &str, error: Cause, timeout: Duration, bounded: bool) -> ConnectError {
+    fn decode_failure(&self, message: &str, error: Cause, timeout: Duration, bounded: bool) -> ConnectError {
         let metadata = std::fs::metadata(&self.path);
-        match metadata.is_ok_and(|metadata| self.names.failing_for(self.identity.split(), &metadata) >= timeout) {
-            true => self.mismatch(what, error, bounded),
+        match metadata.is_ok_and(|metadata| self.listing.failing_for(self.identity.split(), &metadata) >= timeout) {
+            true => self.mismatch_error(message, error, bounded),
             false => self.io_error(error),
         }
     }
 
     /// The file does not match the source's declaration. This fails a bounded job. An unbounded one goes on with other
     /// files, and retries this one.
-    pub(super) fn mismatch(&self, what: &str, why: impl Into<Cause>, bounded: bool) -> ConnectError {
-        let what = format!("{}: {what}", self.path.display());
+    pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<Cause>, bounded: bool) -> ConnectError {
+        let message = format!("{}: {message}", self.path.display());
         match bounded {
-            true => ConnectError::hopeless(what, why),
-            false => ConnectError::lost(what, why),
+            true => ConnectError::hopeless(message, cause),
+            false => ConnectError::lost(message, cause),
         }
     }
 
     /// Opens the file under its current name. Returns `None` if it no longer exists.
     pub(super) fn open(&mut self) -> Result<Option<File>, ConnectError> {
-        let known = self.names.get(&self.identity.split());
+        let listed_path = self.listing.get(&self.identity.split());
         let identity = self.identity.clone();
-        for path in known
+        for path in listed_path
             .into_iter()
             .chain(std::iter::once_with(|| identity.find()).flatten())
         {
             self.path = path;
             match self.open_path() {
-                Ok((found, file)) if found == self.identity => return Ok(Some(file)),
+                Ok((id, file)) if id == self.identity => return Ok(Some(file)),
                 // The path now refers to another file.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -109,7 +109,7 @@ impl SourceFile {
     }
 
     /// The error for a file that vanished before it was read to its end.
-    pub(super) fn gone(&self, read: &str) -> ConnectError {
+    pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
         ConnectError::gone(format!(
             "file {} no longer exists; only {read} of it were read",
             self.identity.split()
@@ -118,7 +118,7 @@ impl SourceFile {
 
     /// Returns true if the pattern still matches one of its names.
     pub(super) fn is_matched(&mut self) -> bool {
-        match self.names.get(&self.identity.split()) {
+        match self.listing.get(&self.identity.split()) {
             Some(path) => {
                 self.path = path;
                 true
@@ -129,6 +129,6 @@ impl SourceFile {
 
     /// The approximate number of open files of the source.
     pub(super) fn open_files(&self) -> usize {
-        self.names.users()
+        self.listing.open_file_count()
     }
 }

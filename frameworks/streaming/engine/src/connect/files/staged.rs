@@ -15,11 +15,11 @@ use crate::state::codec::{Reader, put_bytes};
 /// A hidden file that is being written.
 #[derive(Debug)]
 pub(super) struct StagedFile {
-    hidden: PathBuf,
+    staging_path: PathBuf,
     final_path: PathBuf,
     file: File,
     bytes: u64,
-    since: Instant,
+    created_at: Instant,
     /// For Parquet, the data that is still in memory.
     pub(super) parquet: Option<ParquetBuffer>,
     unwritten: Vec<u8>,
@@ -28,15 +28,15 @@ pub(super) struct StagedFile {
 impl StagedFile {
     /// Creates the hidden file that will be published as `name`.
     pub(super) fn create(directory: &Path, name: &str, attempt: u64, mode: Mode) -> Result<StagedFile, ConnectError> {
-        let hidden = directory.join(format!(".{name}.{attempt}.part"));
+        let staging_path = directory.join(format!(".{name}.{attempt}.part"));
         let created = mode.for_directories().create_directories(directory);
-        let created = created.and_then(|()| mode.open(File::options().create_new(true), &hidden));
+        let created = created.and_then(|()| mode.open(File::options().create_new(true), &staging_path));
         Ok(StagedFile {
-            file: created.map_err(|error| io_error("create", &hidden, error))?,
+            file: created.map_err(|error| io_error("create", &staging_path, error))?,
             final_path: directory.join(name),
-            hidden,
+            staging_path,
             bytes: 0,
-            since: Instant::now(),
+            created_at: Instant::now(),
             parquet: None,
             unwritten: Vec::new(),
         })
@@ -47,20 +47,20 @@ impl StagedFile {
         self.bytes + self.parquet.as_ref().map_or(0, ParquetBuffer::bytes)
     }
 
-    pub(super) fn since(&self) -> Instant {
-        self.since
+    pub(super) fn created_at(&self) -> Instant {
+        self.created_at
     }
 
     /// Deletes the file after a failed start.
     pub(super) fn remove(self) {
-        let _ = fs::remove_file(&self.hidden);
+        let _ = fs::remove_file(&self.staging_path);
     }
 
     /// Appends all of `bytes` or, on failure, none.
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), ConnectError> {
         if let Err(error) = self.file.write_all(bytes) {
             self.truncate(self.bytes)?;
-            return Err(io_error("write", &self.hidden, error));
+            return Err(io_error("write", &self.staging_path, error));
         }
         self.bytes += bytes.len() as u64;
         Ok(())
@@ -73,7 +73,9 @@ impl StagedFile {
             .set_len(bytes)
             .and_then(|()| self.file.seek(SeekFrom::Start(bytes)));
         // Not retriable: the leftover bytes would end up in the middle of the file.
-        truncate.map_err(|error| ConnectError::lost(format!("failed to truncate {}", self.hidden.display()), error))?;
+        truncate.map_err(|error| {
+            ConnectError::lost(format!("failed to truncate {}", self.staging_path.display()), error)
+        })?;
         self.bytes = bytes;
         Ok(())
     }
@@ -96,36 +98,36 @@ impl StagedFile {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HandleEntry {
     /// True if the file is complete, and is published by the commit.
-    pub(super) whole: bool,
+    pub(super) is_complete: bool,
     bytes: u64,
-    pub(super) hidden: PathBuf,
+    pub(super) staging_path: PathBuf,
     final_path: PathBuf,
 }
 
 impl HandleEntry {
     fn write(&self, bytes: &mut Vec<u8>) {
-        bytes.push(u8::from(self.whole));
+        bytes.push(u8::from(self.is_complete));
         bytes.extend_from_slice(&self.bytes.to_le_bytes());
-        put_bytes(bytes, self.hidden.as_os_str().as_encoded_bytes());
+        put_bytes(bytes, self.staging_path.as_os_str().as_encoded_bytes());
         put_bytes(bytes, self.final_path.as_os_str().as_encoded_bytes());
     }
 
     fn read(reader: &mut Reader<'_>) -> Option<HandleEntry> {
         let mut entry = HandleEntry {
-            whole: reader.u8()? == 1,
+            is_complete: reader.u8()? == 1,
             bytes: reader.u64()?,
-            hidden: PathBuf::new(),
+            staging_path: PathBuf::new(),
             final_path: PathBuf::new(),
         };
-        for path in [&mut entry.hidden, &mut entry.final_path] {
+        for path in [&mut entry.staging_path, &mut entry.final_path] {
             *path = std::str::from_utf8(reader.bytes()?).ok()?.into();
         }
         Some(entry)
     }
 
     /// Merges the entry of a later handle for the same file.
-    pub(super) fn join(&mut self, other: &HandleEntry) {
-        self.whole |= other.whole;
+    pub(super) fn merge(&mut self, other: &HandleEntry) {
+        self.is_complete |= other.is_complete;
         self.bytes = self.bytes.max(other.bytes);
     }
 
@@ -135,15 +137,15 @@ impl HandleEntry {
 
     /// Renames the file to its final name. Idempotent: it may be published already, and even removed by a consumer.
     pub(super) fn publish(&self) -> Result<(), ConnectError> {
-        match fs::rename(&self.hidden, &self.final_path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error("rename", &self.hidden, error)),
+        match fs::rename(&self.staging_path, &self.final_path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error("rename", &self.staging_path, error)),
             _ => Ok(()),
         }
     }
 
     /// Publishes the committed part of a file from an earlier attempt.
     pub(super) fn recover(&self) -> Result<(), ConnectError> {
-        if !self.whole {
+        if !self.is_complete {
             self.fence()?;
         }
         self.publish()?;
@@ -153,22 +155,22 @@ impl HandleEntry {
     /// Replaces the hidden file by a copy of its committed prefix. This fences a paused or partitioned worker, which
     /// may still write to the file that it has open.
     fn fence(&self) -> Result<(), ConnectError> {
-        let mut copy = self.hidden.clone().into_os_string();
+        let mut copy = self.staging_path.clone().into_os_string();
         // Attempt 0 does not exist, so the next attempt removes a leftover copy.
         copy.push(".0.part");
-        let copied = File::open(&self.hidden).and_then(|file| {
+        let copied = File::open(&self.staging_path).and_then(|file| {
             let mode = Mode::Exact(file.metadata()?.mode() & 0o777);
             let mut copied = mode.open(File::options().create(true).truncate(true), copy.as_ref())?;
             io::copy(&mut file.take(self.bytes), &mut copied)?;
             copied.sync_all()?;
-            fs::rename(&copy, &self.hidden)
+            fs::rename(&copy, &self.staging_path)
         });
         match copied {
             // An earlier attempt has published it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => {
                 let _ = fs::remove_file(&copy);
-                Err(io_error("copy", &self.hidden, error))
+                Err(io_error("copy", &self.staging_path, error))
             }
             Ok(()) => Ok(()),
         }
@@ -182,14 +184,14 @@ pub(super) fn write_handle<'a>(
 ) -> Result<Vec<u8>, ConnectError> {
     let mut handle = attempt.to_le_bytes().to_vec();
     let mut directories = BTreeSet::new();
-    for (whole, staged) in files {
+    for (is_complete, staged) in files {
         let synced = staged.file.sync_data();
-        synced.map_err(|error| io_error("sync", &staged.hidden, error))?;
-        directories.extend(staged.hidden.parent());
+        synced.map_err(|error| io_error("sync", &staged.staging_path, error))?;
+        directories.extend(staged.staging_path.parent());
         let entry = HandleEntry {
-            whole,
+            is_complete,
             bytes: staged.bytes,
-            hidden: staged.hidden.clone(),
+            staging_path: staged.staging_path.clone(),
             final_path: staged.final_path.clone(),
         };
         entry.write(&mut handle);
@@ -209,8 +211,8 @@ pub(super) fn read_handle(handle: &[u8]) -> Option<(u64, Vec<HandleEntry>)> {
     Some((attempt, entries))
 }
 
-pub(super) fn io_error(what: &str, path: &Path, error: io::Error) -> ConnectError {
-    ConnectError::again(format!("failed to {what} {}", path.display()), error)
+pub(super) fn io_error(action: &str, path: &Path, error: io::Error) -> ConnectError {
+    ConnectError::again(format!("failed to {action} {}", path.display()), error)
 }
 
 /// Makes the entries of a directory durable.

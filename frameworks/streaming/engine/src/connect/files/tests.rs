@@ -55,7 +55,7 @@ impl Reader {
             .iter()
             .map(|(split, position)| (&**split, &**position))
             .collect();
-        source.restore_fingerprints(&read);
+        source.read_before(&read);
         Reader {
             source,
             splits: BTreeMap::new(),

@@ -22,7 +22,7 @@ impl ParquetRows {
         _: bool,
         _: Option<&[u8]>,
     ) -> Result<ParquetRows, ConnectError> {
-        Err(refused(columns))
+        Err(unsupported_error(columns))
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) enum ParquetBuffer {}
 
 impl ParquetBuffer {
     pub(super) fn new(schema: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
-        Err(refused(&schema.into()))
+        Err(unsupported_error(&schema.into()))
     }
 
     pub(super) fn write(&mut self, _: &RecordBatch) -> Result<(), ConnectError> {
@@ -57,7 +57,7 @@ impl ParquetBuffer {
     }
 }
 
-fn refused(columns: &Columns) -> ConnectError {
+fn unsupported_error(columns: &Columns) -> ConnectError {
     match self::columns(columns) {
         Err(error) => ConnectError::gone(error.to_string()),
         Ok(_) => ConnectError::gone("this program was built without Parquet"),

@@ -13,7 +13,7 @@ use super::numbers::{Modulus, RowNumbers, splitmix};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
 use crate::connect::{OptionError, Options};
 
-const KEYS: u64 = 10_000;
+const DEFAULT_KEYS: u64 = 10_000;
 
 #[derive(Debug, Clone, Copy)]
 enum Column {
@@ -34,7 +34,7 @@ pub(super) struct Bids {
 impl Bids {
     pub(super) fn parse(schema: &SchemaRef, splits: u64, options: &mut Options) -> Result<Bids, OptionError> {
         let expected = "a positive integer";
-        let keys = options.parsed("keys", expected)?.unwrap_or(KEYS);
+        let keys = options.parsed("keys", expected)?.unwrap_or(DEFAULT_KEYS);
         if keys == 0 {
             return Err(OptionError::new("keys", expected));
         }
@@ -51,7 +51,7 @@ impl Bids {
 
     fn column(&self, column: Column, numbers: &RowNumbers, hashes: &[u64]) -> ArrayRef {
         match column {
-            Column::Auction => integers(hashes, |hash| self.keys.of(hash)),
+            Column::Auction => integers(hashes, |hash| self.keys.remainder(hash)),
             Column::Bidder => integers(hashes, |hash| (hash >> 20) & 0xffff),
             Column::Price => integers(hashes, |hash| 1 + ((hash >> 40) & 0xf_ffff)),
             Column::Time => {
@@ -91,7 +91,7 @@ fn column(name: &str, data_type: &DataType) -> Result<Column, OptionError> {
     }
 }
 
-fn integers(hashes: &[u64], of: impl Fn(u64) -> u64) -> ArrayRef {
-    let values: Vec<i64> = hashes.iter().map(|hash| of(*hash) as i64).collect();
+fn integers(hashes: &[u64], value_of: impl Fn(u64) -> u64) -> ArrayRef {
+    let values: Vec<i64> = hashes.iter().map(|hash| value_of(*hash) as i64).collect();
     Arc::new(Int64Array::from(values))
 }

@@ -15,7 +15,7 @@ use crate::batch::{DataType, Field, SchemaRef};
 use crate::connect::{OptionError, Options};
 
 #[derive(Debug, Clone)]
-enum Kind {
+enum FieldKind {
     Sequence { start: i64, step: i64 },
     Integers { min: i64, span: u64 },
     Floats { min: f64, max: f64 },
@@ -27,7 +27,7 @@ enum Kind {
 
 #[derive(Debug)]
 struct Column {
-    kind: Kind,
+    kind: FieldKind,
     data_type: DataType,
     salt: u64,
 }
@@ -40,17 +40,20 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn parse(schema: &SchemaRef, sequence: bool, options: &mut Options) -> Result<Fields, OptionError> {
-        let mut given = FieldOptions(options.prefixed("fields."));
-        let columns = schema.fields().iter().map(|field| column(field, sequence, &mut given));
+        let mut field_options = FieldOptions(options.prefixed("fields."));
+        let columns = schema
+            .fields()
+            .iter()
+            .map(|field| column(field, sequence, &mut field_options));
         let columns = columns.collect::<Result<_, _>>()?;
-        given.finish(schema)?;
+        field_options.finish(schema)?;
         Ok(Fields { columns })
     }
 }
 
 impl RowGenerator for Fields {
     fn columns(&self, numbers: &RowNumbers) -> Vec<ArrayRef> {
-        self.columns.iter().map(|column| column.make(numbers)).collect()
+        self.columns.iter().map(|column| column.generate(numbers)).collect()
     }
 }
 
@@ -61,13 +64,13 @@ impl FieldOptions {
     fn take<T: std::str::FromStr>(
         &mut self,
         field: &Field,
-        what: &str,
+        option: &str,
         expected: &str,
     ) -> Result<Option<T>, OptionError> {
-        let key = format!("{}.{what}", field.name());
+        let key = format!("{}.{option}", field.name());
         let parse = |text: String| {
-            let wrong = |_| OptionError::new(format!("fields.{key}"), expected);
-            text.parse().map_err(wrong)
+            let invalid = |_| OptionError::new(format!("fields.{key}"), expected);
+            text.parse().map_err(invalid)
         };
         self.0.remove(&key).map(parse).transpose()
     }
@@ -86,25 +89,25 @@ impl FieldOptions {
     }
 }
 
-fn column(field: &Field, sequence: bool, given: &mut FieldOptions) -> Result<Column, OptionError> {
+fn column(field: &Field, sequence: bool, field_options: &mut FieldOptions) -> Result<Column, OptionError> {
     let key = || format!("fields.{}.kind", field.name());
     let default = if sequence { "sequence" } else { "random" };
-    let kind: Option<String> = given.take(field, "kind", "")?;
-    let named = kind.is_some();
+    let kind: Option<String> = field_options.take(field, "kind", "")?;
+    let is_explicit = kind.is_some();
     let kind = match kind.as_deref().unwrap_or(default) {
-        _ if field.name() == "emitted" && *field.data_type() == DataType::Int64 && !named => Kind::Emitted,
-        "sequence" if number(field.data_type()) => Kind::Sequence {
-            start: given.take(field, "start", "an integer")?.unwrap_or(0),
-            step: given.take(field, "step", "an integer")?.unwrap_or(1),
+        _ if field.name() == "emitted" && *field.data_type() == DataType::Int64 && !is_explicit => FieldKind::Emitted,
+        "sequence" if is_numeric_like(field.data_type()) => FieldKind::Sequence {
+            start: field_options.take(field, "start", "an integer")?.unwrap_or(0),
+            step: field_options.take(field, "step", "an integer")?.unwrap_or(1),
         },
-        "sequence" if named => {
+        "sequence" if is_explicit => {
             return Err(OptionError::new(
                 key(),
                 "random, because this type does not support sequences",
             ));
         }
-        "sequence" | "random" => random(field, given)?,
-        "now" if matches!(field.data_type(), DataType::Timestamp(..)) => Kind::Now,
+        "sequence" | "random" => random(field, field_options)?,
+        "now" if matches!(field.data_type(), DataType::Timestamp(..)) => FieldKind::Now,
         _ => {
             return Err(OptionError::new(
                 key(),
@@ -119,7 +122,7 @@ fn column(field: &Field, sequence: bool, given: &mut FieldOptions) -> Result<Col
     })
 }
 
-fn number(data_type: &DataType) -> bool {
+fn is_numeric_like(data_type: &DataType) -> bool {
     data_type.is_numeric()
         || matches!(
             data_type,
@@ -127,24 +130,24 @@ fn number(data_type: &DataType) -> bool {
         )
 }
 
-fn random(field: &Field, given: &mut FieldOptions) -> Result<Kind, OptionError> {
+fn random(field: &Field, field_options: &mut FieldOptions) -> Result<FieldKind, OptionError> {
     Ok(match field.data_type() {
-        DataType::Boolean => Kind::Booleans,
-        DataType::Utf8 | DataType::Binary => Kind::Texts {
-            length: length(field, given)?,
+        DataType::Boolean => FieldKind::Booleans,
+        DataType::Utf8 | DataType::Binary => FieldKind::Texts {
+            length: length(field, field_options)?,
         },
         DataType::Float32 | DataType::Float64 => {
-            let min = given.take(field, "min", "a number")?.unwrap_or(0.0);
-            let max = given.take(field, "max", "a number")?.unwrap_or(1.0);
-            ordered(field, min <= max)?;
-            Kind::Floats { min, max }
+            let min = field_options.take(field, "min", "a number")?.unwrap_or(0.0);
+            let max = field_options.take(field, "max", "a number")?.unwrap_or(1.0);
+            check_range(field, min <= max)?;
+            FieldKind::Floats { min, max }
         }
-        other if number(other) => {
-            let min: i64 = given.take(field, "min", "an integer")?.unwrap_or(0);
-            let max: i64 = given.take(field, "max", "an integer")?.unwrap_or(min.max(99));
-            ordered(field, min <= max)?;
+        other if is_numeric_like(other) => {
+            let min: i64 = field_options.take(field, "min", "an integer")?.unwrap_or(0);
+            let max: i64 = field_options.take(field, "max", "an integer")?.unwrap_or(min.max(99));
+            check_range(field, min <= max)?;
             let span = max.abs_diff(min).saturating_add(1);
-            Kind::Integers { min, span }
+            FieldKind::Integers { min, span }
         }
         _ => {
             return Err(OptionError::new(
@@ -155,18 +158,18 @@ fn random(field: &Field, given: &mut FieldOptions) -> Result<Kind, OptionError> 
     })
 }
 
-fn length(field: &Field, given: &mut FieldOptions) -> Result<usize, OptionError> {
+fn length(field: &Field, field_options: &mut FieldOptions) -> Result<usize, OptionError> {
     let expected = "an integer up to 65536";
-    let length = given.take(field, "length", expected)?.unwrap_or(16);
+    let length = field_options.take(field, "length", expected)?.unwrap_or(16);
     match length <= 65_536 {
         true => Ok(length),
         false => Err(OptionError::new(format!("fields.{}.length", field.name()), expected)),
     }
 }
 
-fn ordered(field: &Field, ordered: bool) -> Result<(), OptionError> {
-    let wrong = || OptionError::new(format!("fields.{}.max", field.name()), "a number not less than min");
-    ordered.then_some(()).ok_or_else(wrong)
+fn check_range(field: &Field, ordered: bool) -> Result<(), OptionError> {
+    let invalid = || OptionError::new(format!("fields.{}.max", field.name()), "a number not less than min");
+    ordered.then_some(()).ok_or_else(invalid)
 }
 
 /// The salt depends only on the column name, so projection does not change the values.
@@ -176,36 +179,36 @@ fn salt(name: &str) -> u64 {
 }
 
 impl Column {
-    fn make(&self, numbers: &RowNumbers) -> ArrayRef {
+    fn generate(&self, numbers: &RowNumbers) -> ArrayRef {
         let rng = |number| RowRng::new(number, self.salt);
         match self.kind {
-            Kind::Sequence { start, step } => self.cast(
+            FieldKind::Sequence { start, step } => self.cast(
                 numbers
                     .all()
                     .map(|number| start.wrapping_add(step.wrapping_mul(number as i64))),
             ),
-            Kind::Integers { min, span } => self.cast(
+            FieldKind::Integers { min, span } => self.cast(
                 numbers
                     .all()
                     .map(|number| min.wrapping_add(rng(number).below(span) as i64)),
             ),
-            Kind::Floats { min, max } => {
+            FieldKind::Floats { min, max } => {
                 let floats = numbers.all().map(|number| min + rng(number).unit() * (max - min));
                 self.cast_array(&(Arc::new(Float64Array::from_iter_values(floats)) as ArrayRef))
             }
-            Kind::Booleans => {
+            FieldKind::Booleans => {
                 let flips = numbers.all().map(|number| Some(rng(number).below(2) == 1));
                 Arc::new(flips.collect::<BooleanArray>())
             }
-            Kind::Texts { length } => {
+            FieldKind::Texts { length } => {
                 let texts = numbers.all().map(|number| text(rng(number), length));
                 self.cast_array(&(Arc::new(StringArray::from_iter_values(texts)) as ArrayRef))
             }
-            Kind::Now => self.cast(std::iter::repeat_n(
+            FieldKind::Now => self.cast(std::iter::repeat_n(
                 unix_time::milliseconds(unix_time::now()),
                 numbers.count,
             )),
-            Kind::Emitted => numbers.emitted(),
+            FieldKind::Emitted => numbers.emitted(),
         }
     }
 

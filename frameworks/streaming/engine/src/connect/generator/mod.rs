@@ -33,10 +33,10 @@ pub(super) struct Config {
 
 impl Config {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Config, OptionError> {
-        let whole = "a positive integer";
+        let expected = "a positive integer";
         let positive = |number: &u64| *number > 0;
         let rows = options.parsed("rows", "a non-negative integer")?;
-        let splits = options.parsed("splits", whole)?.unwrap_or(1);
+        let splits = options.parsed("splits", expected)?.unwrap_or(1);
         if !positive(&splits) || splits > 4_096 {
             return Err(OptionError::new("splits", "an integer from 1 to 4096"));
         }
@@ -102,8 +102,8 @@ impl Source for Generator {
             splits,
             next,
             end: rows.saturating_sub(number).div_ceil(splits),
-            endless: rows == u64::MAX,
-            pace: rate.map(|rate| RateLimiter::new(rate / splits as f64, next)),
+            is_unbounded: rows == u64::MAX,
+            rate_limiter: rate.map(|rate| RateLimiter::new(rate / splits as f64, next)),
         }))
     }
 }
@@ -117,16 +117,20 @@ struct GeneratorSplit {
     splits: u64,
     next: u64,
     end: u64,
-    endless: bool,
-    pace: Option<RateLimiter>,
+    is_unbounded: bool,
+    rate_limiter: Option<RateLimiter>,
 }
 
 impl Split for GeneratorSplit {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.next >= self.end {
             return Ok(Progress::End);
         }
-        let due = self.pace.as_ref().map_or(u64::MAX, RateLimiter::due).min(self.end);
+        let due = self
+            .rate_limiter
+            .as_ref()
+            .map_or(u64::MAX, RateLimiter::due)
+            .min(self.end);
         let count = due.saturating_sub(self.next).min(rows_max as u64);
         if count == 0 {
             return Ok(Progress::Waiting);
@@ -136,19 +140,23 @@ impl Split for GeneratorSplit {
         let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(numbers.count));
         let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &rows)
             .map_err(|error| ConnectError::lost("generated rows do not match the schema", error))?;
-        intake.bytes += batch.get_array_memory_size() as u64;
-        intake.batches.push(batch);
+        result.bytes += batch.get_array_memory_size() as u64;
+        result.batches.push(batch);
         self.next += count;
-        Ok(if due > self.next { Progress::More } else { self.idle() })
+        Ok(if due > self.next {
+            Progress::More
+        } else {
+            self.idle_progress()
+        })
     }
 
     fn has_caught_up(&self) -> bool {
-        self.endless
+        self.is_unbounded
     }
 
     /// Ends after the rows that are due by the rate or, without a rate, at once.
     fn drain(&mut self) {
-        let due = self.pace.as_ref().map_or(self.next, RateLimiter::due);
+        let due = self.rate_limiter.as_ref().map_or(self.next, RateLimiter::due);
         self.end = self.end.min(due.max(self.next));
     }
 
@@ -158,7 +166,7 @@ impl Split for GeneratorSplit {
 }
 
 impl GeneratorSplit {
-    fn idle(&self) -> Progress {
+    fn idle_progress(&self) -> Progress {
         match self.next >= self.end {
             true => Progress::End,
             false => Progress::Waiting,

@@ -22,9 +22,9 @@ const FIRST_ID: u64 = 1_000;
 const FIRST_CATEGORY: u64 = 10;
 const CATEGORIES: u64 = 5;
 /// Rows may refer to ids up to this far ahead of the existing ones.
-const LEAD: u64 = 10;
+const ID_LOOKAHEAD: u64 = 10;
 /// Ids that are a multiple of this are hot.
-const HOT: u64 = 100;
+const HOT_ID_STRIDE: u64 = 100;
 const PERSONS_ACTIVE: u64 = 1_000;
 const AUCTIONS_OPEN: u64 = 100;
 const CHANNELS: u64 = 10_000;
@@ -114,26 +114,27 @@ impl Nexmark {
     }
 
     fn time_ms(&self, event: u64) -> u64 {
-        let since = u128::from(event) * 1_000 / u128::from(self.event_rate);
-        (START_MS as u64).wrapping_add(since as u64)
+        let elapsed_ms = u128::from(event) * 1_000 / u128::from(self.event_rate);
+        (START_MS as u64).wrapping_add(elapsed_ms as u64)
     }
 
     fn column(&self, column: Column, numbers: &RowNumbers, events: &[u64]) -> ArrayRef {
-        let numbers_of = |make: Number| -> Vec<i64> { events.iter().map(|event| make(self, *event) as i64).collect() };
+        let numbers_of =
+            |generate: Number| -> Vec<i64> { events.iter().map(|event| generate(self, *event) as i64).collect() };
         match column {
-            Column::Number(make) => Arc::new(Int64Array::from(numbers_of(make))),
-            Column::Time(make) => Arc::new(TimestampMillisecondArray::from(numbers_of(make))),
-            Column::Text(make) => Arc::new(self.texts(make, events)),
+            Column::Number(generate) => Arc::new(Int64Array::from(numbers_of(generate))),
+            Column::Time(generate) => Arc::new(TimestampMillisecondArray::from(numbers_of(generate))),
+            Column::Text(generate) => Arc::new(self.texts(generate, events)),
             Column::Emitted => numbers.emitted(),
         }
     }
 
-    fn texts(&self, make: Text, events: &[u64]) -> StringArray {
+    fn texts(&self, generate: Text, events: &[u64]) -> StringArray {
         let mut builder = arrow_array::builder::StringBuilder::with_capacity(events.len(), events.len() * 16);
         let mut text = String::new();
         for event in events {
             text.clear();
-            make(self, *event, &mut text);
+            generate(self, *event, &mut text);
             builder.append_value(&text);
         }
         builder.finish()
@@ -176,7 +177,7 @@ fn bid_column(name: &str) -> Result<Column, OptionError> {
         "channel" => Column::Text(|_, event, text| channel(event, text)),
         "url" => Column::Text(|_, event, text| url(event, text)),
         _ => {
-            return Err(unknown(
+            return Err(unknown_column(
                 name,
                 "auction, bidder, price, channel, url, date_time, extra, emitted",
             ));
@@ -186,7 +187,7 @@ fn bid_column(name: &str) -> Result<Column, OptionError> {
 
 fn auction_column(name: &str) -> Result<Column, OptionError> {
     Ok(match name {
-        "id" => Column::Number(|_, event| FIRST_ID + auctions_until(event)),
+        "id" => Column::Number(|_, event| FIRST_ID + last_auction(event)),
         "item_name" => Column::Text(|_, event, text| letters(&mut RowRng::new(event, 10), 20, text)),
         "description" => Column::Text(|_, event, text| letters(&mut RowRng::new(event, 11), 100, text)),
         "initial_bid" => Column::Number(|_, event| price(event, 12)),
@@ -195,39 +196,39 @@ fn auction_column(name: &str) -> Result<Column, OptionError> {
         "seller" => Column::Number(|_, event| auction_seller(event)),
         "category" => Column::Number(|_, event| FIRST_CATEGORY + RowRng::new(event, 15).below(CATEGORIES)),
         _ => {
-            let known = "id, item_name, description, initial_bid, reserve, date_time, expires, seller, category, extra, \
+            let valid_names = "id, item_name, description, initial_bid, reserve, date_time, expires, seller, category, extra, \
                          emitted";
-            return Err(unknown(name, known));
+            return Err(unknown_column(name, valid_names));
         }
     })
 }
 
 fn person_column(name: &str) -> Result<Column, OptionError> {
     Ok(match name {
-        "id" => Column::Number(|_, event| FIRST_ID + persons_until(event)),
+        "id" => Column::Number(|_, event| FIRST_ID + last_person(event)),
         "name" => Column::Text(|_, event, text| person_name(event, text)),
         "email_address" => Column::Text(|_, event, text| email(event, text)),
         "credit_card" => Column::Text(|_, event, text| credit_card(event, text)),
         "city" => Column::Text(|_, event, text| text.push_str(city(event).0)),
         "state" => Column::Text(|_, event, text| text.push_str(city(event).1)),
         _ => {
-            let known = "id, name, email_address, credit_card, city, state, date_time, extra, emitted";
-            return Err(unknown(name, known));
+            let valid_names = "id, name, email_address, credit_card, city, state, date_time, extra, emitted";
+            return Err(unknown_column(name, valid_names));
         }
     })
 }
 
-fn unknown(name: &str, known: &str) -> OptionError {
-    OptionError::new(name, format!("one of the columns of this Nexmark table: {known}"))
+fn unknown_column(name: &str, valid_names: &str) -> OptionError {
+    OptionError::new(name, format!("one of the columns of this Nexmark table: {valid_names}"))
 }
 
 /// The number of the last person that exists at an event, from 0.
-fn persons_until(event: u64) -> u64 {
+fn last_person(event: u64) -> u64 {
     event / EVENTS
 }
 
 /// The number of the last auction that exists at an event, from 0.
-fn auctions_until(event: u64) -> u64 {
+fn last_auction(event: u64) -> u64 {
     let (round, offset) = (event / EVENTS, event % EVENTS);
     match offset {
         0 => (round * AUCTIONS).saturating_sub(1),
@@ -236,13 +237,13 @@ fn auctions_until(event: u64) -> u64 {
 }
 
 fn bid_auction(event: u64) -> u64 {
-    let (rng, last) = (&mut RowRng::new(event, 1), auctions_until(event));
+    let (rng, last) = (&mut RowRng::new(event, 1), last_auction(event));
     let auction = match rng.below(2) {
         0 => {
             let first = last.saturating_sub(AUCTIONS_OPEN);
-            first + rng.below(last - first + 1 + LEAD)
+            first + rng.below(last - first + 1 + ID_LOOKAHEAD)
         }
-        _ => last / HOT * HOT,
+        _ => last / HOT_ID_STRIDE * HOT_ID_STRIDE,
     };
     FIRST_ID + auction
 }
@@ -250,8 +251,8 @@ fn bid_auction(event: u64) -> u64 {
 fn bid_bidder(event: u64) -> u64 {
     let rng = &mut RowRng::new(event, 2);
     let person = match rng.below(4) {
-        0 => some_person(event, rng),
-        _ => persons_until(event) / HOT * HOT + 1,
+        0 => random_person(event, rng),
+        _ => last_person(event) / HOT_ID_STRIDE * HOT_ID_STRIDE + 1,
     };
     FIRST_ID + person
 }
@@ -259,16 +260,16 @@ fn bid_bidder(event: u64) -> u64 {
 fn auction_seller(event: u64) -> u64 {
     let rng = &mut RowRng::new(event, 14);
     let person = match rng.below(4) {
-        0 => some_person(event, rng),
-        _ => persons_until(event) / HOT * HOT,
+        0 => random_person(event, rng),
+        _ => last_person(event) / HOT_ID_STRIDE * HOT_ID_STRIDE,
     };
     FIRST_ID + person
 }
 
-fn some_person(event: u64, rng: &mut RowRng) -> u64 {
-    let persons = persons_until(event) + 1;
+fn random_person(event: u64, rng: &mut RowRng) -> u64 {
+    let persons = last_person(event) + 1;
     let active = persons.min(PERSONS_ACTIVE);
-    persons - active + rng.below(active + LEAD)
+    persons - active + rng.below(active + ID_LOOKAHEAD)
 }
 
 /// A log-uniform price from 100 to 100 million.
@@ -278,9 +279,9 @@ fn price(event: u64, salt: u64) -> u64 {
 
 /// The expiry time, chosen so that about 100 auctions are open at once.
 fn expires(nexmark: &Nexmark, event: u64) -> u64 {
-    let opens = nexmark.time_ms(event);
-    let horizon = nexmark.time_ms(event.saturating_add(AUCTIONS_OPEN * EVENTS / AUCTIONS)) - opens;
-    opens + 1 + RowRng::new(event, 16).below((horizon * 2).max(1))
+    let opened_at = nexmark.time_ms(event);
+    let horizon = nexmark.time_ms(event.saturating_add(AUCTIONS_OPEN * EVENTS / AUCTIONS)) - opened_at;
+    opened_at + 1 + RowRng::new(event, 16).below((horizon * 2).max(1))
 }
 
 fn channel(event: u64, text: &mut String) {
@@ -349,15 +350,15 @@ fn extra(table: Table, event: u64, text: &mut String) {
 
 /// From 3/4 to 5/4 of `length` letters.
 fn letters(rng: &mut RowRng, length: u64, text: &mut String) {
-    let mut left = length - length / 4 + rng.below(length / 2 + 1);
-    while left > 0 {
+    let mut remaining = length - length / 4 + rng.below(length / 2 + 1);
+    while remaining > 0 {
         let mut bits = rng.bits();
         // 60 bits yield 12 letters of 5 bits each. The first six letters are twice as likely.
-        for _ in 0..left.min(12) {
+        for _ in 0..remaining.min(12) {
             text.push(char::from(b'a' + (bits % 32 % 26) as u8));
             bits >>= 5;
         }
-        left -= left.min(12);
+        remaining -= remaining.min(12);
     }
 }
 

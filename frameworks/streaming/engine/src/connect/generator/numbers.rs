@@ -25,7 +25,7 @@ impl RowNumbers {
 
     pub(super) fn all(&self) -> impl Iterator<Item = u64> + use<> {
         let (first, step) = (self.first, self.step);
-        (0..self.count as u64).map(move |at| first.wrapping_add(at.wrapping_mul(step)))
+        (0..self.count as u64).map(move |offset| first.wrapping_add(offset.wrapping_mul(step)))
     }
 
     /// A column with the current time, in nanoseconds of the monotonic clock.
@@ -62,7 +62,7 @@ impl Modulus {
     }
 
     /// `value % divisor`: the quotient is at most one too small, because the reciprocal is rounded down by less than one.
-    pub(super) fn of(self, value: u64) -> u64 {
+    pub(super) fn remainder(self, value: u64) -> u64 {
         let quotient = ((u128::from(value) * u128::from(self.reciprocal)) >> 64) as u64;
         let rest = value.wrapping_sub(quotient.wrapping_mul(self.divisor));
         match rest >= self.divisor {
@@ -108,12 +108,12 @@ mod tests {
     proptest! {
         #[test]
         fn a_modulus_is_the_remainder(value: u64, divisor in 1..=u64::MAX) {
-            prop_assert_eq!(Modulus::new(divisor).of(value), value % divisor);
+            prop_assert_eq!(Modulus::new(divisor).remainder(value), value % divisor);
         }
 
         #[test]
         fn a_small_modulus_is_the_remainder(value: u64, divisor in 1..=100_000_u64) {
-            prop_assert_eq!(Modulus::new(divisor).of(value), value % divisor);
+            prop_assert_eq!(Modulus::new(divisor).remainder(value), value % divisor);
         }
     }
 

@@ -13,16 +13,16 @@ const TICK: Duration = Duration::from_micros(500);
 #[derive(Debug)]
 pub(super) struct RateLimiter {
     start: Instant,
-    first: u64,
+    first_row: u64,
     per_second: f64,
 }
 
 impl RateLimiter {
-    /// Starts now, at row `first` of the split.
-    pub(super) fn new(per_second: f64, first: u64) -> RateLimiter {
+    /// Starts now, at row `first_row` of the split.
+    pub(super) fn new(per_second: f64, first_row: u64) -> RateLimiter {
         RateLimiter {
             start: Instant::now(),
-            first,
+            first_row,
             per_second,
         }
     }
@@ -30,7 +30,7 @@ impl RateLimiter {
     /// The exclusive end of the rows that are due.
     pub(super) fn due(&self) -> u64 {
         let due = self.start.elapsed().as_secs_f64() * self.per_second;
-        self.first.saturating_add(due as u64)
+        self.first_row.saturating_add(due as u64)
     }
 }
 
@@ -43,9 +43,9 @@ pub(super) struct Ticker {
 impl Ticker {
     pub(super) fn start(waker: Waker) -> Ticker {
         let stopped = Arc::new(AtomicBool::new(false));
-        let until = Arc::clone(&stopped);
+        let stop_flag = Arc::clone(&stopped);
         let tick = move || {
-            while !until.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 std::thread::sleep(TICK);
                 waker.wake();
             }

@@ -35,16 +35,16 @@ impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
         let expected = "http://HOST:PORT/PATH";
         let url = options.required("url", expected)?;
-        let wrong = || OptionError::new("url", expected);
-        let uri: Uri = url.parse().map_err(|_| wrong())?;
+        let invalid_url = || OptionError::new("url", expected);
+        let uri: Uri = url.parse().map_err(|_| invalid_url())?;
         if uri.scheme_str() != Some("http") {
-            return Err(wrong());
+            return Err(invalid_url());
         }
         let encoding = Encoding::parse_lines(schema, options)?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
         let authority = uri.authority().map(|authority| authority.as_str()).unwrap_or_default();
-        headers.insert(HOST, HeaderValue::from_str(authority).map_err(|_| wrong())?);
+        headers.insert(HOST, HeaderValue::from_str(authority).map_err(|_| invalid_url())?);
         for (name, value) in options.prefixed("headers.") {
             let key = format!("headers.{name}");
             let parsed = (name.parse::<HeaderName>().ok(), value.parse::<HeaderValue>().ok());
@@ -77,7 +77,7 @@ impl SinkConfig {
         }
         let encoder = self.encoding.encoder();
         let header = self.encoding.has_header();
-        let poster = Poster {
+        let sender = RequestSender {
             config: self,
             client: Client::new(Proxies::default(), None),
         };
@@ -86,8 +86,8 @@ impl SinkConfig {
             header,
             outbox,
             epoch: context.restored.saturating_add(1),
-            number: 0,
-            _background: Background::start("http", poster.run(outgoing))?,
+            batch_number: 0,
+            _background: Background::start("http", sender.run(outgoing))?,
         })
     }
 }
@@ -100,14 +100,14 @@ pub(in crate::connect) struct HttpSink {
     header: bool,
     outbox: Outbox<QueuedRequest>,
     epoch: u64,
-    number: u64,
+    batch_number: u64,
     _background: Background,
 }
 
 #[derive(Debug)]
 struct QueuedRequest {
     epoch: u64,
-    number: u64,
+    batch_number: u64,
     body: Bytes,
 }
 
@@ -119,10 +119,10 @@ impl Sink for HttpSink {
                 self.encoder.header(&mut records);
             }
             self.encoder.encode(batch, &mut records);
-            self.number += 1;
+            self.batch_number += 1;
             QueuedRequest {
                 epoch: self.epoch,
-                number: self.number,
+                batch_number: self.batch_number,
                 body: records.bytes().to_vec().into(),
             }
         })
@@ -139,30 +139,30 @@ impl Sink for HttpSink {
     }
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The background task that sends the requests.
-struct Poster {
+struct RequestSender {
     config: SinkConfig,
     client: Client,
 }
 
-impl Poster {
+impl RequestSender {
     async fn run(mut self, mut outgoing: Outgoing<QueuedRequest>) {
         while let Some(queued) = outgoing.next().await {
             let mut backoff = RETRY_BACKOFF;
             loop {
                 let posted = timeout(RESPONSE_TIMEOUT, self.post(&queued)).await;
-                let (why, later): (Failure, _) = match posted {
+                let (cause, retry_delay): (BoxError, _) = match posted {
                     Ok(Ok(None)) => break,
-                    Ok(Ok(Some((status, later)))) => (status.into(), later),
+                    Ok(Ok(Some((status, retry_delay)))) => (status.into(), retry_delay),
                     Ok(Err(error)) => (error, None),
                     Err(_) => ("the request timed out".into(), None),
                 };
                 // Retry on a new connection, which may reach another server behind the same address.
                 self.client = Client::new(Proxies::default(), None);
-                outgoing.record_error(format!("failed to post to {}", self.config.uri), &why);
-                tokio::time::sleep(later.unwrap_or(backoff)).await;
+                outgoing.record_error(format!("failed to post to {}", self.config.uri), &cause);
+                tokio::time::sleep(retry_delay.unwrap_or(backoff)).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }
             outgoing.delivered();
@@ -170,19 +170,19 @@ impl Poster {
     }
 
     /// Sends one request. For a non-2xx response, returns the error text and the `Retry-After` delay.
-    async fn post(&self, queued: &QueuedRequest) -> Result<Option<(String, Option<Duration>)>, Failure> {
+    async fn post(&self, queued: &QueuedRequest) -> Result<Option<(String, Option<Duration>)>, BoxError> {
         let mut request = Request::new(Full::new(queued.body.clone()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.config.uri.clone();
         *request.headers_mut() = self.config.headers.clone();
         let headers = request.headers_mut();
         headers.insert("proffer-epoch", queued.epoch.into());
-        headers.insert("proffer-batch", queued.number.into());
+        headers.insert("proffer-batch", queued.batch_number.into());
         let response = self.client.send(request, RESPONSE_TIMEOUT).await?;
-        let (status, later) = (response.status(), retry_after(&response));
+        let (status, retry_delay) = (response.status(), retry_after(&response));
         // Read the body, so that the connection can be reused.
         response.into_body().collect().await?;
-        Ok((!status.is_success()).then(|| (format!("the server responded with {status}"), later)))
+        Ok((!status.is_success()).then(|| (format!("the server responded with {status}"), retry_delay)))
     }
 }
 

@@ -41,11 +41,11 @@ pub(in crate::connect) struct SourceConfig {
     address: Address,
     decoding: Decoding,
     /// True if a request is acknowledged only when its records are in a committed snapshot.
-    committed: bool,
+    ack_on_commit: bool,
     body_bytes_max: usize,
     queue_bytes_max: usize,
     /// How long a request waits for queue space before it is rejected.
-    wait: Duration,
+    queue_timeout: Duration,
 }
 
 impl SourceConfig {
@@ -62,12 +62,12 @@ impl SourceConfig {
         let wait_ms = options.parsed("wait_ms", "a number of milliseconds")?;
         Ok(SourceConfig {
             address: Address::parse("address", &address)?,
-            committed: options
+            ack_on_commit: options
                 .choice("answer", &[("read", false), ("committed", true)])?
                 .unwrap_or(false),
             body_bytes_max,
             queue_bytes_max,
-            wait: Duration::from_millis(wait_ms.unwrap_or(5_000)),
+            queue_timeout: Duration::from_millis(wait_ms.unwrap_or(5_000)),
             decoding: Decoding::parse_lines(columns, options)?,
         })
     }
@@ -105,11 +105,11 @@ impl Source for HttpSource {
             waker: self.waker.clone(),
             listen_error: Arc::clone(&listen_error),
         });
-        Ok(Box::new(Requests {
+        Ok(Box::new(RequestSplit {
             config: self.config.clone(),
             received,
             listen_error,
-            reading: None,
+            current: None,
             read: 0,
             unacknowledged: VecDeque::new(),
             _background: Background::start("http", server.run())?,
@@ -121,7 +121,7 @@ impl Source for HttpSource {
 #[derive(Debug)]
 struct ReceivedRequest {
     body: Bytes,
-    answer: oneshot::Sender<()>,
+    ack: oneshot::Sender<()>,
     /// Its share of the queue capacity.
     capacity: OwnedSemaphorePermit,
 }
@@ -139,14 +139,14 @@ struct Server {
 
 type HttpResponse = Response<Full<Bytes>>;
 
-fn answer(status: StatusCode, text: &str) -> HttpResponse {
+fn respond(status: StatusCode, text: &str) -> HttpResponse {
     let mut response = Response::new(Full::from(text.to_owned()));
     *response.status_mut() = status;
     response
 }
 
-fn answer_with(status: StatusCode, text: &str, header: HeaderName, value: &'static str) -> HttpResponse {
-    let mut response = answer(status, text);
+fn respond_with_header(status: StatusCode, text: &str, header: HeaderName, value: &'static str) -> HttpResponse {
+    let mut response = respond(status, text);
     response
         .headers_mut()
         .insert(header, hyper::header::HeaderValue::from_static(value));
@@ -175,9 +175,9 @@ impl Server {
 
     /// Serves connections until `accept` fails.
     async fn accept(self: &Arc<Self>, listener: &Listener) -> io::Error {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let connection_limit = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
-            let place = Arc::clone(&places).acquire_owned().await;
+            let permit = Arc::clone(&connection_limit).acquire_owned().await;
             let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => return error,
@@ -186,7 +186,7 @@ impl Server {
             tokio::spawn(async move {
                 let service = service_fn(|request| {
                     let server = Arc::clone(&server);
-                    async move { Ok::<_, Infallible>(server.take(request).await) }
+                    async move { Ok::<_, Infallible>(server.handle(request).await) }
                 });
                 let served = http1::Builder::new()
                     .timer(TokioTimer::new())
@@ -195,14 +195,14 @@ impl Server {
                 if let Err(error) = served.await {
                     tracing::debug!(peer, error = %error, "connection to the HTTP source failed");
                 }
-                drop(place);
+                drop(permit);
             });
         }
     }
 
-    async fn take(&self, request: Request<Incoming>) -> HttpResponse {
+    async fn handle(&self, request: Request<Incoming>) -> HttpResponse {
         if !matches!(*request.method(), Method::POST | Method::PUT) {
-            return answer_with(
+            return respond_with_header(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "use POST or PUT to send records\n",
                 ALLOW,
@@ -210,14 +210,14 @@ impl Server {
             );
         }
         if request.headers().contains_key(CONTENT_ENCODING) {
-            return answer(
+            return respond(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 "Content-Encoding is not supported: send the records uncompressed\n",
             );
         }
         let bytes_max = self.config.body_bytes_max;
         let too_large = || {
-            answer(
+            respond(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 &format!("the request body exceeds the limit of {bytes_max} bytes\n"),
             )
@@ -227,35 +227,35 @@ impl Server {
             return too_large();
         }
         let size = size.upper().and_then(|size| usize::try_from(size).ok());
-        let blocks = size.unwrap_or(bytes_max).min(bytes_max).div_ceil(KIB) as u32;
-        let capacity = Arc::clone(&self.capacity).acquire_many_owned(blocks);
-        let Ok(Ok(capacity)) = timeout(self.config.wait, capacity).await else {
+        let size_kib = size.unwrap_or(bytes_max).min(bytes_max).div_ceil(KIB) as u32;
+        let capacity = Arc::clone(&self.capacity).acquire_many_owned(size_kib);
+        let Ok(Ok(capacity)) = timeout(self.config.queue_timeout, capacity).await else {
             let text = "the source's queue is full: retry later\n";
-            return answer_with(StatusCode::SERVICE_UNAVAILABLE, text, RETRY_AFTER, "1");
+            return respond_with_header(StatusCode::SERVICE_UNAVAILABLE, text, RETRY_AFTER, "1");
         };
         let body = Limited::new(request.into_body(), bytes_max).collect();
         let body = match timeout(RECEIVE_TIMEOUT, body).await {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) if error.is::<LengthLimitError>() => return too_large(),
-            Ok(Err(error)) => return answer(StatusCode::BAD_REQUEST, &format!("{error}\n")),
+            Ok(Err(error)) => return respond(StatusCode::BAD_REQUEST, &format!("{error}\n")),
             Err(_) => {
-                return answer(
+                return respond(
                     StatusCode::REQUEST_TIMEOUT,
                     "timed out while receiving the request body\n",
                 );
             }
         };
-        let (done, answered) = oneshot::channel();
+        let (done, acknowledged) = oneshot::channel();
         let posted = ReceivedRequest {
             body,
-            answer: done,
+            ack: done,
             capacity,
         };
         let sent = self.requests.send(posted).is_ok();
         self.waker.wake();
-        match sent && answered.await.is_ok() {
-            true => answer(StatusCode::OK, ""),
-            false => answer(StatusCode::SERVICE_UNAVAILABLE, "the job has stopped\n"),
+        match sent && acknowledged.await.is_ok() {
+            true => respond(StatusCode::OK, ""),
+            false => respond(StatusCode::SERVICE_UNAVAILABLE, "the job has stopped\n"),
         }
     }
 }
@@ -264,33 +264,33 @@ impl Server {
 #[derive(Debug)]
 struct OpenRequest {
     reader: LineReader,
-    answer: oneshot::Sender<()>,
+    ack: oneshot::Sender<()>,
     capacity: OwnedSemaphorePermit,
     /// True if it contained any record.
-    some: bool,
+    has_records: bool,
 }
 
 /// The single split of all requests. Its position is the number of requests read.
 #[derive(Debug)]
-struct Requests {
+struct RequestSplit {
     config: SourceConfig,
     received: mpsc::UnboundedReceiver<ReceivedRequest>,
     listen_error: ListenError,
-    reading: Option<OpenRequest>,
+    current: Option<OpenRequest>,
     read: u64,
     /// The requests that wait for a commit, with their numbers.
     unacknowledged: VecDeque<(u64, oneshot::Sender<()>)>,
     _background: Background,
 }
 
-impl Requests {
+impl RequestSplit {
     /// Returns the partly read request, or starts the next one.
-    fn next(&mut self, intake: &mut ReadResult) -> Option<OpenRequest> {
-        if let Some(reading) = self.reading.take() {
-            return Some(reading);
+    fn next(&mut self, result: &mut ReadResult) -> Option<OpenRequest> {
+        if let Some(current) = self.current.take() {
+            return Some(current);
         }
-        let ReceivedRequest { body, answer, capacity } = self.received.try_recv().ok()?;
-        intake.bytes += body.len() as u64;
+        let ReceivedRequest { body, ack, capacity } = self.received.try_recv().ok()?;
+        result.bytes += body.len() as u64;
         let mut reader = LineReader::new(&self.config.decoding);
         match self.config.decoding.is_array(&body) {
             true => {
@@ -305,19 +305,19 @@ impl Requests {
         reader.lines.end();
         Some(OpenRequest {
             reader,
-            answer,
+            ack,
             capacity,
-            some: false,
+            has_records: false,
         })
     }
 
-    fn finish(&mut self, reading: OpenRequest) {
-        drop(reading.capacity);
+    fn finish(&mut self, current: OpenRequest) {
+        drop(current.capacity);
         self.read += 1;
-        if self.config.committed && reading.some {
-            self.unacknowledged.push_back((self.read, reading.answer));
+        if self.config.ack_on_commit && current.has_records {
+            self.unacknowledged.push_back((self.read, current.ack));
         } else {
-            let _ = reading.answer.send(());
+            let _ = current.ack.send(());
         }
     }
 }
@@ -331,10 +331,10 @@ fn array_lines(body: &Bytes) -> Cow<'_, [u8]> {
     }
 }
 
-impl Split for Requests {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
-        let before = (intake.batches.len(), intake.rejected.len());
-        let Some(mut reading) = self.next(intake) else {
+impl Split for RequestSplit {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
+        let before = (result.batches.len(), result.rejected.len());
+        let Some(mut current) = self.next(result) else {
             return match &*self.listen_error.lock() {
                 None => Ok(Progress::Waiting),
                 Some(error) => {
@@ -347,24 +347,24 @@ impl Split for Requests {
             };
         };
         let number = self.read + 1;
-        let place = |mark| format!("request {number}:{mark}");
-        let more = reading
+        let location = |mark| format!("request {number}:{mark}");
+        let more = current
             .reader
-            .read(rows_max, place, intake)
+            .read(rows_max, location, result)
             .unwrap_or_else(|decode_error| {
                 // Without a valid header, the whole request is rejected.
-                intake.rejected.push(Rejected::new(
+                result.rejected.push(Rejected::new(
                     &decode_error,
-                    place(LinePosition::BEGINNING),
-                    reading.reader.lines.partial(),
+                    location(LinePosition::BEGINNING),
+                    current.reader.lines.partial(),
                 ));
                 false
             });
-        reading.some |= before != (intake.batches.len(), intake.rejected.len());
-        if more && !reading.reader.lines.partial().is_empty() {
-            self.reading = Some(reading);
+        current.has_records |= before != (result.batches.len(), result.rejected.len());
+        if more && !current.reader.lines.partial().is_empty() {
+            self.current = Some(current);
         } else {
-            self.finish(reading);
+            self.finish(current);
         }
         Ok(Progress::More)
     }
@@ -378,8 +378,8 @@ impl Split for Requests {
             return;
         };
         while self.unacknowledged.front().is_some_and(|(number, _)| *number <= read) {
-            if let Some((_, answer)) = self.unacknowledged.pop_front() {
-                let _ = answer.send(());
+            if let Some((_, ack)) = self.unacknowledged.pop_front() {
+                let _ = ack.send(());
             }
         }
     }

@@ -13,37 +13,37 @@ use super::transactions::{self, PreparedTransaction, TransactionalId, Transactio
 
 /// For servers that cannot list transactions: the number of workers probed at once, and how many attempts back to probe
 /// if the snapshot has no transaction.
-const WORKERS_AT_ONCE: usize = 8;
-const ATTEMPTS_BACK: u64 = 16;
+const PROBE_BATCH_SIZE: usize = 8;
+const PROBED_ATTEMPTS_MAX: u64 = 16;
 
 /// Aborts the open transactions of earlier attempts. The snapshot's transactions must be `committed` first.
 ///
 /// Later attempts are not touched, because the caller may be a zombie worker that has been replaced.
-pub(super) async fn earlier_attempts(
+pub(super) async fn abort_earlier_attempts(
     kafka: &Kafka,
-    own: &Transactions,
+    transactions: &Transactions,
     committed: &[PreparedTransaction],
 ) -> krafka::Result<()> {
-    if own.attempt <= 1 {
+    if transactions.attempt <= 1 {
         return Ok(());
     }
-    let stale = async || {
-        let mut open = list_open(kafka, own).await?;
-        open.retain(|name| name.attempt < own.attempt);
+    let list_stale = async || {
+        let mut open = list_open(kafka, transactions).await?;
+        open.retain(|name| name.attempt < transactions.attempt);
         Ok(open)
     };
-    match abort_all(kafka, own, stale).await {
-        Err(error) if !error.is_retriable() => probe(kafka, own, committed).await,
+    match abort_all(kafka, transactions, list_stale).await {
+        Err(error) if !error.is_retriable() => probe(kafka, transactions, committed).await,
         aborted => aborted,
     }
 }
 
 /// Aborts this worker's share of the transactions that an earlier run with the same job id left in `topic`, of any
 /// attempt. Each worker calls this before it writes, so none aborts a transaction of the current run.
-pub(super) async fn earlier_runs(kafka: &Kafka, own: &Transactions, topic: &str) -> krafka::Result<()> {
-    let stale = async || {
-        let mut open = list_open(kafka, own).await?;
-        open.retain(|name| name.worker % own.workers == own.worker);
+pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transactions, topic: &str) -> krafka::Result<()> {
+    let list_stale = async || {
+        let mut open = list_open(kafka, transactions).await?;
+        open.retain(|name| name.worker % transactions.workers == transactions.worker);
         if open.is_empty() {
             return Ok(open);
         }
@@ -52,37 +52,37 @@ pub(super) async fn earlier_runs(kafka: &Kafka, own: &Transactions, topic: &str)
         let described = admin.describe_transactions(ids, DescribeTransactionsOptions::default());
         let described = described.await?;
         open.retain(|name| match described.get(&name.id()) {
-            Some(Ok(transaction)) => transaction.partitions.iter().any(|part| part.topic == topic),
+            Some(Ok(transaction)) => transaction.partitions.iter().any_used(|part| part.topic == topic),
             _ => false,
         });
         Ok(open)
     };
-    abort_all(kafka, own, stale).await
+    abort_all(kafka, transactions, list_stale).await
 }
 
-/// Aborts transactions until `stale` finds none. A coordinator ignores the request while a transaction is changing
+/// Aborts transactions until `list_stale` finds none. A coordinator ignores the request while a transaction is changing
 /// state.
 async fn abort_all(
     kafka: &Kafka,
-    own: &Transactions,
-    stale: impl AsyncFn() -> krafka::Result<Vec<TransactionalId>>,
+    transactions: &Transactions,
+    list_stale: impl AsyncFn() -> krafka::Result<Vec<TransactionalId>>,
 ) -> krafka::Result<()> {
-    let round = async || {
-        let names = stale().await?;
+    let abort_round = async || {
+        let names = list_stale().await?;
         if names.is_empty() {
             return Ok(());
         }
-        fence(kafka, own, &names).await?;
+        fence(kafka, transactions, &names).await?;
         Err(KrafkaError::broker(
             ErrorCode::ConcurrentTransactions,
             "transactions of an earlier attempt are still open",
         ))
     };
-    with_retries(round).await
+    with_retries(abort_round).await
 }
 
 /// Lists the sink's open transactions. Needs Kafka 3.0.
-async fn list_open(kafka: &Kafka, own: &Transactions) -> krafka::Result<Vec<TransactionalId>> {
+async fn list_open(kafka: &Kafka, transactions: &Transactions) -> krafka::Result<Vec<TransactionalId>> {
     // Every known broker must respond, so first drop those that have left the cluster.
     kafka_metadata(kafka).force_refresh(Some(&[])).await?;
     let admin = kafka.admin().default_api_timeout(super::cluster::REQUEST_TIMEOUT);
@@ -93,37 +93,40 @@ async fn list_open(kafka: &Kafka, own: &Transactions) -> krafka::Result<Vec<Tran
         .into_values()
     {
         let open = listed?.into_iter().filter(|listed| listed.state == "Ongoing");
-        names.extend(open.filter_map(|listed| TransactionalId::parse(&own.prefix, &listed.transactional_id)));
+        names.extend(open.filter_map(|listed| TransactionalId::parse(&transactions.prefix, &listed.transactional_id)));
     }
     Ok(names)
 }
 
 /// Fences the ids that earlier attempts would have used. A worker uses its slots in order, from 0.
-async fn probe(kafka: &Kafka, own: &Transactions, committed: &[PreparedTransaction]) -> krafka::Result<()> {
-    let named: HashSet<&TransactionalId> = committed.iter().map(|prepared| &prepared.name).collect();
-    let since = committed.iter().map(|prepared| prepared.name.attempt).min();
-    let since = since.unwrap_or_else(|| own.attempt.saturating_sub(ATTEMPTS_BACK).max(1));
+async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[PreparedTransaction]) -> krafka::Result<()> {
+    let committed_ids: HashSet<&TransactionalId> = committed.iter().map(|prepared| &prepared.name).collect();
+    let first_attempt = committed.iter().map(|prepared| prepared.name.attempt).min();
+    let first_attempt =
+        first_attempt.unwrap_or_else(|| transactions.attempt.saturating_sub(PROBED_ATTEMPTS_MAX).max(1));
     let workers = committed.iter().map(|prepared| prepared.workers).max();
-    let workers = workers.unwrap_or(0).max(own.workers);
-    for attempt in since..own.attempt {
-        for first in (0..).step_by(WORKERS_AT_ONCE) {
+    let workers = workers.unwrap_or(0).max(transactions.workers);
+    for attempt in first_attempt..transactions.attempt {
+        for first in (0..).step_by(PROBE_BATCH_SIZE) {
             let name = |worker, slot| TransactionalId {
-                prefix: own.prefix.clone(),
+                prefix: transactions.prefix.clone(),
                 attempt,
                 worker,
                 slot,
             };
-            let mut left: Vec<TransactionalId> =
-                (first..first + WORKERS_AT_ONCE).map(|worker| name(worker, 0)).collect();
-            let mut any = false;
-            while !left.is_empty() {
-                let (known, unknown): (Vec<_>, Vec<_>) = left.into_iter().partition(|name| named.contains(name));
-                let mut used = fence(kafka, own, &unknown).await?;
+            let mut pending: Vec<TransactionalId> = (first..first + PROBE_BATCH_SIZE)
+                .map(|worker| name(worker, 0))
+                .collect();
+            let mut any_used = false;
+            while !pending.is_empty() {
+                let (known, unknown): (Vec<_>, Vec<_>) =
+                    pending.into_iter().partition(|name| committed_ids.contains(name));
+                let mut used = fence(kafka, transactions, &unknown).await?;
                 used.extend(known);
-                any |= !used.is_empty();
-                left = used.iter().map(|used| name(used.worker, used.slot + 1)).collect();
+                any_used |= !used.is_empty();
+                pending = used.iter().map(|used| name(used.worker, used.slot + 1)).collect();
             }
-            if !any && first + WORKERS_AT_ONCE >= workers {
+            if !any_used && first + PROBE_BATCH_SIZE >= workers {
                 break;
             }
         }
@@ -132,8 +135,12 @@ async fn probe(kafka: &Kafka, own: &Transactions, committed: &[PreparedTransacti
 }
 
 /// Fences transactional ids, and returns those that had been used.
-async fn fence(kafka: &Kafka, own: &Transactions, names: &[TransactionalId]) -> krafka::Result<Vec<TransactionalId>> {
-    let fence = |name| transactions::fence(kafka, name, own.timeout);
+async fn fence(
+    kafka: &Kafka,
+    transactions: &Transactions,
+    names: &[TransactionalId],
+) -> krafka::Result<Vec<TransactionalId>> {
+    let fence = |name| transactions::fence(kafka, name, transactions.timeout);
     let were_used = try_join_all(names.iter().map(fence)).await?;
     let used = names.iter().zip(were_used).filter(|(_, was_used)| *was_used);
     Ok(used.map(|(name, _)| name.clone()).collect())

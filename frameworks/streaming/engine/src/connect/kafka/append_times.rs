@@ -12,49 +12,53 @@ pub(super) struct LastAppendTime(OffsetTime);
 
 /// Returns the append times of `records`, which are (offset, producer timestamp) pairs of one partition, in order.
 /// `find` looks up the first record at or after a time.
-pub(super) async fn times_of<E>(
-    known: &mut Option<LastAppendTime>,
+pub(super) async fn lookup_append_times<E>(
+    last_known: &mut Option<LastAppendTime>,
     records: &[OffsetTime],
     find: impl AsyncFn(i64) -> Result<Option<OffsetTime>, E>,
 ) -> Result<Vec<i64>, E> {
-    let Some(&(first, made)) = records.first() else {
+    let Some(&(first, create_time)) = records.first() else {
         return Ok(Vec::new());
     };
-    let mut time = match *known {
+    let mut time = match *last_known {
         Some(LastAppendTime((offset, time))) if offset < first => time,
-        _ => time_at(first, made, &find).await?,
+        _ => time_at(first, create_time, &find).await?,
     };
     let mut next = find(time + 1).await?;
     let mut times = Vec::with_capacity(records.len());
     for &(offset, _) in records {
-        while let Some((_, later)) = next.filter(|(from, _)| *from <= offset) {
+        while let Some((_, later)) = next.filter(|(found_offset, _)| *found_offset <= offset) {
             time = later;
             next = find(time + 1).await?;
         }
         times.push(time);
-        *known = Some(LastAppendTime((offset, time)));
+        *last_known = Some(LastAppendTime((offset, time)));
     }
     Ok(times)
 }
 
 /// Finds the append time of one record by exponential and binary search. It is usually shortly after the producer
-/// timestamp `made`.
+/// timestamp `create_time`.
 async fn time_at<E>(
     offset: i64,
-    made: i64,
+    create_time: i64,
     find: &impl AsyncFn(i64) -> Result<Option<OffsetTime>, E>,
 ) -> Result<i64, E> {
-    // If a record at or before `offset` has a time at or after `moment`, so has this one.
-    let reached = async |moment: i64| {
-        let found = find(moment).await?;
-        Ok::<_, E>(found.filter(|(from, _)| *from <= offset).map(|(_, time)| time))
+    // If a record at or before `offset` has a time at or after `timestamp`, so has this one.
+    let appended_since = async |timestamp: i64| {
+        let found = find(timestamp).await?;
+        Ok::<_, E>(
+            found
+                .filter(|(found_offset, _)| *found_offset <= offset)
+                .map(|(_, time)| time),
+        )
     };
-    let (mut low, mut high, mut step) = (0, made.max(0), 1);
-    if let Some(time) = reached(high).await? {
+    let (mut low, mut high, mut step) = (0, create_time.max(0), 1);
+    if let Some(time) = appended_since(high).await? {
         low = time;
         loop {
             high = low.saturating_add(step);
-            match reached(high).await? {
+            match appended_since(high).await? {
                 Some(time) => low = time,
                 None => break,
             }
@@ -62,7 +66,7 @@ async fn time_at<E>(
         }
     } else {
         while high > step {
-            match reached(high - step).await? {
+            match appended_since(high - step).await? {
                 Some(time) => {
                     low = time;
                     break;
@@ -75,7 +79,7 @@ async fn time_at<E>(
     // The time is in `low..high`.
     while low + 1 < high {
         let middle = low + (high - low) / 2;
-        match reached(middle).await? {
+        match appended_since(middle).await? {
             Some(time) => low = time,
             None => high = middle,
         }
@@ -93,21 +97,25 @@ mod tests {
     use super::*;
 
     /// Reads a partition with the append times `log`, in chunks of `part`, and counts the requests.
-    fn read(log: &[i64], from: usize, part: usize, made: impl Fn(i64) -> i64) -> (Vec<i64>, usize) {
+    fn read(log: &[i64], found_offset: usize, part: usize, create_time: impl Fn(i64) -> i64) -> (Vec<i64>, usize) {
         let questions = Cell::new(0);
-        let find = async |moment: i64| {
+        let find = async |timestamp: i64| {
             questions.set(questions.get() + 1);
-            let found = log.iter().position(|time| *time >= moment);
+            let found = log.iter().position(|time| *time >= timestamp);
             Ok::<_, Infallible>(found.map(|offset| (offset as i64, log[offset])))
         };
-        let records: Vec<OffsetTime> = (from..)
-            .zip(&log[from..])
-            .map(|(offset, time)| (offset as i64, made(*time)))
+        let records: Vec<OffsetTime> = (found_offset..)
+            .zip(&log[found_offset..])
+            .map(|(offset, time)| (offset as i64, create_time(*time)))
             .collect();
-        let (mut known, mut times) = (None, Vec::new());
+        let (mut last_known, mut times) = (None, Vec::new());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         for records in records.chunks(part) {
-            times.extend(runtime.block_on(times_of(&mut known, records, &find)).unwrap());
+            times.extend(
+                runtime
+                    .block_on(lookup_append_times(&mut last_known, records, &find))
+                    .unwrap(),
+            );
         }
         (times, questions.get())
     }
@@ -115,12 +123,12 @@ mod tests {
     proptest! {
         #[test]
         fn records_get_the_times_at_which_they_were_appended(
-            steps in prop::collection::vec(0..5_i64, 1..40), from: prop::sample::Index, part in 1..9_usize, made in -2_000..2_000_i64
+            steps in prop::collection::vec(0..5_i64, 1..40), found_offset: prop::sample::Index, part in 1..9_usize, create_time in -2_000..2_000_i64
         ) {
             let mut now = 1_000;
             let log: Vec<i64> = steps.iter().map(|step| { now += step * 100; now }).collect();
-            let from = from.index(log.len());
-            prop_assert_eq!(read(&log, from, part, |time| time + made).0, &log[from..]);
+            let found_offset = found_offset.index(log.len());
+            prop_assert_eq!(read(&log, found_offset, part, |time| time + create_time).0, &log[found_offset..]);
         }
     }
 

@@ -30,7 +30,7 @@ enum SaslMechanism {
 /// The source of a password.
 #[derive(Clone)]
 enum Secret {
-    Given(String),
+    Literal(String),
     File(String),
 }
 
@@ -105,10 +105,10 @@ impl Cluster {
         };
         match &self.tls {
             // The library accepts fewer certificates than other Kafka clients do.
-            Some(tls @ Tls { ca: Some(_), .. }) if refusal(&error).is_some() => {
+            Some(tls @ Tls { ca: Some(_), .. }) if certificate_rejection(&error).is_some() => {
                 self.connect_through_tunnel(builder(None)?, tls).await
             }
-            _ => Err(self.not_connected(error)),
+            _ => Err(self.connect_error(error)),
         }
     }
 
@@ -130,16 +130,16 @@ impl Cluster {
             }),
             Err(error) => {
                 let cause = tunnel.take_failure().filter(|_| error.is_retriable());
-                Err(self.not_connected(cause.map_or(error, KrafkaError::from)))
+                Err(self.connect_error(cause.map_or(error, KrafkaError::from)))
             }
         }
     }
 
-    fn not_connected(&self, error: KrafkaError) -> ConnectError {
-        let what = format!("failed to connect to Kafka at {}", self.brokers);
-        match refusal(&error) {
-            Some(refusal) => ConnectError::lost(what, refusal),
-            None => failed(what, error),
+    fn connect_error(&self, error: KrafkaError) -> ConnectError {
+        let message = format!("failed to connect to Kafka at {}", self.brokers);
+        match certificate_rejection(&error) {
+            Some(reason) => ConnectError::lost(message, reason),
+            None => failed(message, error),
         }
     }
 
@@ -154,11 +154,11 @@ impl Cluster {
     }
 
     fn security(&self, tls: Option<TlsConfig>) -> Result<Option<AuthConfig>, ConnectError> {
-        let Some((login, user, secret)) = &self.sasl else {
+        let Some((mechanism, user, secret)) = &self.sasl else {
             return Ok(tls.map(AuthConfig::ssl));
         };
         let password = match secret {
-            Secret::Given(password) => password.clone(),
+            Secret::Literal(password) => password.clone(),
             Secret::File(path) => {
                 let text = fs::read_to_string(path);
                 let text = text
@@ -166,21 +166,21 @@ impl Cluster {
                 text.trim_end_matches(['\r', '\n']).to_owned()
             }
         };
-        let login = match login {
+        let mechanism = match mechanism {
             SaslMechanism::Plain => AuthConfig::sasl_plain(user, password),
             SaslMechanism::Scram256 => AuthConfig::sasl_scram_sha256(user, password),
             SaslMechanism::Scram512 => AuthConfig::sasl_scram_sha512(user, password),
         };
         Ok(Some(match tls {
-            Some(tls) => login.with_tls(tls),
-            None => login,
+            Some(tls) => mechanism.with_tls(tls),
+            None => mechanism,
         }))
     }
 }
 
 impl Tls {
     fn parse(options: &mut Options) -> Result<Option<Tls>, OptionError> {
-        let wanted = options.flag("tls", false)?;
+        let enabled = options.flag("tls", false)?;
         let ca = options.text("tls.ca");
         let certificate = match (options.text("tls.certificate"), options.text("tls.key")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -198,10 +198,10 @@ impl Tls {
                 ));
             }
         };
-        if !wanted && (ca.is_some() || certificate.is_some()) {
+        if !enabled && (ca.is_some() || certificate.is_some()) {
             return Err(OptionError::new("tls", "true, because other tls options are set"));
         }
-        Ok(wanted.then_some(Tls { ca, certificate }))
+        Ok(enabled.then_some(Tls { ca, certificate }))
     }
 
     fn config(&self) -> TlsConfig {
@@ -226,7 +226,7 @@ impl Tls {
 }
 
 /// The reason why a broker's certificate was rejected, if that caused the error.
-fn refusal(error: &KrafkaError) -> Option<String> {
+fn certificate_rejection(error: &KrafkaError) -> Option<String> {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     causes.find_map(|cause| {
         let shared = cause
@@ -237,15 +237,15 @@ fn refusal(error: &KrafkaError) -> Option<String> {
 }
 
 fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>, OptionError> {
-    let logins = [
+    let mechanisms = [
         ("plain", SaslMechanism::Plain),
         ("scram-sha-256", SaslMechanism::Scram256),
         ("scram-sha-512", SaslMechanism::Scram512),
     ];
-    let login = options.choice("sasl", &logins)?;
+    let mechanism = options.choice("sasl", &mechanisms)?;
     let user = options.text("sasl.user");
     let secret = match (options.text("sasl.password"), options.text("sasl.password_file")) {
-        (Some(password), None) => Some(Secret::Given(password)),
+        (Some(password), None) => Some(Secret::Literal(password)),
         (None, Some(path)) => Some(Secret::File(path)),
         (None, None) => None,
         (Some(_), Some(_)) => {
@@ -255,8 +255,8 @@ fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>
             ));
         }
     };
-    match (login, user, secret) {
-        (Some(login), Some(user), Some(secret)) => Ok(Some((login, user, secret))),
+    match (mechanism, user, secret) {
+        (Some(mechanism), Some(user), Some(secret)) => Ok(Some((mechanism, user, secret))),
         (None, None, None) => Ok(None),
         (None, _, _) => Err(OptionError::new("sasl", "one of plain, scram-sha-256, scram-sha-512")),
         (_, None, _) => Err(OptionError::new("sasl.user", "a user name, because sasl is set")),
@@ -268,10 +268,10 @@ fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>
 }
 
 /// Classifies an error of the client library as retriable or not.
-pub(super) fn failed(what: impl Into<String>, error: KrafkaError) -> ConnectError {
+pub(super) fn failed(message: impl Into<String>, error: KrafkaError) -> ConnectError {
     match error.is_retriable() || matches!(error, KrafkaError::DeliveryTimeout { .. }) {
-        true => ConnectError::again(what, error),
-        false => ConnectError::lost(what, error),
+        true => ConnectError::again(message, error),
+        false => ConnectError::lost(message, error),
     }
 }
 

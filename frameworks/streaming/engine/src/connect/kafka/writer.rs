@@ -331,7 +331,7 @@ impl Writer {
         writer.check_topic().await?;
         if let Some(own) = &writer.settings.transactions {
             if own.reuses_id {
-                let swept = abort_stale::earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
+                let swept = abort_stale::abort_earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
                 // Do not warn about a server that cannot list transactions.
                 swept.err().filter(KrafkaError::is_retriable).inspect(warn_not_swept);
             }
@@ -573,7 +573,7 @@ impl Writer {
         let Some(own) = &self.settings.transactions else {
             return Ok(());
         };
-        match abort_stale::earlier_attempts(&self.kafka, own, committed).await {
+        match abort_stale::abort_earlier_attempts(&self.kafka, own, committed).await {
             Err(error) if error.is_retriable() => {
                 let brokers = self.settings.cluster.brokers();
                 Err(failed(

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
 pub(super) use self::queues::{Next, QueueHandle};
-use super::append_times::{LastAppendTime, times_of};
+use super::append_times::{LastAppendTime, lookup_append_times};
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
@@ -691,7 +691,8 @@ impl Reader {
         let split = format!("{}/{}", partition.topic, partition.partition);
         let stamps: Vec<(i64, i64)> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
         let mut known = self.appended.remove(&split);
-        let times = times_of(&mut known, &stamps, async |moment| self.find(&partition, moment).await).await?;
+        let times =
+            lookup_append_times(&mut known, &stamps, async |moment| self.find(&partition, moment).await).await?;
         self.appended.extend(known.map(|known| (split, known)));
         for (record, time) in records.iter_mut().zip(times) {
             record.timestamp = time;
