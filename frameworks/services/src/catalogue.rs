@@ -394,7 +394,7 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
     let task = slot.task.as_ref();
     Instance {
         index: id.index,
-        state: if slot.is_ending() { State::Ending } else { state },
+        state: if slot.is_terminating() { State::Ending } else { state },
         task_id: task.map(|task| task.task_id.clone()),
         agent_id: task.and_then(|task| task.agent_id()).map(str::to_owned),
         host: task.map(|task| task.machine.hostname.clone()).unwrap_or_default(),
@@ -423,8 +423,8 @@ fn sidecars(slot: &Slot, task: &Launch) -> Vec<SidecarStatus> {
     let all = task.sidecars.iter().map(|sidecar| {
         let task_id = sidecar.task_id(&task.task_id);
         let state = match slot.members.reported(&task_id) {
-            Some(state) if state.is_over() => State::Missing,
-            _ if slot.is_ending() => State::Ending,
+            Some(state) if state.is_terminal() => State::Missing,
+            _ if slot.is_terminating() => State::Ending,
             Some(ObservedState::Running) => State::Running,
             Some(ObservedState::Unreachable) => State::Unreachable,
             _ => State::Starting,

@@ -219,11 +219,11 @@ fn parse_number(body: &[u8], name: &'static str, accepted: &str) -> Result<Optio
     if let Some(other) = fields.keys().find(|key| key.as_str() != name) {
         return Err(Rejection::new(other, "is an unknown field", accepted));
     }
-    let parse_number = fields.get(name).map(|value| {
+    let number = fields.get(name).map(|value| {
         let problem = || Rejection::new(name, format!("is {value}"), accepted);
         value.as_u64().ok_or_else(problem)
     });
-    parse_number.transpose()
+    number.transpose()
 }
 
 async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {

@@ -53,13 +53,13 @@ enum Part<'a> {
 
 /// Checks that all placeholders are valid.
 pub(crate) fn check(field: &str, template: &str, ports: &[&str]) -> Result<(), Rejection> {
-    for part in parts(template) {
-        let part = part.map_err(|problem| Rejection::new(field, problem, accepted(ports)))?;
+    for part in tokenize(template) {
+        let part = part.map_err(|problem| Rejection::new(field, problem, accepted_placeholders(ports)))?;
         if let Part::Value(Placeholder::Port(name) | Placeholder::Peers(name)) = part
             && !ports.contains(&name)
         {
             let problem = format!("has a placeholder for the unknown port `{name}`");
-            return Err(Rejection::new(field, problem, accepted(ports)));
+            return Err(Rejection::new(field, problem, accepted_placeholders(ports)));
         }
     }
     Ok(())
@@ -67,13 +67,13 @@ pub(crate) fn check(field: &str, template: &str, ports: &[&str]) -> Result<(), R
 
 /// Returns the number of placeholders, and the number of `peers` placeholders.
 pub(crate) fn count(template: &str) -> (usize, usize) {
-    parts(template).fold((0, 0), |(all, peers), part| match part {
+    tokenize(template).fold((0, 0), |(all, peers), part| match part {
         Ok(Part::Value(name)) => (all + 1, peers + usize::from(matches!(name, Placeholder::Peers(_)))),
         _ => (all, peers),
     })
 }
 
-fn accepted(ports: &[&str]) -> String {
+fn accepted_placeholders(ports: &[&str]) -> String {
     let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instances}}, {{host}}, {{agent}}, \
                         {{attribute.NAME}}"
         .to_owned();
@@ -86,19 +86,19 @@ fn accepted(ports: &[&str]) -> String {
 
 /// Expands the placeholders. An invalid template is returned unchanged.
 pub fn fill(template: &str, context: &InstanceContext<'_>) -> String {
-    let mut filled = String::with_capacity(template.len());
-    for part in parts(template) {
+    let mut expanded = String::with_capacity(template.len());
+    for part in tokenize(template) {
         match part {
-            Ok(Part::Text(text)) => filled.push_str(text),
-            Ok(Part::Value(name)) => filled.push_str(&name.value(context)),
+            Ok(Part::Text(text)) => expanded.push_str(text),
+            Ok(Part::Value(name)) => expanded.push_str(&name.value(context)),
             Err(_) => return template.to_owned(),
         }
     }
-    filled
+    expanded
 }
 
 /// Splits a template into text and placeholders.
-fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
+fn tokenize(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
     let mut rest = template;
     std::iter::from_fn(move || {
         if rest.is_empty() {
@@ -108,7 +108,7 @@ fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
             (Ok(Part::Text("{{")), after)
         } else if let Some(inside) = rest.strip_prefix("{{") {
             match inside.split_once("}}") {
-                Some((name, after)) => (Placeholder::read(name.trim()).map(Part::Value), after),
+                Some((name, after)) => (Placeholder::parse(name.trim()).map(Part::Value), after),
                 None => (Err("has `{{` without `}}`".to_owned()), ""),
             }
         } else {
@@ -121,7 +121,7 @@ fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
 }
 
 impl<'a> Placeholder<'a> {
-    fn read(text: &'a str) -> Result<Self, String> {
+    fn parse(text: &'a str) -> Result<Self, String> {
         Ok(match text {
             "service" => Self::Service,
             "version" => Self::Version,
@@ -154,8 +154,8 @@ impl<'a> Placeholder<'a> {
                 .unwrap_or_default(),
             Self::Peers(name) => {
                 let address = |(index, host, ports): &(u32, &str, &[PortAssignment])| {
-                    let known = *index != context.instance && !host.is_empty();
-                    let port = port(ports, name).filter(|_| known)?;
+                    let is_peer = *index != context.instance && !host.is_empty();
+                    let port = port(ports, name).filter(|_| is_peer)?;
                     Some(format!("{host}:{port}"))
                 };
                 context.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
@@ -203,7 +203,7 @@ mod tests {
                 (4, "h3", &second),
             ],
         };
-        for (template, filled) in [
+        for (template, expanded) in [
             ("", ""),
             ("plain $PORT0 {} }}", "plain $PORT0 {} }}"),
             ("{{service}}-{{ instance }}/{{instances}}", "web-2/3"),
@@ -216,7 +216,7 @@ mod tests {
             ("{{{{service}}", "{{service}}"),
             ("{{{{{{host}}", "{{h7"),
         ] {
-            assert_eq!(fill(template, &context), filled, "{template}");
+            assert_eq!(fill(template, &context), expanded, "{template}");
             check("command", template, &["http"]).unwrap();
         }
     }

@@ -1,7 +1,8 @@
 //! Instance placement: constraints, spread and affinity. No I/O.
 //!
-//! [`AgentMetadata`] describes an agent. A [`AgentSelector`] holds one service's rules and current placement, and picks the best
-//! agent for one instance at a time. A [`PlacementRound`] matches all missing instances against the current offers.
+//! [`AgentMetadata`] describes an agent. An [`AgentSelector`] holds one service's rules and current placement, and
+//! picks the best agent for one instance at a time. A [`PlacementRound`] matches all missing instances against the
+//! current offers.
 
 mod agent_selector;
 mod attribute_counts;

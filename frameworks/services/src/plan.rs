@@ -34,7 +34,7 @@ mod slot;
 mod task_group;
 pub mod volume_sets;
 
-pub use blue_green::SIDE;
+pub use blue_green::SECOND_SIDE_START;
 pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
 pub use service::Service;
@@ -120,8 +120,8 @@ pub struct TaskUpdate {
 
 impl TaskUpdate {
     /// Returns true if the task has terminated.
-    pub fn is_over(&self) -> bool {
-        self.state.is_over()
+    pub fn is_terminal(&self) -> bool {
+        self.state.is_terminal()
     }
 }
 
@@ -136,13 +136,13 @@ pub enum ObservedState {
     /// It exited, failed or was killed.
     Ended,
     /// It was lost or never started, through no fault of its own.
-    Vanished,
+    Lost,
 }
 
 impl ObservedState {
     /// Returns true for a terminal state.
-    pub fn is_over(self) -> bool {
-        matches!(self, Self::Ended | Self::Vanished)
+    pub fn is_terminal(self) -> bool {
+        matches!(self, Self::Ended | Self::Lost)
     }
 }
 
@@ -202,7 +202,7 @@ pub struct Plan {
     /// Abandoned tasks on unreachable agents.
     abandoned: BTreeMap<String, (Launch, CheckResults)>,
     /// Tasks without a slot that are being killed.
-    strays: BTreeSet<String>,
+    orphans: BTreeSet<String>,
     volume_sets: VolumeSets,
     /// Agents that are being drained.
     draining: BTreeSet<String>,
@@ -217,7 +217,7 @@ impl Plan {
         Self {
             services: BTreeMap::new(),
             abandoned: BTreeMap::new(),
-            strays: BTreeSet::new(),
+            orphans: BTreeSet::new(),
             volume_sets: VolumeSets::default(),
             draining: BTreeSet::new(),
             outage_detector: OutageDetector::default(),
@@ -248,7 +248,7 @@ impl Plan {
     /// Returns true if the agent has an instance that is not being killed.
     pub fn uses(&self, agent_id: &str) -> bool {
         let slots = self.services.values().flat_map(|service| service.slots.values());
-        let mut staying = slots.filter(|slot| !slot.is_ending());
+        let mut staying = slots.filter(|slot| !slot.is_terminating());
         staying.any(|slot| slot.task.as_ref().and_then(|task| task.agent_id()) == Some(agent_id))
     }
 
@@ -291,7 +291,7 @@ impl Plan {
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.removed = true;
-                    self.converge_all(now, &id, effects);
+                    self.reconcile_all_slots(now, &id, effects);
                 }
             }
             Input::Recovered(launch) => self.launched(now, launch, false, effects),
@@ -309,7 +309,7 @@ impl Plan {
             Input::Switched { service: id, base } => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.switched(now, base);
-                    self.converge_all(now, &id, effects);
+                    self.reconcile_all_slots(now, &id, effects);
                 }
             }
             Input::Destroyed(id) => self.volume_sets.destroyed(&id, effects),
@@ -328,16 +328,18 @@ impl Plan {
                 let changes = match update.state {
                     _ if agent_id.is_empty() => false,
                     ObservedState::Unreachable => self.outage_detector.mark_unreachable(now, agent_id),
-                    ObservedState::Starting | ObservedState::Running => self.outage_detector.returns(now, agent_id),
-                    ObservedState::Ended | ObservedState::Vanished => false,
+                    ObservedState::Starting | ObservedState::Running => {
+                        self.outage_detector.mark_reachable(now, agent_id)
+                    }
+                    ObservedState::Ended | ObservedState::Lost => false,
                 };
                 if changes {
                     self.apply_liveness(now, effects);
                 }
-                self.task(now, update, effects);
+                self.on_task_update(now, update, effects);
             }
-            Input::AgentLiveness(apply_update) => {
-                self.outage_detector.hear(now, apply_update);
+            Input::AgentLiveness(liveness) => {
+                self.outage_detector.record_liveness(now, liveness);
                 self.apply_liveness(now, effects);
             }
             Input::Stalled(gap) => {
@@ -352,7 +354,7 @@ impl Plan {
                     self.apply_liveness(now, effects);
                 }
                 for id in self.services.keys().cloned().collect::<Vec<_>>() {
-                    self.converge_due(now, &id, effects);
+                    self.reconcile_due_slots(now, &id, effects);
                 }
             }
         }
@@ -381,10 +383,10 @@ impl Plan {
             return;
         }
         for service in self.services.values_mut() {
-            service.apply_liveness(self.outage_detector.known());
+            service.apply_liveness(self.outage_detector.unresponsive());
         }
         for id in self.services.keys().cloned().collect::<Vec<_>>() {
-            self.converge_all(now, &id, effects);
+            self.reconcile_all_slots(now, &id, effects);
         }
     }
 
@@ -394,7 +396,7 @@ impl Plan {
             service.apply_draining(&self.draining);
         }
         for id in self.services.keys().cloned().collect::<Vec<_>>() {
-            self.converge_all(now, &id, effects);
+            self.reconcile_all_slots(now, &id, effects);
         }
     }
 
@@ -406,33 +408,33 @@ impl Plan {
         }
         if let Some(service) = self.services.get_mut(&id) {
             service.apply_draining(&self.draining);
-            service.apply_liveness(self.outage_detector.known());
+            service.apply_liveness(self.outage_detector.unresponsive());
         }
-        self.converge_all(now, &id, effects);
+        self.reconcile_all_slots(now, &id, effects);
     }
 
-    fn launched(&mut self, now: Millis, launch: Launch, known: bool, effects: &mut Vec<Effect>) {
+    fn launched(&mut self, now: Millis, launch: Launch, is_reconciled: bool, effects: &mut Vec<Effect>) {
         let instance = launch.instance.clone();
         let refused = match self.services.get_mut(&instance.service) {
-            Some(service) => service.launched(now, launch, known),
+            Some(service) => service.launched(now, launch, is_reconciled),
             None => Some(launch),
         };
         if let Some(service) = self.services.get_mut(&instance.service)
             && !service.indices().contains(instance.index)
         {
-            service.converge(now, instance.index, effects);
+            service.reconcile_slot(now, instance.index, effects);
         }
         if let Some(launch) = refused {
-            self.stray_all(&launch, effects);
+            self.kill_orphans(&launch, effects);
         }
     }
 
-    fn task(&mut self, now: Millis, update: TaskUpdate, effects: &mut Vec<Effect>) {
+    fn on_task_update(&mut self, now: Millis, update: TaskUpdate, effects: &mut Vec<Effect>) {
         let task_id = update.task_id.clone();
         let Some((instance, main)) = InstanceId::from_group_task_id(&task_id) else {
-            return match update.is_over() {
+            return match update.is_terminal() {
                 true => self.forget(&task_id, effects),
-                false => self.stray(&task_id, effects),
+                false => self.kill_orphan(&task_id, effects),
             };
         };
         let service = self.services.get(&instance.service);
@@ -444,9 +446,11 @@ impl Plan {
             return self.apply_update(now, &instance, update, effects);
         }
         match update.state {
-            ObservedState::Ended | ObservedState::Vanished => self.ended(main, &task_id, effects),
+            ObservedState::Ended | ObservedState::Lost => self.on_orphan_terminated(main, &task_id, effects),
             ObservedState::Unreachable => {}
-            ObservedState::Starting | ObservedState::Running => self.returned(now, &instance, main, update, effects),
+            ObservedState::Starting | ObservedState::Running => {
+                self.adopt_or_kill(now, &instance, main, update, effects)
+            }
         }
     }
 
@@ -475,11 +479,11 @@ impl Plan {
         if observation.over {
             effects.push(Effect::Forget(main));
         }
-        self.converge(now, instance, effects);
+        self.reconcile_slot(now, instance, effects);
     }
 
     /// Handles a live task without a slot: adopts it if its slot is empty, and kills it otherwise.
-    fn returned(
+    fn adopt_or_kill(
         &mut self,
         now: Millis,
         instance: &InstanceId,
@@ -491,15 +495,15 @@ impl Plan {
         let free = service.filter(|service| {
             let slot = service.slots.get(&instance.index);
             let vacant = slot.is_some_and(|slot| slot.task.is_none());
-            let stray = self.strays.contains(&update.task_id) || self.strays.contains(main);
+            let stray = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
             vacant && service.is_wanted(instance.index) && !stray
         });
         let known = self.abandoned.remove(main);
         // A sidecar's id alone is not enough to rebuild its instance's launch.
         let Some(service) = free.filter(|_| known.is_some() || main == update.task_id) else {
             return match known {
-                Some((launch, _)) => self.stray_all(&launch, effects),
-                None => self.stray(&update.task_id, effects),
+                Some((launch, _)) => self.kill_orphans(&launch, effects),
+                None => self.kill_orphan(&update.task_id, effects),
             };
         };
         let version = service.instance_version;
@@ -515,34 +519,34 @@ impl Plan {
                 service.resumed(instance.index, checks);
                 self.apply_update(now, instance, update, effects);
             }
-            Some(launch) => self.stray_all(&launch, effects),
+            Some(launch) => self.kill_orphans(&launch, effects),
         }
     }
 
     /// Handles the termination of a task without a slot. If its instance was abandoned, the other tasks of the instance
     /// are killed.
-    fn ended(&mut self, main: &str, task_id: &str, effects: &mut Vec<Effect>) {
+    fn on_orphan_terminated(&mut self, main: &str, task_id: &str, effects: &mut Vec<Effect>) {
         if let Some((mut launch, checks)) = self.abandoned.remove(main) {
             let sidecar = launch.sidecar(task_id).cloned();
-            launch.sidecars.retain(|beside| Some(beside) != sidecar.as_ref());
-            if sidecar.is_some_and(|beside| beside.optional) {
+            launch.sidecars.retain(|other| Some(other) != sidecar.as_ref());
+            if sidecar.is_some_and(|sidecar| sidecar.optional) {
                 self.abandoned.insert(main.to_owned(), (launch, checks));
             } else {
                 let others: Vec<String> = launch.task_ids().filter(|other| other != task_id).collect();
-                others.iter().for_each(|other| self.stray(other, effects));
+                others.iter().for_each(|other| self.kill_orphan(other, effects));
             }
         }
         self.forget(task_id, effects);
     }
 
-    fn stray_all(&mut self, launch: &Launch, effects: &mut Vec<Effect>) {
+    fn kill_orphans(&mut self, launch: &Launch, effects: &mut Vec<Effect>) {
         for task_id in launch.task_ids() {
-            self.stray(&task_id, effects);
+            self.kill_orphan(&task_id, effects);
         }
     }
 
-    fn stray(&mut self, task_id: &str, effects: &mut Vec<Effect>) {
-        if self.strays.insert(task_id.to_owned()) {
+    fn kill_orphan(&mut self, task_id: &str, effects: &mut Vec<Effect>) {
+        if self.orphans.insert(task_id.to_owned()) {
             effects.push(Effect::Kill {
                 task_id: task_id.to_owned(),
                 grace_ms: 5_000,
@@ -552,43 +556,43 @@ impl Plan {
     }
 
     fn forget(&mut self, task_id: &str, effects: &mut Vec<Effect>) {
-        self.strays.remove(task_id);
+        self.orphans.remove(task_id);
         effects.push(Effect::Forget(task_id.to_owned()));
     }
 
     /// Reconciles one slot and advances the update.
-    fn converge(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
+    fn reconcile_slot(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(&instance.service) {
-            let abandoned = service.converge(now, instance.index, effects);
+            let abandoned = service.reconcile_slot(now, instance.index, effects);
             self.abandon(abandoned, effects);
-            self.roll(now, &instance.service, effects);
+            self.advance_rollout(now, &instance.service, effects);
         }
     }
 
     /// Reconciles the slots whose timers have expired.
-    fn converge_due(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
+    fn reconcile_due_slots(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(id) {
-            let abandoned = service.converge_due(now, effects);
+            let abandoned = service.reconcile_due_slots(now, effects);
             self.abandon(abandoned, effects);
-            self.roll(now, id, effects);
+            self.advance_rollout(now, id, effects);
         }
     }
 
     /// Reconciles all slots of a service.
-    fn converge_all(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
+    fn reconcile_all_slots(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(id) {
-            let abandoned = service.converge_all(now, effects);
+            let abandoned = service.reconcile_all_slots(now, effects);
             self.abandon(abandoned, effects);
-            self.roll(now, id, effects);
+            self.advance_rollout(now, id, effects);
         }
     }
 
-    fn roll(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
+    fn advance_rollout(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
         let Some(service) = self.services.get_mut(id) else {
             return;
         };
-        if service.roll(now, effects) {
-            let abandoned = service.converge_all(now, effects);
+        if service.advance_rollout(now, effects) {
+            let abandoned = service.reconcile_all_slots(now, effects);
             self.abandon(abandoned, effects);
         }
         if let Some(service) = self.services.get(id)
@@ -616,9 +620,9 @@ impl Plan {
                 continue;
             }
             // The remaining tasks are already being killed.
-            let left = launch.task_ids().filter(|task_id| !members.is_over(task_id));
-            self.strays.extend(left);
-            if members.is_over(&launch.task_id) {
+            let left = launch.task_ids().filter(|task_id| !members.is_terminal(task_id));
+            self.orphans.extend(left);
+            if members.is_terminal(&launch.task_id) {
                 effects.push(Effect::Forget(launch.task_id));
             }
         }
@@ -626,14 +630,14 @@ impl Plan {
 
     /// Revives offers when an instance becomes missing, and suppresses them when none is.
     fn request_offers(&mut self, now: Millis, effects: &mut Vec<Effect>) {
-        let mut asks = false;
+        let mut needs_revive = false;
         let mut missing = false;
         for service in self.services.values_mut() {
-            asks |= service.request_offers(now);
+            needs_revive |= service.request_offers(now);
             missing |= service.missing(now).next().is_some();
         }
         missing |= self.volume_sets.request_offers(now);
-        if asks && missing {
+        if needs_revive && missing {
             self.suppressed = false;
             effects.push(Effect::Revive);
         } else if !missing && !self.suppressed {

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::catalogue::{Catalogue, State};
 use crate::placement::{AgentMetadata, PlacementRound};
-use crate::plan::SIDE;
+use crate::plan::SECOND_SIDE_START;
 use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
 use crate::spec::{ServiceSpec, Strategy};
@@ -132,7 +132,7 @@ pub fn preview<'a>(
     let extra = if renews && !side_by_side { extra } else { 0 };
     let base = current.map_or(0, |versions| versions.base);
     let indices: Vec<u32> = if side_by_side {
-        let aside = if base == 0 { SIDE } else { 0 };
+        let aside = if base == 0 { SECOND_SIDE_START } else { 0 };
         (aside..aside + spec.instances).collect()
     } else {
         // Pending instances are included, because the change may let them be placed.
@@ -341,10 +341,10 @@ mod tests {
         );
         let mut other = spec("y", 4);
         other.backoff.max_ms = 9_000;
-        let renewed = shown(&other);
-        let fields: Vec<_> = renewed.differences.iter().map(|one| one.field.as_str()).collect();
+        let updated = shown(&other);
+        let fields: Vec<_> = updated.differences.iter().map(|one| one.field.as_str()).collect();
         assert_eq!(fields, ["backoff.max_ms", "command"]);
-        assert_eq!((renewed.replaces, renewed.least_ready, renewed.starts.len()), (4, 4, 1));
-        assert_eq!(renewed.starts[0].index, 4, "one beyond the wanted comes first");
+        assert_eq!((updated.replaces, updated.least_ready, updated.starts.len()), (4, 4, 1));
+        assert_eq!(updated.starts[0].index, 4, "one beyond the wanted comes first");
     }
 }

@@ -395,7 +395,7 @@ impl Scheduler for Services {
         let update = task_updates::to_task_update(status);
         let task_id = update.task_id.as_str();
         match update.state {
-            ObservedState::Ended | ObservedState::Vanished => {
+            ObservedState::Ended | ObservedState::Lost => {
                 tracing::info!(task_id, reason = update.message, "instance terminated")
             }
             ObservedState::Unreachable => tracing::warn!(task_id, "instance unreachable"),

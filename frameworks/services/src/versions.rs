@@ -48,7 +48,7 @@ pub struct Versions {
     /// The order of proxy host names and listeners that were claimed after creation.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
-    /// The first index of the serving side: see [`SIDE`](crate::plan::SIDE).
+    /// The first index of the serving side: see [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
     /// The earlier versions, oldest first.

@@ -95,8 +95,8 @@ impl Zone {
         let domain = domain.trim_end_matches('.').to_ascii_lowercase();
         let group = group(role);
         let is_label = |label: &str| {
-            let sanitize = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-            (1..=63).contains(&label.len()) && label.chars().all(sanitize)
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+            (1..=63).contains(&label.len()) && label.chars().all(is_allowed)
         };
         if domain.len() + group.len() > SUFFIX_BYTES_MAX || !domain.split('.').all(is_label) {
             let accepted = format!(

@@ -23,11 +23,11 @@ enum Rule {
     Cluster(AttributeCounts),
 }
 
-/// `GROUP_BY`: instances are spread evenly over at least `least` values.
+/// `GROUP_BY`: instances are spread evenly over at least `min_values` values.
 #[derive(Debug)]
 struct GroupBy {
-    field: AttributeCounts,
-    least: u32,
+    counts: AttributeCounts,
+    min_values: u32,
 }
 
 /// An agent's rank in its class: instance count, free capacity and agent index. The lowest wins.
@@ -48,201 +48,211 @@ pub struct AgentSelector {
     /// The affinity score of each agent.
     affinity: Vec<i64>,
     /// The service's instance count on each agent.
-    on_agent: AttributeCounts,
+    per_agent: AttributeCounts,
     /// The free capacity of each agent, as a tie-breaker.
     capacity: Vec<u64>,
     classes: Vec<BinaryHeap<Reverse<AgentRank>>>,
-    order: BinaryHeap<Reverse<(ClassRank, usize)>>,
+    class_heap: BinaryHeap<Reverse<(ClassRank, usize)>>,
 }
 
 impl AgentSelector {
-    /// Prepares a choice among `machines`, whose free capacities are `capacity`. `here` has the agents of the service's
-    /// live instances. `neighbours` returns true if the named service has an instance on an agent.
+    /// Prepares a choice among `agents`, whose free capacities are `capacity`. `placed` has the agents of the service's
+    /// live instances. `has_instance_on` returns true if the named service has an instance on an agent.
     pub fn new<'a>(
         spec: &ServiceSpec,
-        machines: &[AgentMetadata],
+        agents: &[AgentMetadata],
         capacity: Vec<u64>,
-        here: impl IntoIterator<Item = &'a AgentMetadata>,
-        neighbours: impl Fn(&str, &AgentMetadata) -> bool,
+        placed: impl IntoIterator<Item = &'a AgentMetadata>,
+        has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Self {
-        let here: Vec<&AgentMetadata> = here.into_iter().collect();
-        let mut chooser = Self {
-            eligible: vec![true; machines.len()],
+        let placed: Vec<&AgentMetadata> = placed.into_iter().collect();
+        let mut selector = Self {
+            eligible: vec![true; agents.len()],
             rules: Vec::new(),
             group_by: Vec::new(),
             spread: Vec::new(),
-            affinity: vec![0; machines.len()],
-            on_agent: AttributeCounts::new("@agent", machines, &here),
+            affinity: vec![0; agents.len()],
+            per_agent: AttributeCounts::new("@agent", agents, &placed),
             capacity,
             classes: Vec::new(),
-            order: BinaryHeap::new(),
+            class_heap: BinaryHeap::new(),
         };
         for constraint in &spec.constraints {
-            chooser.rule(&constraint.attribute, &constraint.operator, machines, &here);
+            selector.add_constraint(&constraint.attribute, &constraint.operator, agents, &placed);
         }
-        for wish in &spec.spread {
-            let field = AttributeCounts::new(&wish.attribute, machines, &here);
-            chooser.spread.push((field, wish.weight.into()));
+        for preference in &spec.spread {
+            let counts = AttributeCounts::new(&preference.attribute, agents, &placed);
+            selector.spread.push((counts, preference.weight.into()));
         }
-        for wish in &spec.affinity {
-            let holds: Box<dyn Fn(&AgentMetadata) -> bool + '_> = match &wish.to {
+        for preference in &spec.affinity {
+            let predicate: Box<dyn Fn(&AgentMetadata) -> bool + '_> = match &preference.to {
                 AffinityTo::Attribute { attribute, like } => Box::new(matches(attribute, like)),
-                AffinityTo::Service { service } => Box::new(|machine| neighbours(service, machine)),
+                AffinityTo::Service { service } => Box::new(|agent| has_instance_on(service, agent)),
             };
-            for (affinity, machine) in chooser.affinity.iter_mut().zip(machines) {
-                *affinity += if holds(machine) { i64::from(wish.weight) } else { 0 };
+            for (affinity, agent) in selector.affinity.iter_mut().zip(agents) {
+                *affinity += if predicate(agent) {
+                    i64::from(preference.weight)
+                } else {
+                    0
+                };
             }
         }
-        chooser.classify();
-        chooser
+        selector.build_classes();
+        selector
     }
 
-    fn rule(&mut self, attribute: &str, operator: &Operator, machines: &[AgentMetadata], here: &[&AgentMetadata]) {
-        let field = || AttributeCounts::new(attribute, machines, here);
+    fn add_constraint(
+        &mut self,
+        attribute: &str,
+        operator: &Operator,
+        agents: &[AgentMetadata],
+        placed: &[&AgentMetadata],
+    ) {
+        let counts = || AttributeCounts::new(attribute, agents, placed);
         match operator {
-            Operator::Unique => self.rules.push(Rule::MaxPer(field(), 1)),
-            Operator::MaxPer(most) => self.rules.push(Rule::MaxPer(field(), *most)),
-            Operator::Cluster(None) => self.rules.push(Rule::Cluster(field())),
-            Operator::GroupBy(least) => self.group_by.push(GroupBy {
-                field: field(),
-                least: least.unwrap_or(1),
+            Operator::Unique => self.rules.push(Rule::MaxPer(counts(), 1)),
+            Operator::MaxPer(limit) => self.rules.push(Rule::MaxPer(counts(), *limit)),
+            Operator::Cluster(None) => self.rules.push(Rule::Cluster(counts())),
+            Operator::GroupBy(min_values) => self.group_by.push(GroupBy {
+                counts: counts(),
+                min_values: min_values.unwrap_or(1),
             }),
             Operator::Cluster(Some(value)) => {
-                return self.keep(machines, |machine| machine.value(attribute) == Some(value));
+                return self.retain_eligible(agents, |agent| agent.value(attribute) == Some(value));
             }
-            Operator::Like(pattern) => return self.keep(machines, matches(attribute, pattern)),
+            Operator::Like(pattern) => return self.retain_eligible(agents, matches(attribute, pattern)),
             Operator::Unlike(pattern) => {
                 let matching = matches(attribute, pattern);
-                return self.keep(machines, |machine| !matching(machine));
+                return self.retain_eligible(agents, |agent| !matching(agent));
             }
         }
         // An agent without the attribute cannot be counted, so it is excluded.
-        self.keep(machines, |machine| machine.value(attribute).is_some());
+        self.retain_eligible(agents, |agent| agent.value(attribute).is_some());
     }
 
-    fn keep(&mut self, machines: &[AgentMetadata], holds: impl Fn(&AgentMetadata) -> bool) {
-        for (eligible, machine) in self.eligible.iter_mut().zip(machines) {
-            *eligible = *eligible && holds(machine);
+    fn retain_eligible(&mut self, agents: &[AgentMetadata], predicate: impl Fn(&AgentMetadata) -> bool) {
+        for (eligible, agent) in self.eligible.iter_mut().zip(agents) {
+            *eligible = *eligible && predicate(agent);
         }
     }
 
     /// Groups the eligible agents into classes and ranks those.
-    fn classify(&mut self) {
-        let mut numbers: HashMap<(Vec<u32>, i64), usize> = HashMap::new();
+    fn build_classes(&mut self) {
+        let mut class_ids: HashMap<(Vec<u32>, i64), usize> = HashMap::new();
         let mut classes: Vec<Vec<Reverse<AgentRank>>> = Vec::new();
-        for machine in (0..self.eligible.len()).filter(|machine| self.eligible[*machine]) {
-            let counted = self.group_by.iter().map(|rule| &rule.field);
-            let counted = counted.chain(self.spread.iter().map(|(field, _)| field));
-            let values = counted.map(|field| field.value(machine)).collect();
-            let class = *numbers.entry((values, self.affinity[machine])).or_insert_with(|| {
+        for agent in (0..self.eligible.len()).filter(|agent| self.eligible[*agent]) {
+            let attributes = self.group_by.iter().map(|rule| &rule.counts);
+            let attributes = attributes.chain(self.spread.iter().map(|(counts, _)| counts));
+            let values = attributes.map(|counts| counts.value(agent)).collect();
+            let class = *class_ids.entry((values, self.affinity[agent])).or_insert_with(|| {
                 classes.push(Vec::new());
                 classes.len() - 1
             });
-            classes[class].push(Reverse(self.agent_rank(machine)));
+            classes[class].push(Reverse(self.agent_rank(agent)));
         }
         self.classes = classes.into_iter().map(BinaryHeap::from).collect();
         for class in 0..self.classes.len() {
-            if let Some(rank) = self.rank(class) {
-                self.order.push(Reverse((rank, class)));
+            if let Some(rank) = self.class_rank(class) {
+                self.class_heap.push(Reverse((rank, class)));
             }
         }
     }
 
     /// Returns the index of the best agent for the next instance.
     pub fn best(&mut self) -> Option<usize> {
-        let floors: Vec<u32> = self.group_by.iter().map(GroupBy::floor).collect();
-        let mut uneven = Vec::new();
+        let max_counts: Vec<u32> = self.group_by.iter().map(GroupBy::max_allowed_count).collect();
+        let mut deferred = Vec::new();
         let mut chosen = None;
-        while let Some(Reverse((known, class))) = self.order.pop() {
+        while let Some(Reverse((cached_rank, class))) = self.class_heap.pop() {
             // Drop a class without eligible agents.
-            let Some(rank) = self.rank(class) else { continue };
-            let (.., (.., machine)) = rank;
-            if rank != known {
-                self.order.push(Reverse((rank, class)));
+            let Some(rank) = self.class_rank(class) else { continue };
+            let (.., (.., agent)) = rank;
+            if rank != cached_rank {
+                self.class_heap.push(Reverse((rank, class)));
                 continue;
             }
             // A class that violates `GROUP_BY` now becomes eligible when the others catch up.
-            uneven.push(Reverse((rank, class)));
-            let mut rules = self.group_by.iter().zip(&floors);
-            if rules.all(|(rule, floor)| rule.field.count(machine) <= *floor) {
-                chosen = Some(machine);
+            deferred.push(Reverse((rank, class)));
+            let mut rules = self.group_by.iter().zip(&max_counts);
+            if rules.all(|(rule, floor)| rule.counts.count(agent) <= *floor) {
+                chosen = Some(agent);
                 break;
             }
         }
-        self.order.extend(uneven);
+        self.class_heap.extend(deferred);
         chosen
     }
 
     /// The current rank of a class, or `None` if it has no eligible agent.
-    fn rank(&mut self, class: usize) -> Option<ClassRank> {
+    fn class_rank(&mut self, class: usize) -> Option<ClassRank> {
         let first = loop {
-            let Reverse(known) = *self.classes[class].peek()?;
-            let (.., machine) = known;
-            let is_forbidden = self.rules.iter().any(|rule| rule.forbids(machine));
-            let now = self.agent_rank(machine);
-            if self.eligible[machine] && !is_forbidden && now == known {
-                break now;
+            let Reverse(cached_rank) = *self.classes[class].peek()?;
+            let (.., agent) = cached_rank;
+            let is_forbidden = self.rules.iter().any(|rule| rule.forbids(agent));
+            let current_rank = self.agent_rank(agent);
+            if self.eligible[agent] && !is_forbidden && current_rank == cached_rank {
+                break current_rank;
             }
             self.classes[class].pop();
-            if self.eligible[machine] && !is_forbidden {
-                self.classes[class].push(Reverse(now));
+            if self.eligible[agent] && !is_forbidden {
+                self.classes[class].push(Reverse(current_rank));
             }
         };
-        let (.., machine) = first;
-        let grouped = self.group_by.iter().map(|rule| rule.field.count(machine));
+        let (.., agent) = first;
+        let grouped = self.group_by.iter().map(|rule| rule.counts.count(agent));
         let spread = self.spread.iter();
-        let spread = spread.map(|(field, weight)| weight * i64::from(field.count(machine)));
-        Some((grouped.sum(), spread.sum::<i64>() - self.affinity[machine], first))
+        let spread = spread.map(|(counts, weight)| weight * i64::from(counts.count(agent)));
+        Some((grouped.sum(), spread.sum::<i64>() - self.affinity[agent], first))
     }
 
-    fn agent_rank(&self, machine: usize) -> AgentRank {
-        (self.on_agent.count(machine), Reverse(self.capacity[machine]), machine)
+    fn agent_rank(&self, agent: usize) -> AgentRank {
+        (self.per_agent.count(agent), Reverse(self.capacity[agent]), agent)
     }
 
     /// Records an instance on an agent, which then has `capacity` free capacity.
-    pub fn place(&mut self, machine: usize, capacity: u64) {
+    pub fn place(&mut self, agent: usize, capacity: u64) {
         for rule in &mut self.rules {
             match rule {
-                Rule::MaxPer(field, _) | Rule::Cluster(field) => field.add(machine),
+                Rule::MaxPer(counts, _) | Rule::Cluster(counts) => counts.add(agent),
             }
         }
         for rule in &mut self.group_by {
-            rule.field.add(machine);
+            rule.counts.add(agent);
         }
-        for (field, _) in &mut self.spread {
-            field.add(machine);
+        for (counts, _) in &mut self.spread {
+            counts.add(agent);
         }
-        self.on_agent.add(machine);
-        self.capacity[machine] = capacity.min(self.capacity[machine]);
+        self.per_agent.add(agent);
+        self.capacity[agent] = capacity.min(self.capacity[agent]);
     }
 
     /// Excludes an agent, for example because it has no room.
-    pub fn exclude(&mut self, machine: usize) {
-        self.eligible[machine] = false;
+    pub fn exclude(&mut self, agent: usize) {
+        self.eligible[agent] = false;
     }
 }
 
 impl Rule {
-    fn forbids(&self, machine: usize) -> bool {
+    fn forbids(&self, agent: usize) -> bool {
         match self {
-            Rule::MaxPer(field, most) => field.count(machine) >= *most,
-            Rule::Cluster(field) => !field.is_unused() && field.count(machine) == 0,
+            Rule::MaxPer(counts, limit) => counts.count(agent) >= *limit,
+            Rule::Cluster(counts) => !counts.is_unused() && counts.count(agent) == 0,
         }
     }
 }
 
 impl GroupBy {
     /// The highest count that a value may have and still receive an instance.
-    fn floor(&self) -> u32 {
-        self.field.fewest(self.least as usize)
+    fn max_allowed_count(&self) -> u32 {
+        self.counts.min_count(self.min_values as usize)
     }
 }
 
 /// Matches the whole attribute value. Validation has already rejected invalid patterns.
 fn matches(attribute: &str, pattern: &str) -> impl Fn(&AgentMetadata) -> bool + use<> {
     let (attribute, pattern) = (attribute.to_owned(), regex("", pattern));
-    move |machine| {
-        let value = machine.value(&attribute);
+    move |agent| {
+        let value = agent.value(&attribute);
         value.is_some_and(|value| pattern.as_ref().is_ok_and(|pattern| pattern.is_match(value)))
     }
 }

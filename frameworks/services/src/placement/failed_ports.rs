@@ -10,8 +10,8 @@ use proffer_proto::v1::{Offer, value};
 use crate::agent_metadata::PortAssignment;
 use crate::plan::Millis;
 
-/// How long a port is avoided after a failure.
-const AVOID_FOR: Millis = 10 * 60_000;
+/// The time for which a port is avoided after a failure.
+const AVOID_DURATION: Millis = 10 * 60_000;
 
 /// The maximum number of avoided ports on each agent.
 const PORTS_MAX: usize = 64;
@@ -28,15 +28,15 @@ impl FailedPorts {
         if ports.is_empty() {
             return;
         }
-        self.agents.retain(|_, known| {
-            known.retain(|(_, at)| now < at + AVOID_FOR);
-            !known.is_empty()
+        self.agents.retain(|_, failures| {
+            failures.retain(|(_, failed_at)| now < failed_at + AVOID_DURATION);
+            !failures.is_empty()
         });
-        let known = self.agents.entry(agent_id.to_owned()).or_default();
-        known.retain(|(number, _)| ports.iter().all(|port| port.port != *number));
-        known.extend(ports.iter().map(|port| (port.port, now)));
-        let surplus = known.len().saturating_sub(PORTS_MAX);
-        known.drain(..surplus);
+        let failures = self.agents.entry(agent_id.to_owned()).or_default();
+        failures.retain(|(number, _)| ports.iter().all(|port| port.port != *number));
+        failures.extend(ports.iter().map(|port| (port.port, now)));
+        let surplus = failures.len().saturating_sub(PORTS_MAX);
+        failures.drain(..surplus);
     }
 
     /// Returns true if no port is avoided.
@@ -48,11 +48,14 @@ impl FailedPorts {
     /// none of the fixed ports in `wanted`.
     pub fn without(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
-        let Some(known) = self.agents.get(&offer.agent_id.value) else {
+        let Some(failures) = self.agents.get(&offer.agent_id.value) else {
             return offer;
         };
-        let known = known.iter().rev().filter(|(_, at)| now < at + AVOID_FOR);
-        let known = known.map(|(port, _)| *port).filter(|port| !wanted.contains(port));
+        let failures = failures
+            .iter()
+            .rev()
+            .filter(|(_, failed_at)| now < failed_at + AVOID_DURATION);
+        let failures = failures.map(|(port, _)| *port).filter(|port| !wanted.contains(port));
         let mut ranges: Vec<&mut Vec<value::Range>> = offer
             .resources
             .iter_mut()
@@ -62,15 +65,15 @@ impl FailedPorts {
             .collect();
         let all = ranges.iter().flat_map(|ranges| ranges.iter());
         let all: u64 = all.map(|range| range.end.saturating_sub(range.begin) + 1).sum();
-        for port in known.take(usize::try_from(all / 2).unwrap_or(usize::MAX)) {
-            ranges.iter_mut().for_each(|ranges| cut(ranges, port.into()));
+        for port in failures.take(usize::try_from(all / 2).unwrap_or(usize::MAX)) {
+            ranges.iter_mut().for_each(|ranges| remove_port(ranges, port.into()));
         }
         offer
     }
 }
 
 /// Removes one port from the ranges.
-fn cut(ranges: &mut Vec<value::Range>, port: u64) {
+fn remove_port(ranges: &mut Vec<value::Range>, port: u64) {
     let Some(index) = ranges
         .iter()
         .position(|range| (range.begin..=range.end).contains(&port))
@@ -116,7 +119,7 @@ mod tests {
         let fixed = || TaskShape::default().fixed_port(31_000);
         assert_eq!(place(&failed, 5, fixed(), &[]), None);
         assert_eq!(place(&failed, 5, fixed(), &[31_000]), Some(vec![31_000]));
-        assert_eq!(place(&failed, AVOID_FOR + 5, any(), &[]), Some(vec![31_000]));
+        assert_eq!(place(&failed, AVOID_DURATION + 5, any(), &[]), Some(vec![31_000]));
         assert!(place(&failed, 5, TaskShape::default().any_ports(2), &[]).is_some());
     }
 }

@@ -16,16 +16,16 @@ const GROUPS_MAX: usize = 64;
 /// Offer constraints that match every agent whose attributes suit at least one service. Returns `None` if any agent
 /// may.
 pub fn constraints<'a>(role: &str, missing: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<OfferConstraints> {
-    let groups: Vec<Vec<_>> = missing.into_iter().map(of_service).collect();
-    let anywhere = groups.is_empty() || groups.len() > GROUPS_MAX || groups.iter().any(Vec::is_empty);
-    (!anywhere).then(|| offer_constraints::constraints([(role, groups)]))
+    let groups: Vec<Vec<_>> = missing.into_iter().map(service_constraints).collect();
+    let is_unconstrained = groups.is_empty() || groups.len() > GROUPS_MAX || groups.iter().any(Vec::is_empty);
+    (!is_unconstrained).then(|| offer_constraints::constraints([(role, groups)]))
 }
 
-fn of_service(spec: &ServiceSpec) -> Vec<AttributeConstraint> {
-    spec.constraints.iter().filter_map(of_constraint).collect()
+fn service_constraints(spec: &ServiceSpec) -> Vec<AttributeConstraint> {
+    spec.constraints.iter().filter_map(to_attribute_constraint).collect()
 }
 
-fn of_constraint(constraint: &Constraint) -> Option<AttributeConstraint> {
+fn to_attribute_constraint(constraint: &Constraint) -> Option<AttributeConstraint> {
     let attribute = match constraint.attribute.as_str() {
         "@agent" => return None,
         "hostname" | "@hostname" => Attribute::hostname(),
@@ -49,8 +49,8 @@ pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> 
     let mut shapes: Vec<(Shape, u32)> = Vec::new();
     for (spec, count) in missing {
         let shape = shape(spec);
-        match shapes.iter_mut().find(|(known, _)| *known == shape) {
-            Some((_, known)) => *known = known.saturating_add(count),
+        match shapes.iter_mut().find(|(existing, _)| *existing == shape) {
+            Some((_, existing)) => *existing = existing.saturating_add(count),
             None => shapes.push((shape, count)),
         }
         if shapes.len() > SHAPES_MAX {
@@ -68,12 +68,13 @@ pub(crate) fn demand_by_role<'a>(
 ) -> Vec<Request> {
     let mut all = Vec::new();
     for (role, specs) in missing {
-        let own = demand(specs);
-        if own.is_empty() || all.len() + own.len() > SHAPES_MAX {
+        let requests = demand(specs);
+        if requests.is_empty() || all.len() + requests.len() > SHAPES_MAX {
             return Vec::new();
         }
         all.extend(
-            own.into_iter()
+            requests
+                .into_iter()
                 .map(|request| offer_constraints::demand_for(role, request)),
         );
     }

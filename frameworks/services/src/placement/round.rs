@@ -14,13 +14,13 @@ pub struct InstancePlacement {
     pub index: u32,
     /// The offers and resources that it uses.
     pub placement: Placement,
-    pub machine: AgentMetadata,
+    pub agent: AgentMetadata,
 }
 
 /// Places instances on the remaining resources of a set of offers, service by service.
 #[derive(Debug)]
 pub struct PlacementRound {
-    machines: Vec<AgentMetadata>,
+    agents: Vec<AgentMetadata>,
     /// The set-valued attributes of each agent, which [`AgentMetadata`] omits.
     sets: Vec<Vec<Attribute>>,
     matchers: Vec<Matcher>,
@@ -40,63 +40,63 @@ impl PlacementRound {
             grouped[index].push(offer);
         }
         Self {
-            machines: grouped
+            agents: grouped
                 .iter()
                 .map(|offers| AgentMetadata::from_offer(offers[0]))
                 .collect(),
-            sets: grouped.iter().map(|offers| sets(offers[0])).collect(),
-            capacity: grouped.iter().map(|offers| cpus(offers)).collect(),
+            sets: grouped.iter().map(|offers| set_attributes(offers[0])).collect(),
+            capacity: grouped.iter().map(|offers| offered_millicores(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
         }
     }
 
-    /// Places as many instances of a service as fit. `here` has the agents of its other instances. `neighbours` returns
+    /// Places as many instances of a service as fit. `placed` has the agents of its other instances. `has_instance_on` returns
     /// true if the named service has an instance on an agent.
     pub fn decide<'a>(
         &mut self,
         spec: &ServiceSpec,
         shape: &TaskShape,
         indices: impl IntoIterator<Item = u32>,
-        here: impl IntoIterator<Item = &'a AgentMetadata>,
-        neighbours: impl Fn(&str, &AgentMetadata) -> bool,
+        placed: impl IntoIterator<Item = &'a AgentMetadata>,
+        has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Vec<InstancePlacement> {
-        let mut chooser = AgentSelector::new(spec, &self.machines, self.capacity.clone(), here, neighbours);
-        for (machine, sets) in self.sets.iter().enumerate() {
+        let mut selector = AgentSelector::new(spec, &self.agents, self.capacity.clone(), placed, has_instance_on);
+        for (agent, sets) in self.sets.iter().enumerate() {
             if missing_network(spec, sets).is_some() {
-                chooser.exclude(machine);
+                selector.exclude(agent);
             }
         }
-        let taken = (spec.cpus * 1000.0).round() as u64;
+        let millicores = (spec.cpus * 1000.0).round() as u64;
         let mut decisions = Vec::new();
         for index in indices {
-            let placed = loop {
-                let Some(machine) = chooser.best() else { break None };
-                match self.matchers[machine].place(shape) {
-                    Some(placement) => break Some((machine, placement)),
+            let found = loop {
+                let Some(agent) = selector.best() else { break None };
+                match self.matchers[agent].place(shape) {
+                    Some(placement) => break Some((agent, placement)),
                     // All instances have the same shape, so no other one fits there either.
-                    None => chooser.exclude(machine),
+                    None => selector.exclude(agent),
                 }
             };
-            let Some((machine, placement)) = placed else { break };
-            self.capacity[machine] = self.capacity[machine].saturating_sub(taken);
-            chooser.place(machine, self.capacity[machine]);
+            let Some((agent, placement)) = found else { break };
+            self.capacity[agent] = self.capacity[agent].saturating_sub(millicores);
+            selector.place(agent, self.capacity[agent]);
             decisions.push(InstancePlacement {
                 index,
                 placement,
-                machine: self.machines[machine].clone(),
+                agent: self.agents[agent].clone(),
             });
         }
         decisions
     }
 }
 
-fn sets(offer: &Offer) -> Vec<Attribute> {
+fn set_attributes(offer: &Offer) -> Vec<Attribute> {
     let sets = offer.attributes.iter().filter(|attribute| attribute.set.is_some());
     sets.cloned().collect()
 }
 
 /// The offered millicores.
-fn cpus(offers: &[&Offer]) -> u64 {
+fn offered_millicores(offers: &[&Offer]) -> u64 {
     let resources = offers.iter().flat_map(|offer| &offer.resources);
     let cpus = resources.filter(|resource| resource.name == "cpus");
     let cpus = cpus.filter_map(|resource| resource.scalar.as_ref());

@@ -16,7 +16,7 @@ use crate::spec::{Mode, ServiceSpec, VolumeSpec};
 use super::AgentMetadata;
 
 /// The masters' precision. A smaller difference counts as zero.
-const LEAST_GROWTH_MIB: f64 = 0.001;
+const GROWTH_MIB_MIN: f64 = 0.001;
 
 /// The placement of an instance with persistent volumes.
 #[derive(Clone, Debug)]
@@ -40,9 +40,14 @@ pub fn shape_with(shape: &TaskShape, volumes_mib: f64) -> TaskShape {
 
 /// Removes reserved disk, which is never used for new volumes, from the offers.
 pub fn without_reserved_disk(offers: &[&Offer]) -> Vec<Offer> {
-    let plain = |resource: &Resource| resource.name != "disk" || resource.reservations.is_empty();
+    let is_usable = |resource: &Resource| resource.name != "disk" || resource.reservations.is_empty();
     let stripped = offers.iter().map(|offer| Offer {
-        resources: offer.resources.iter().filter(|one| plain(one)).cloned().collect(),
+        resources: offer
+            .resources
+            .iter()
+            .filter(|resource| is_usable(resource))
+            .cloned()
+            .collect(),
         ..(*offer).clone()
     });
     stripped.collect()
@@ -71,39 +76,42 @@ pub fn place_with_volumes(
     volume_set.role = Some(role.to_owned());
     // The agent's host name or attributes may have changed.
     volume_set.machine = AgentMetadata::from_offer(offers[0]);
-    let (mut taken, mut growing) = (Vec::new(), Vec::new());
+    let (mut task_volumes, mut growing) = (Vec::new(), Vec::new());
     let mut missing: Vec<(&VolumeSpec, PersistentVolume)> = Vec::new();
-    for (number, (wanted, size)) in persistent(spec).enumerate() {
-        let known = volume_set.volumes.iter_mut().find(|known| known.path == wanted.path);
-        match known.map(|known| (offered(offers, &known.id), known)) {
-            Some((Some(volume), known)) => {
-                let more = size - mebibytes(volume);
-                if more < LEAST_GROWTH_MIB {
-                    taken.push(mounted(volume.clone(), wanted));
+    for (number, (volume_spec, size)) in persistent_volumes(spec).enumerate() {
+        let stored = volume_set
+            .volumes
+            .iter_mut()
+            .find(|stored| stored.path == volume_spec.path);
+        match stored.map(|stored| (find_offered_volume(offers, &stored.id), stored)) {
+            Some((Some(volume), stored)) => {
+                let growth_mib = size - mebibytes(volume);
+                if growth_mib < GROWTH_MIB_MIN {
+                    task_volumes.push(with_mount(volume.clone(), volume_spec));
                 } else {
-                    known.size = size;
-                    growing.push((wanted, volume.clone(), more));
+                    stored.size = size;
+                    growing.push((volume_spec, volume.clone(), growth_mib));
                 }
             }
             // The volume exists, but is in use or not offered yet.
             Some(_) if volume_set.made => return None,
-            Some((None, known)) => missing.push((wanted, known.clone())),
+            Some((None, stored)) => missing.push((volume_spec, stored.clone())),
             None => {
                 let id = format!("{instance}.{}.{number}", volume_set.id);
-                let path = wanted.path.clone();
-                missing.push((wanted, PersistentVolume { id, path, size }));
+                let path = volume_spec.path.clone();
+                missing.push((volume_spec, PersistentVolume { id, path, size }));
             }
         }
     }
     let volumes_mib = missing.iter().map(|(_, volume)| volume.size).sum::<f64>();
-    let volumes_mib = volumes_mib + growing.iter().map(|(_, _, more)| more).sum::<f64>();
+    let volumes_mib = volumes_mib + growing.iter().map(|(_, _, growth_mib)| growth_mib).sum::<f64>();
     let stripped = without_reserved_disk(offers);
     let shape = shape_with(shape, volumes_mib);
     let mut placement = Matcher::new(&stripped).place(&shape)?;
     let mut operations = Vec::new();
-    for (wanted, volume, more) in growing {
-        let space = space(&mut placement.resources, more, role)?;
-        let addition = whole(&space)?;
+    for (volume_spec, volume, growth_mib) in growing {
+        let space = take_reserved_disk(&mut placement.resources, growth_mib, role)?;
+        let addition = merge(&space)?;
         let grown = Resource {
             scalar: Some(proffer_proto::v1::value::Scalar {
                 value: mebibytes(&volume) + mebibytes(&addition),
@@ -112,20 +120,20 @@ pub fn place_with_volumes(
         };
         operations.push(operations::reserve(space));
         operations.push(operations::grow(volume, addition));
-        taken.push(mounted(grown, wanted));
+        task_volumes.push(with_mount(grown, volume_spec));
     }
-    for (wanted, volume) in missing {
-        let space = space(&mut placement.resources, volume.size, role)?;
-        let whole = whole(&space)?;
-        let made = operations::volume(whole, &volume.id, &wanted.path);
+    for (volume_spec, volume) in missing {
+        let space = take_reserved_disk(&mut placement.resources, volume.size, role)?;
+        let whole = merge(&space)?;
+        let created = operations::volume(whole, &volume.id, &volume_spec.path);
         operations.push(operations::reserve(space));
-        operations.push(operations::create(vec![made.clone()]));
-        taken.push(mounted(made, wanted));
-        if volume_set.volumes.iter().all(|known| known.id != volume.id) {
+        operations.push(operations::create(vec![created.clone()]));
+        task_volumes.push(with_mount(created, volume_spec));
+        if volume_set.volumes.iter().all(|stored| stored.id != volume.id) {
             volume_set.volumes.push(volume);
         }
     }
-    placement.resources.extend(taken);
+    placement.resources.extend(task_volumes);
     placement.offer_ids = ids(offers);
     Some(VolumePlacement {
         volume_set,
@@ -136,12 +144,15 @@ pub fn place_with_volumes(
 
 /// The operations that destroy and unreserve the offered volumes of a set.
 pub fn destroy_operations(offers: &[&Offer], volume_set: &VolumeSet) -> Vec<Operation> {
-    let volumes = volume_set.volumes.iter().filter_map(|known| offered(offers, &known.id));
+    let volumes = volume_set
+        .volumes
+        .iter()
+        .filter_map(|stored| find_offered_volume(offers, &stored.id));
     let operations = volumes.flat_map(|volume| {
         let mut space = volume.clone();
         space.disk = None;
-        let is_ours = |resource: &Resource| resource.reservations.len() == 1;
-        let unreserve = is_ours(&space).then(|| operations::unreserve(vec![space]));
+        let has_single_reservation = |resource: &Resource| resource.reservations.len() == 1;
+        let unreserve = has_single_reservation(&space).then(|| operations::unreserve(vec![space]));
         [Some(operations::destroy(vec![volume.clone()])), unreserve]
             .into_iter()
             .flatten()
@@ -155,30 +166,30 @@ pub fn ids(offers: &[&Offer]) -> Vec<OfferId> {
 }
 
 /// The persistent volumes of a specification with their sizes in MiB.
-fn persistent(spec: &ServiceSpec) -> impl Iterator<Item = (&VolumeSpec, f64)> {
+fn persistent_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&VolumeSpec, f64)> {
     spec.volumes
         .iter()
         .filter_map(|volume| Some((volume, volume.persistent_mib()?)))
 }
 
-fn offered<'a>(offers: &[&'a Offer], id: &str) -> Option<&'a Resource> {
+fn find_offered_volume<'a>(offers: &[&'a Offer], id: &str) -> Option<&'a Resource> {
     let mut resources = offers.iter().flat_map(|offer| &offer.resources);
     resources.find(|resource| operations::volume_id(resource) == Some(id))
 }
 
 /// Applies the specified mount path and mode to a volume.
-fn mounted(mut volume: Resource, wanted: &VolumeSpec) -> Resource {
+fn with_mount(mut volume: Resource, volume_spec: &VolumeSpec) -> Resource {
     if let Some(mount) = volume.disk.as_mut().and_then(|disk| disk.volume.as_mut()) {
-        mount.container_path.clone_from(&wanted.path);
+        mount.container_path.clone_from(&volume_spec.path);
     }
-    match wanted.mode {
+    match volume_spec.mode {
         Mode::Ro => operations::read_only(volume),
         Mode::Rw => volume,
     }
 }
 
 /// Takes `amount_mib` of disk from `resources`, and returns it as reserved for the role.
-fn space(resources: &mut Vec<Resource>, amount_mib: f64, role: &str) -> Option<Vec<Resource>> {
+fn take_reserved_disk(resources: &mut Vec<Resource>, amount_mib: f64, role: &str) -> Option<Vec<Resource>> {
     let pieces = operations::carve(resources, "disk", amount_mib)?;
     Some(
         pieces
@@ -193,7 +204,7 @@ fn mebibytes(resource: &Resource) -> f64 {
 }
 
 /// Merges pieces of the same resource.
-fn whole(pieces: &[Resource]) -> Option<Resource> {
+fn merge(pieces: &[Resource]) -> Option<Resource> {
     let mut whole = pieces.first()?.clone();
     let value = pieces.iter().map(mebibytes).sum();
     whole.scalar = Some(proffer_proto::v1::value::Scalar { value });
@@ -233,8 +244,8 @@ mod tests {
         place_with_volumes(&[&offer], spec, &shape, &instance, volume_set, ROLE)
     }
 
-    fn volumes(residence: &VolumePlacement) -> Vec<Resource> {
-        let resources = residence.placement.resources.iter();
+    fn volumes(placement: &VolumePlacement) -> Vec<Resource> {
+        let resources = placement.placement.resources.iter();
         let volumes = resources.filter(|resource| operations::volume_id(resource).is_some());
         volumes.cloned().collect()
     }
@@ -242,7 +253,7 @@ mod tests {
     #[test]
     fn volumes_grow_if_there_is_capacity_and_never_shrink() {
         let first = placed(&spec(64.0), None, &[]).unwrap();
-        let made = volumes(&first);
+        let created = volumes(&first);
         assert_eq!((first.operations.len(), mebibytes(&made[0])), (2, 64.0));
         let volume_set = VolumeSet {
             made: true,

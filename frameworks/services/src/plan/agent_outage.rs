@@ -6,10 +6,10 @@
 //! of an outage:
 //!
 //! ```text
-//!           most are silent                   most have returned                 SETTLE later
+//!           most are silent                   most have returned                 10 s later  
 //!  (none) -----------------> holding        ------------------> settling       -------------> (none)
 //!                                 |
-//!                                 | HOLD later, if some agent could take replacements
+//!                                 | 30 s later, if some agent could take replacements
 //!                                 v
 //!                             replaces
 //! ```
@@ -21,17 +21,17 @@ use serde::Serialize;
 
 use super::Millis;
 
-/// How long replacements wait during an outage if another agent could take them.
-pub const HOLD: Millis = 30_000;
+/// The time for which replacements wait during an outage if another agent could take them.
+pub const REPLACEMENT_HOLD: Millis = 30_000;
 
-/// How long to wait for the remaining agents after most have returned.
-pub const SETTLE: Millis = 10_000;
+/// The time to wait for the remaining agents after most have returned.
+pub const SETTLE_DURATION: Millis = 10_000;
 
-/// How long an unreachable agent counts towards an outage after its instances were abandoned.
+/// The time for which an unreachable agent counts towards an outage after its instances were abandoned.
 const OUTAGE_WINDOW: Millis = 30_000;
 
-/// How long after its return an agent is used only as a last resort.
-const SUSPECT_FOR: Millis = 30_000;
+/// The time after its return for which an agent is used only as a last resort.
+const SUSPECT_DURATION: Millis = 30_000;
 
 /// The liveness of the agents that have instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,22 +81,22 @@ impl UnresponsiveAgents {
 /// Tracks unresponsive agents and detects outages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OutageDetector {
-    heard: AgentLiveness,
+    liveness: AgentLiveness,
     /// Agents that the masters have marked unreachable, and since when.
     unreachable: BTreeMap<String, Millis>,
     /// Agents that have recently returned, and when.
     returned: BTreeMap<String, Millis>,
     outage: Option<Outage>,
     /// Since when some agent could take replacements during the outage.
-    replaceable: Option<Millis>,
+    replaceable_since: Option<Millis>,
     /// When the outage ends, once most agents have returned.
-    settles: Option<Millis>,
-    known: Arc<UnresponsiveAgents>,
+    settles_at: Option<Millis>,
+    unresponsive: Arc<UnresponsiveAgents>,
 }
 
 impl OutageDetector {
-    pub(super) fn known(&self) -> &Arc<UnresponsiveAgents> {
-        &self.known
+    pub(super) fn unresponsive(&self) -> &Arc<UnresponsiveAgents> {
+        &self.unresponsive
     }
 
     pub(super) fn outage(&self) -> Option<&Outage> {
@@ -105,102 +105,108 @@ impl OutageDetector {
 
     /// Returns true if new instances should prefer other agents.
     pub(super) fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
-        let silent = self.known.silent.contains_key(agent_id) || self.heard.away.contains(agent_id);
-        let until = self.returned.get(agent_id).map(|since| since + SUSPECT_FOR);
+        let silent = self.unresponsive.silent.contains_key(agent_id) || self.liveness.away.contains(agent_id);
+        let until = self.returned.get(agent_id).map(|since| since + SUSPECT_DURATION);
         silent || until.is_some_and(|until| now < until)
     }
 
     /// Records the result of the latest liveness poll.
-    pub(super) fn hear(&mut self, now: Millis, heard: AgentLiveness) {
-        let again = self.heard.away.difference(&heard.away);
-        self.returned.retain(|_, since| now < *since + SUSPECT_FOR);
-        self.returned.extend(again.map(|agent| (agent.clone(), now)));
-        self.unreachable.retain(|agent, _| heard.away.contains(agent));
-        self.heard = heard;
+    pub(super) fn record_liveness(&mut self, now: Millis, liveness: AgentLiveness) {
+        let reconnected = self.liveness.away.difference(&liveness.away);
+        self.returned.retain(|_, since| now < *since + SUSPECT_DURATION);
+        self.returned.extend(reconnected.map(|agent| (agent.clone(), now)));
+        self.unreachable.retain(|agent, _| liveness.away.contains(agent));
+        self.liveness = liveness;
     }
 
     /// Records that the masters marked an agent unreachable. Returns true if that is new.
     pub(super) fn mark_unreachable(&mut self, now: Millis, agent_id: &str) -> bool {
-        let known = self.unreachable.insert(agent_id.to_owned(), now).is_some();
-        !known && !self.heard.away.contains(agent_id)
+        let was_marked = self.unreachable.insert(agent_id.to_owned(), now).is_some();
+        !was_marked && !self.liveness.away.contains(agent_id)
     }
 
     /// Records a sign of life from a task on an agent. Returns true if the agent was unreachable.
-    pub(super) fn returns(&mut self, now: Millis, agent_id: &str) -> bool {
-        let returns = self.unreachable.remove(agent_id).is_some();
-        if returns {
+    pub(super) fn mark_reachable(&mut self, now: Millis, agent_id: &str) -> bool {
+        let was_unreachable = self.unreachable.remove(agent_id).is_some();
+        if was_unreachable {
             self.returned.insert(agent_id.to_owned(), now);
-            self.heard.away.remove(agent_id);
-            self.heard.silent.remove(agent_id);
+            self.liveness.away.remove(agent_id);
+            self.liveness.silent.remove(agent_id);
         }
-        returns
+        was_unreachable
     }
 
     /// Excludes a stall of the scheduler from the outage timers.
     pub(super) fn postpone(&mut self, gap: Millis) {
-        for time in [&mut self.replaceable, &mut self.settles].into_iter().flatten() {
+        for time in [&mut self.replaceable_since, &mut self.settles_at]
+            .into_iter()
+            .flatten()
+        {
             *time += gap;
         }
     }
 
     /// The time of the next timer.
     pub(super) fn wake_at(&self) -> Option<Millis> {
-        self.settles
+        self.settles_at
     }
 
     /// Re-evaluates the outage, given the agents that have instances. Returns true if the conclusions changed.
     pub(super) fn evaluate(&mut self, now: Millis, with_instances: &BTreeSet<&str>) -> bool {
-        let lately = |since: &Millis| now < since + OUTAGE_WINDOW;
+        let is_recent = |since: &Millis| now < since + OUTAGE_WINDOW;
         let lost = self.unreachable.iter();
-        let lost = lost.filter(|(agent, since)| with_instances.contains(agent.as_str()) || lately(since));
-        let away = self.heard.away.iter().map(String::as_str);
+        let lost = lost.filter(|(agent, since)| with_instances.contains(agent.as_str()) || is_recent(since));
+        let away = self.liveness.away.iter().map(String::as_str);
         let away: BTreeSet<&str> = away
             .filter(|agent| with_instances.contains(agent))
             .chain(lost.map(|(agent, _)| agent.as_str()))
             .collect();
         let agents = away.union(with_instances).count();
         // A single missing agent is an ordinary failure, unless it is the only agent.
-        let enough = away.len() > 1 || self.heard.away.len() == 1 && !self.heard.any;
-        let most = enough && 2 * away.len() > agents;
+        let is_significant = away.len() > 1 || self.liveness.away.len() == 1 && !self.liveness.any;
+        let is_majority = is_significant && 2 * away.len() > agents;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        if most {
+        if is_majority {
             let since_ms = self.outage.as_ref().map_or(now, |outage| outage.since_ms);
             self.outage = Some(Outage {
                 since_ms,
                 silent: count(away.len()),
                 agents: count(agents),
             });
-            self.settles = None;
+            self.settles_at = None;
             // Without a liveness poll, `any` being false does not prove that there is no other agent.
-            let nobody = !self.heard.any && !self.heard.away.is_empty();
-            self.replaceable = (!nobody).then(|| self.replaceable.unwrap_or(now));
+            let no_agent_left = !self.liveness.any && !self.liveness.away.is_empty();
+            self.replaceable_since = (!no_agent_left).then(|| self.replaceable_since.unwrap_or(now));
         } else if let Some(outage) = &mut self.outage {
             (outage.silent, outage.agents) = (count(away.len()), count(agents));
-            let settles = *self.settles.get_or_insert(now + SETTLE);
-            if away.is_empty() || now >= settles {
-                (self.outage, self.settles, self.replaceable) = (None, None, None);
+            let settles_at = *self.settles_at.get_or_insert(now + SETTLE_DURATION);
+            if away.is_empty() || now >= settles_at {
+                (self.outage, self.settles_at, self.replaceable_since) = (None, None, None);
             }
         }
-        let hold = self.outage.as_ref().map(|_| match (self.settles, self.replaceable) {
-            (Some(settles), _) => settles,
-            (None, Some(since)) => since + HOLD,
-            (None, None) => Millis::MAX,
-        });
-        let since = |agent: &String| self.known.silent.get(agent).copied().unwrap_or(now);
-        let known = UnresponsiveAgents {
+        let hold = self
+            .outage
+            .as_ref()
+            .map(|_| match (self.settles_at, self.replaceable_since) {
+                (Some(settles_at), _) => settles_at,
+                (None, Some(since)) => since + REPLACEMENT_HOLD,
+                (None, None) => Millis::MAX,
+            });
+        let since = |agent: &String| self.unresponsive.silent.get(agent).copied().unwrap_or(now);
+        let unresponsive = UnresponsiveAgents {
             silent: self
-                .heard
+                .liveness
                 .silent
                 .iter()
                 .map(|agent| (agent.clone(), since(agent)))
                 .collect(),
-            answering: self.heard.answering.clone(),
+            answering: self.liveness.answering.clone(),
             hold,
             outage: self.outage.is_some(),
         };
-        let changed = known != *self.known;
+        let changed = unresponsive != *self.unresponsive;
         if changed {
-            self.known = Arc::new(known);
+            self.unresponsive = Arc::new(unresponsive);
         }
         changed
     }

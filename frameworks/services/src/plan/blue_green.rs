@@ -1,7 +1,7 @@
 //! Instance index ranges for blue-green deployments.
 //!
 //! Indices normally start at 0. In a blue-green update the serving version uses one side and the next version the
-//! other, and they swap at the switch. The sides start at 0 and at [`SIDE`]. The serving side is stored with the
+//! other, and they swap at the switch. The sides start at 0 and at [`SECOND_SIDE_START`]. The serving side is stored with the
 //! service's versions before any task is killed, so that a restarted scheduler does not treat the new side as surplus.
 
 use std::ops::Range;
@@ -11,7 +11,7 @@ use crate::spec::INSTANCES_MAX;
 use super::Millis;
 
 /// The first index of the second side. It is above every index of the first, including the extra ones of an update.
-pub const SIDE: u32 = 2 * INSTANCES_MAX + 1;
+pub const SECOND_SIDE_START: u32 = 2 * INSTANCES_MAX + 1;
 
 /// The blue-green state of a service.
 #[derive(Clone, Debug, Default)]
@@ -59,17 +59,17 @@ impl BlueGreen {
 
     /// The offset of an index within its side.
     pub(super) fn number(index: u32) -> u32 {
-        index % SIDE
+        index % SECOND_SIDE_START
     }
 
     /// Returns true if the index is on the serving side.
     pub(super) fn serves(&self, index: u32) -> bool {
-        index / SIDE == self.base / SIDE
+        index / SECOND_SIDE_START == self.base / SECOND_SIDE_START
     }
 
     /// The first index of the side that does not serve.
     pub(super) fn other(&self) -> u32 {
-        if self.base == 0 { SIDE } else { 0 }
+        if self.base == 0 { SECOND_SIDE_START } else { 0 }
     }
 
     /// The index ranges for `wanted` instances, plus `extra` on the serving side.
@@ -123,12 +123,12 @@ impl BlueGreen {
     }
 
     /// Returns true if the index is on the old side, and that may still run.
-    pub(super) fn retires(&self, index: u32) -> bool {
+    pub(super) fn is_retiring(&self, index: u32) -> bool {
         self.retiring.is_some() && !self.serves(index)
     }
 
     /// Returns true, once, when the old side's time has expired.
-    pub(super) fn retired(&mut self, now: Millis) -> bool {
+    pub(super) fn take_expired_retirement(&mut self, now: Millis) -> bool {
         self.retiring.take_if(|until| *until <= now).is_some()
     }
 }

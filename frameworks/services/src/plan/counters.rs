@@ -12,7 +12,7 @@ pub(super) struct SlotCounters {
     /// Missing instances, by due time.
     pub(super) missing: BTreeSet<(Millis, u32)>,
     /// The subset of `missing` for which offers have not been requested.
-    pub(super) unasked: BTreeSet<(Millis, u32)>,
+    pub(super) unrequested: BTreeSet<(Millis, u32)>,
     /// The next timer of each slot: abandonment on an unresponsive agent, or expiry of failures.
     pub(super) timers: BTreeSet<(Millis, u32)>,
     pub(super) alive: u32,
@@ -24,9 +24,9 @@ pub(super) struct SlotCounters {
     /// The `current` instances, by the time at which they became ready.
     pub(super) ready_since: BTreeSet<(Millis, u32)>,
     /// The `current` instances that have a desired index.
-    pub(super) renewed: u32,
+    pub(super) updated: u32,
     /// Outdated instances that are not reconciled yet.
-    pub(super) outdated_unknown: u32,
+    pub(super) outdated_unreconciled: u32,
     pub(super) outdated_ready: BTreeSet<u32>,
     pub(super) outdated_unready: BTreeSet<u32>,
 }
@@ -42,7 +42,7 @@ pub(super) struct SlotSummary {
     pub(super) serving: bool,
     pub(super) current: bool,
     pub(super) ready_since: Option<Millis>,
-    pub(super) renewed: bool,
+    pub(super) updated: bool,
     pub(super) outdated: bool,
 }
 
@@ -58,7 +58,7 @@ impl SlotCounters {
             return;
         }
         if old.missing != new.missing {
-            for set in [&mut self.missing, &mut self.unasked] {
+            for set in [&mut self.missing, &mut self.unrequested] {
                 old.missing.map(|due| set.remove(&(due, index)));
                 new.missing.map(|due| set.insert((due, index)));
             }
@@ -71,9 +71,9 @@ impl SlotCounters {
         self.ready = self.ready + u32::from(new.ready) - u32::from(old.ready);
         self.serving = self.serving + u32::from(new.serving) - u32::from(old.serving);
         self.current = self.current + u32::from(new.current) - u32::from(old.current);
-        self.renewed = self.renewed + u32::from(new.renewed) - u32::from(old.renewed);
-        let unknown = |standing: &SlotSummary| u32::from(standing.outdated && !standing.known);
-        self.outdated_unknown = self.outdated_unknown + unknown(&new) - unknown(&old);
+        self.updated = self.updated + u32::from(new.updated) - u32::from(old.updated);
+        let unknown = |summary: &SlotSummary| u32::from(summary.outdated && !summary.known);
+        self.outdated_unreconciled = self.outdated_unreconciled + unknown(&new) - unknown(&old);
         self.outdated_ready.remove(&index);
         self.outdated_unready.remove(&index);
         if new.outdated && new.ready {

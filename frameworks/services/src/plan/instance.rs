@@ -114,14 +114,14 @@ impl Launch {
 
     /// The ids of all its tasks, the main task first.
     pub fn task_ids(&self) -> impl Iterator<Item = String> + '_ {
-        let sidecars = self.sidecars.iter().map(|beside| beside.task_id(&self.task_id));
+        let sidecars = self.sidecars.iter().map(|sidecar| sidecar.task_id(&self.task_id));
         std::iter::once(self.task_id.clone()).chain(sidecars)
     }
 
     /// The sidecar that a task id belongs to.
     pub fn sidecar(&self, task_id: &str) -> Option<&LaunchedSidecar> {
         let name = task_id.strip_prefix(&self.task_id)?.strip_prefix('.')?;
-        self.sidecars.iter().find(|beside| beside.name == name)
+        self.sidecars.iter().find(|sidecar| sidecar.name == name)
     }
 
     /// Its agent, if known.

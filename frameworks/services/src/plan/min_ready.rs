@@ -10,7 +10,7 @@ use super::{Millis, millis};
 /// The state of the observation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MinReady {
-    /// How long an instance has to stay ready.
+    /// The time for which an instance has to stay ready.
     pub duration: Millis,
     /// The end of the scheduler's last outage. Earlier time does not count, since a crash in it may not have been reported yet.
     resumed_at: Millis,
@@ -53,7 +53,7 @@ impl MinReady {
     }
 
     /// Records that an instance ended by itself after it had been ready.
-    pub(super) fn crashed(&mut self) {
+    pub(super) fn record_crash(&mut self) {
         self.has_crashed = true;
     }
 

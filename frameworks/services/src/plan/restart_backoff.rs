@@ -7,7 +7,7 @@ use crate::spec::Backoff;
 use super::Millis;
 
 /// The number of consecutive failures that counts as a crash loop.
-pub const CRASH_LOOP: u32 = 5;
+pub const CRASH_LOOP_FAILURES: u32 = 5;
 
 /// The window in which restarts after a stable run are counted.
 pub const RESTART_WINDOW: Millis = 10 * 60_000;

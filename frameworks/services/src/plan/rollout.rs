@@ -18,8 +18,8 @@
 //! fails if they exit or lose readiness more often than allowed, and more often than the old version does. Otherwise
 //! the other instances follow.
 //!
-//! During the update, up to *extra* additional instances may run. They use indices above the desired ones, so an index
-//! never has two tasks. A ready instance is killed only if at least *least* remain.
+//! During the update, up to `max_surge` additional instances may run. They use indices above the desired ones, so an
+//! index never has two tasks. A ready instance is killed only if at least `min_available` remain.
 
 use crate::spec::ServiceSpec;
 
@@ -140,7 +140,7 @@ pub struct InstanceCounts {
     /// The desired number of instances.
     pub wanted: u32,
     /// Ready new instances with a desired index.
-    pub renewed: u32,
+    pub updated: u32,
     /// Ready new instances with any index.
     pub ready: u32,
     /// Old instances that are not being killed.
@@ -155,7 +155,7 @@ pub struct InstanceCounts {
 
 impl InstanceCounts {
     fn is_done(&self) -> bool {
-        self.renewed == self.wanted && self.outdated == 0
+        self.updated == self.wanted && self.outdated == 0
     }
 }
 
@@ -197,13 +197,13 @@ impl Rollout {
 
     /// Records that an instance of the new version ended by itself. During the observation the update fails if the instance had been
     /// ready or is in a crash loop, unless a canary decides that.
-    pub(super) fn crashed(&mut self, has_been_ready: bool, is_crash_looping: bool) {
-        let decides = self.is_observing() && self.is_rolling() && self.watched().is_none();
+    pub(super) fn record_crash(&mut self, has_been_ready: bool, is_crash_looping: bool) {
+        let is_decisive = self.is_observing() && self.is_rolling() && self.pending_canary().is_none();
         let Some(min_ready) = &mut self.min_ready else { return };
         if has_been_ready {
-            min_ready.crashed();
+            min_ready.record_crash();
         }
-        if decides && (has_been_ready || is_crash_looping) {
+        if is_decisive && (has_been_ready || is_crash_looping) {
             let seconds = min_ready.duration as f64 / 1_000.0;
             self.failure = Some(format!("did not stay ready for {seconds} s (`min_ready_seconds`)"));
         }
@@ -211,10 +211,10 @@ impl Rollout {
 
     /// Excludes an outage of the scheduler, which lasted for `gap` until now, from the timeouts.
     pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
-        let mut lost = gap;
+        let mut delay = gap;
         if let Some(min_ready) = &mut self.min_ready {
             if min_ready.until().is_some() {
-                lost += min_ready.duration;
+                delay += min_ready.duration;
             }
             min_ready.resume(now);
         }
@@ -222,12 +222,12 @@ impl Rollout {
             *since += gap;
         }
         if let RolloutState::Rolling { deadline, .. } = &mut self.state {
-            *deadline = deadline.saturating_add(lost);
+            *deadline = deadline.saturating_add(delay);
         }
     }
 
     /// The canary, until it has passed.
-    pub fn watched(&self) -> Option<&Canary> {
+    pub fn pending_canary(&self) -> Option<&Canary> {
         self.canary.as_ref().filter(|canary| !canary.passed)
     }
 
@@ -239,7 +239,7 @@ impl Rollout {
     }
 
     /// Records an exit or readiness loss of an old instance.
-    pub fn older_failed(&mut self) {
+    pub fn record_old_failure(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.older_failures = canary.older_failures.saturating_add(1);
         }
@@ -253,7 +253,7 @@ impl Rollout {
     }
 
     /// Evaluates the canary, and returns the reason if it has failed.
-    fn watch(&mut self, now: Millis, progress_timeout: Millis, count: InstanceCounts) -> Option<String> {
+    fn evaluate_canary(&mut self, now: Millis, progress_timeout: Millis, count: InstanceCounts) -> Option<String> {
         let canary = self.canary.as_mut().filter(|canary| !canary.passed)?;
         if canary.has_failed() {
             return Some(format!(
@@ -282,12 +282,12 @@ impl Rollout {
         let failure = self.failure.take();
         let failure = failure.map(|failure| format!("version {} {failure}", count.version));
         if self.is_rolling()
-            && let Some(reason) = failure.or_else(|| self.watch(now, progress_timeout, count))
+            && let Some(reason) = failure.or_else(|| self.evaluate_canary(now, progress_timeout, count))
         {
             self.state = RolloutState::Stuck { reason };
             return true;
         }
-        if count.is_done() && self.watched().is_none() && !self.is_observing() {
+        if count.is_done() && self.pending_canary().is_none() && !self.is_observing() {
             let done = self.state == RolloutState::Done;
             (self.state, self.min_ready) = (RolloutState::Done, None);
             return !done;
@@ -310,7 +310,7 @@ impl Rollout {
         let old = match count.outdated_ready {
             0 => String::new(),
             1 => "; 1 old instance still serves".to_owned(),
-            several => format!("; {several} old instances still serve"),
+            count_ready => format!("; {count_ready} old instances still serve"),
         };
         let reason = format!(
             "{} of {} instances of version {} are ready, with no progress for {} s{old}",

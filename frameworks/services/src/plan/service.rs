@@ -11,7 +11,7 @@ use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
 use super::agent_outage::UnresponsiveAgents;
-use super::blue_green::{BlueGreen, IndexRanges, SIDE};
+use super::blue_green::{BlueGreen, IndexRanges, SECOND_SIDE_START};
 use super::counters::{SlotCounters, SlotSummary};
 use super::min_ready::MinReady;
 use super::rollout::{Canary, Rollout, RolloutState, UpdateBounds};
@@ -84,7 +84,7 @@ impl Service {
     /// The indices that may be launched now, including the surge of an update.
     pub(super) fn indices(&self) -> IndexRanges {
         let extra = self.extra();
-        let watched = self.rollout.watched();
+        let watched = self.rollout.pending_canary();
         let begun = watched.map_or(extra, |canary| extra.min(canary.instances));
         self.sides.ranges(self.wanted(), begun)
     }
@@ -137,7 +137,7 @@ impl Service {
 
     /// Returns true if two indices are on the same blue-green side.
     pub fn same_side(one: u32, other: u32) -> bool {
-        one / SIDE == other / SIDE
+        one / SECOND_SIDE_START == other / SECOND_SIDE_START
     }
 
     /// The allowed surge on the serving side.
@@ -155,7 +155,7 @@ impl Service {
     /// Surge instances are needed until every desired index has a ready instance.
     fn extra_is_needed(&self) -> bool {
         let wanted = self.sides.ranges(self.wanted(), 0);
-        self.counters.renewed < self.wanted()
+        self.counters.updated < self.wanted()
             && self
                 .slots
                 .keys()
@@ -171,7 +171,7 @@ impl Service {
     /// The number of outdated instances that are not being killed.
     pub fn outdated(&self) -> u32 {
         let outdated = self.counters.outdated_ready.len() + self.counters.outdated_unready.len();
-        u32::try_from(outdated).unwrap_or(u32::MAX) + self.counters.outdated_unknown
+        u32::try_from(outdated).unwrap_or(u32::MAX) + self.counters.outdated_unreconciled
     }
 
     /// The instances that may be launched now.
@@ -182,7 +182,12 @@ impl Service {
 
     /// The time of the next timer.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
-        let due = self.counters.unasked.range((now + 1, 0)..).next().map(|(due, _)| *due);
+        let due = self
+            .counters
+            .unrequested
+            .range((now + 1, 0)..)
+            .next()
+            .map(|(due, _)| *due);
         let timer = self.counters.timers.first().map(|(at, _)| *at);
         let times = [due, timer, self.rollout.deadline(now), self.sides.retires_at()];
         times.into_iter().flatten().filter(|time| *time > now).min()
@@ -190,18 +195,18 @@ impl Service {
 
     /// Marks the missing instances as having requested offers. Returns true if any had not.
     pub(super) fn request_offers(&mut self, now: Millis) -> bool {
-        let later = self.counters.unasked.split_off(&(now + 1, 0));
-        let asked = std::mem::replace(&mut self.counters.unasked, later);
+        let later = self.counters.unrequested.split_off(&(now + 1, 0));
+        let asked = std::mem::replace(&mut self.counters.unrequested, later);
         !asked.is_empty()
     }
 
     /// Applies a new specification.
     pub(super) fn put(&mut self, now: Millis, put: DesiredService) {
-        let renewed = self.instance_version != put.instance_version;
+        let updated = self.instance_version != put.instance_version;
         let progress_timeout = progress_timeout(&put.spec);
         let min_ready = min_ready(&put);
         let is_untried = self.rollout.state == RolloutState::Done && !put.is_stable;
-        if renewed || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
+        if updated || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
             self.rollout = Rollout::begin(now, progress_timeout, put.reverts);
         } else if let RolloutState::Stuck { .. } = self.rollout.state {
             // The change may have fixed the cause, so retry.
@@ -215,7 +220,7 @@ impl Service {
         self.sides.put(put.base);
         for slot in self.slots.values_mut() {
             slot.retry(now);
-            if renewed {
+            if updated {
                 slot.recent_restarts.clear();
             }
         }
@@ -333,22 +338,22 @@ impl Service {
             let heard = slot.hear(update);
             observation.ends = heard.ends;
             let Some(update) = heard.update else { return observation };
-            (observation.over, observation.runs) = (update.is_over(), update.state == ObservedState::Running);
-            observation.restarts = update.is_over() && !slot.killing;
+            (observation.over, observation.runs) = (update.is_terminal(), update.state == ObservedState::Running);
+            observation.restarts = update.is_terminal() && !slot.killing;
             self.restarts += u64::from(observation.restarts);
             let ended = update.state == ObservedState::Ended && !slot.killing;
             // An unreachable agent does not count against the version.
             let away = update.state == ObservedState::Unreachable;
-            let (ending, version) = (slot.is_ending(), slot.version());
+            let (ending, version) = (slot.is_terminating(), slot.version());
             slot.observed(now, update, &self.spec.backoff, jitter);
             let unready = was_ready && !observation.over && !away && !ending && !slot.is_ready();
             match version == Some(self.instance_version) {
                 _ if !ended && !unready => {}
                 true => self.rollout.failed(),
-                false => self.rollout.older_failed(),
+                false => self.rollout.record_old_failure(),
             }
             if ended && version == Some(self.instance_version) {
-                self.rollout.crashed(slot.has_been_ready, slot.is_crash_looping());
+                self.rollout.record_crash(slot.has_been_ready, slot.is_crash_looping());
             }
             self.count(index);
         }
@@ -364,7 +369,7 @@ impl Service {
     }
 
     /// Reconciles all slots, and returns the abandoned tasks.
-    pub(super) fn converge_all(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
+    pub(super) fn reconcile_all_slots(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
         let ranges = self.indices();
         self.ranges = ranges.clone();
         for index in ranges.iter() {
@@ -376,14 +381,14 @@ impl Service {
         let indices: Vec<u32> = self.slots.keys().copied().collect();
         indices
             .into_iter()
-            .filter_map(|index| self.converge(now, index, effects))
+            .filter_map(|index| self.reconcile_slot(now, index, effects))
             .collect()
     }
 
     /// Reconciles the slots whose timers have expired.
-    pub(super) fn converge_due(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
-        if self.sides.retired(now) {
-            return self.converge_all(now, effects);
+    pub(super) fn reconcile_due_slots(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
+        if self.sides.take_expired_retirement(now) {
+            return self.reconcile_all_slots(now, effects);
         }
         let due: Vec<u32> = self
             .counters
@@ -392,12 +397,17 @@ impl Service {
             .map(|(_, index)| *index)
             .collect();
         due.into_iter()
-            .filter_map(|index| self.converge(now, index, effects))
+            .filter_map(|index| self.reconcile_slot(now, index, effects))
             .collect()
     }
 
     /// Reconciles one slot, and returns its task if that is abandoned.
-    pub(super) fn converge(&mut self, now: Millis, index: u32, effects: &mut Vec<Effect>) -> Option<AbandonedTask> {
+    pub(super) fn reconcile_slot(
+        &mut self,
+        now: Millis,
+        index: u32,
+        effects: &mut Vec<Effect>,
+    ) -> Option<AbandonedTask> {
         let (wanted, surplus) = (self.is_wanted(index), !self.allowed_indices().contains(index));
         let unneeded = !self.indices().contains(index);
         let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
@@ -406,15 +416,15 @@ impl Service {
         let is_away = matches!(slot.phase, Phase::Unreachable { .. });
         let waited = is_away && surplus || abandon_at.is_some_and(|time| time <= now);
         let abandoned = if waited { slot.abandon(now) } else { None };
-        if surplus && !self.sides.retires(index) {
+        if surplus && !self.sides.is_retiring(index) {
             slot.kill(&self.spec, effects);
         }
-        let is_over = unneeded && slot.task.is_none();
+        let is_terminal = unneeded && slot.task.is_none();
         if abandoned.is_some() && wanted {
             self.restarts += 1;
             effects.push(self.restarted());
         }
-        if is_over {
+        if is_terminal {
             self.slots.remove(&index);
         }
         self.count(index);
@@ -464,14 +474,14 @@ impl Service {
                 _ => None,
             },
             timer: timers.into_iter().flatten().min(),
-            alive: slot.task.is_some() && !slot.is_ending(),
+            alive: slot.task.is_some() && !slot.is_terminating(),
             known: slot.known,
             ready,
             serving: reached && !is_silent,
             current: ready && current,
             ready_since: slot.ready_since.filter(|_| ready && current),
-            renewed: ready && current && self.sides.serves(index) && self.is_wanted(index),
-            outdated: slot.task.is_some() && !current && !slot.is_ending(),
+            updated: ready && current && self.sides.serves(index) && self.is_wanted(index),
+            outdated: slot.task.is_some() && !current && !slot.is_terminating(),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::spec::{Backoff, ServiceSpec};
 
 use proffer_sdk::restart_backoff::Jitter;
 
-use super::restart_backoff::{self, CRASH_LOOP, RECENT_RESTARTS_MAX, RESTART_WINDOW};
+use super::restart_backoff::{self, CRASH_LOOP_FAILURES, RECENT_RESTARTS_MAX, RESTART_WINDOW};
 use super::task_group::{GroupUpdate, TaskGroup};
 use super::{CheckResults, Effect, Launch, Millis, ObservedState, TaskUpdate, millis};
 
@@ -122,7 +122,7 @@ impl Slot {
     }
 
     /// Returns true if its task is being killed, on request or because a required sidecar terminated.
-    pub fn is_ending(&self) -> bool {
+    pub fn is_terminating(&self) -> bool {
         self.killing || self.members.is_broken()
     }
 
@@ -136,7 +136,7 @@ impl Slot {
 
     /// Returns true if its task is running and passes its checks.
     pub fn is_ready(&self) -> bool {
-        let runs = matches!(self.phase, Phase::Running { .. }) && !self.is_ending();
+        let runs = matches!(self.phase, Phase::Running { .. }) && !self.is_terminating();
         runs && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
@@ -147,16 +147,16 @@ impl Slot {
             Phase::Unreachable { running_since, .. } => running_since.is_some(),
             Phase::Missing { .. } | Phase::Starting => false,
         };
-        ran && !self.is_ending() && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
+        ran && !self.is_terminating() && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
     pub(super) fn agent_id(&self) -> Option<&str> {
         self.task.as_ref().and_then(Launch::agent_id)
     }
 
-    /// Returns true after [`CRASH_LOOP`] consecutive failures.
+    /// Returns true after [`CRASH_LOOP_FAILURES`] consecutive failures.
     pub fn is_crash_looping(&self) -> bool {
-        self.failures >= CRASH_LOOP
+        self.failures >= CRASH_LOOP_FAILURES
     }
 
     /// When a crash loop is over, if its task keeps running.
@@ -218,7 +218,9 @@ impl Slot {
         if !members.is_broken() {
             // If it returns, do not wait for optional sidecars that have terminated.
             let main = &launch.task_id;
-            launch.sidecars.retain(|beside| !members.is_over(&beside.task_id(main)));
+            launch
+                .sidecars
+                .retain(|beside| !members.is_terminal(&beside.task_id(main)));
         }
         Some(AbandonedTask {
             launch,
@@ -265,7 +267,7 @@ impl Slot {
                 running_since: Some(since),
             },
             (ObservedState::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
-            (ObservedState::Ended | ObservedState::Vanished, _) => {
+            (ObservedState::Ended | ObservedState::Lost, _) => {
                 let wait = self.ended(now, state, backoff, jitter);
                 self.last_end = Some(update.message);
                 self.last_end_at = Some(now);
@@ -293,12 +295,8 @@ impl Slot {
             }
             self.recent_restarts.push_back(now);
         }
-        if self.killing || stable || (state == ObservedState::Vanished && ran_since.is_some()) {
-            self.failures = if state == ObservedState::Vanished {
-                self.failures
-            } else {
-                0
-            };
+        if self.killing || stable || (state == ObservedState::Lost && ran_since.is_some()) {
+            self.failures = if state == ObservedState::Lost { self.failures } else { 0 };
             return 0;
         }
         if state == ObservedState::Ended {

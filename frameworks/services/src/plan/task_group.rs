@@ -47,18 +47,18 @@ impl TaskGroup {
         }
         let sidecar = launch.sidecar(&update.task_id);
         let before = self.reported.insert(update.task_id.clone(), update.state);
-        let returns = before.is_some_and(ObservedState::is_over) && !update.is_over();
+        let returns = before.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
         let mut ends = Vec::new();
         if self.is_broken() && returns {
             ends.push(update.task_id.clone());
         }
-        if !self.is_broken() && update.is_over() && sidecar.is_none_or(|beside| !beside.optional) {
+        if !self.is_broken() && update.is_terminal() && sidecar.is_none_or(|beside| !beside.optional) {
             let message = match sidecar {
                 Some(beside) => format!("sidecar {} terminated: {}", beside.name, update.message),
                 None => update.message.clone(),
             };
             self.broken = Some((update.state, message));
-            ends.extend(launch.task_ids().filter(|task_id| !self.is_over(task_id)));
+            ends.extend(launch.task_ids().filter(|task_id| !self.is_terminal(task_id)));
         }
         GroupUpdate {
             update: Some(self.instance_update(launch, update)),
@@ -69,7 +69,7 @@ impl TaskGroup {
     /// Converts one task's update into an update of the instance.
     fn instance_update(&self, launch: &Launch, update: TaskUpdate) -> TaskUpdate {
         let (state, message) = match &self.broken {
-            Some((state, message)) if launch.task_ids().all(|task_id| self.is_over(&task_id)) => {
+            Some((state, message)) if launch.task_ids().all(|task_id| self.is_terminal(&task_id)) => {
                 (*state, message.clone())
             }
             _ => (self.state(launch), String::new()),
@@ -91,7 +91,7 @@ impl TaskGroup {
 
     /// The state of an instance that still has a live task.
     fn state(&self, launch: &Launch) -> ObservedState {
-        let left: Vec<String> = launch.task_ids().filter(|task_id| !self.is_over(task_id)).collect();
+        let left: Vec<String> = launch.task_ids().filter(|task_id| !self.is_terminal(task_id)).collect();
         if left
             .iter()
             .any(|task_id| self.reported(task_id) == Some(ObservedState::Unreachable))
@@ -107,8 +107,8 @@ impl TaskGroup {
     }
 
     /// Returns true if the task has terminated.
-    pub(super) fn is_over(&self, task_id: &str) -> bool {
-        self.reported(task_id).is_some_and(ObservedState::is_over)
+    pub(super) fn is_terminal(&self, task_id: &str) -> bool {
+        self.reported(task_id).is_some_and(ObservedState::is_terminal)
     }
 }
 
@@ -188,7 +188,7 @@ mod tests {
             ("", Running),
             ("tail", Running),
             ("tail", Ended),
-            ("push", Vanished),
+            ("push", Lost),
             ("", Ended),
         ];
         assert_eq!(
@@ -199,11 +199,11 @@ mod tests {
                 is(Ended, "sidecar tail terminated: m"),
             ]
         );
-        let reported = [("", Vanished), ("tail", Ended), ("push", Ended)];
+        let reported = [("", Lost), ("tail", Ended), ("push", Ended)];
         let expected = [
             is(Starting, "web.0.a.tail web.0.a.push"),
             is(Running, ""),
-            is(Vanished, "m"),
+            is(Lost, "m"),
         ];
         assert_eq!(heard(&reported), expected);
     }
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn a_task_that_returns_to_a_failed_group_is_killed() {
         use ObservedState::*;
-        let reported = [("tail", Vanished), ("", Ended), ("tail", Running)];
+        let reported = [("tail", Lost), ("", Ended), ("tail", Running)];
         let last = heard(&reported).pop().unwrap();
         assert_eq!(last, (Running, "web.0.a.tail".to_owned()));
     }

@@ -72,7 +72,7 @@ fn parse(line: &str) -> (Millis, Input) {
                 "running" => ObservedState::Running,
                 "unreachable" => ObservedState::Unreachable,
                 "ended" => ObservedState::Ended,
-                "vanished" => ObservedState::Vanished,
+                "vanished" => ObservedState::Lost,
                 other => panic!("no such state: {other}"),
             };
             Input::Task(news(words[2], state))

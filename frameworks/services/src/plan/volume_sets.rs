@@ -191,14 +191,14 @@ impl VolumeSets {
         for id in forgotten {
             self.destroyed(&id, effects);
         }
-        let is_over = |volume_set: &&VolumeSet| {
+        let is_terminal = |volume_set: &&VolumeSet| {
             let service = services.get(&volume_set.instance.service);
-            service.is_some_and(|service| is_over(now, service, volume_set))
+            service.is_some_and(|service| is_terminal(now, service, volume_set))
         };
         let over = self
             .known
             .values()
-            .filter(is_over)
+            .filter(is_terminal)
             .map(|volume_set| volume_set.instance.clone());
         let over: Vec<InstanceId> = over.collect();
         for instance in over {
@@ -218,7 +218,7 @@ impl VolumeSets {
     }
 }
 
-fn is_over(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
+fn is_terminal(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
     let index = volume_set.instance.index;
     let surplus = !service.is_wanted(index) && !service.slots.contains_key(&index);
     let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;

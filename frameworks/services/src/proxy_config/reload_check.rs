@@ -39,7 +39,7 @@ impl Workers {
     }
 
     /// Waits for a worker that is not in `before`. Returns false on timeout.
-    pub async fn renewed(&self, before: &BTreeSet<u32>, timeout: Duration) -> bool {
+    pub async fn updated(&self, before: &BTreeSet<u32>, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         loop {
             // A restarting proxy briefly has no workers.
@@ -85,11 +85,11 @@ mod tests {
             .enable_all()
             .build()
             .unwrap();
-        assert!(!runtime.block_on(workers.renewed(&before, INTERVAL)));
+        assert!(!runtime.block_on(workers.updated(&before, INTERVAL)));
         let pid = rustix::process::Pid::from_child(&parent);
         rustix::process::kill_process(pid, rustix::process::Signal::USR1).unwrap();
         std::io::BufRead::read_line(&mut said, &mut line).unwrap();
-        assert!(runtime.block_on(workers.renewed(&before, Duration::from_secs(20))));
+        assert!(runtime.block_on(workers.updated(&before, Duration::from_secs(20))));
         for child in workers.now().unwrap() {
             let child = rustix::process::Pid::from_raw(child.cast_signed()).unwrap();
             rustix::process::kill_process(child, rustix::process::Signal::KILL).unwrap();

@@ -270,7 +270,7 @@ impl Renderer {
         let before = self.workers.as_ref().and_then(Workers::now);
         self.output.reload().await?;
         if let (Some(workers), Some(before)) = (&self.workers, before)
-            && !workers.renewed(&before, RELOAD_TIMEOUT).await
+            && !workers.updated(&before, RELOAD_TIMEOUT).await
         {
             return Err(RenderError::NoNewWorkers(workers.pid_file().to_owned()));
         }

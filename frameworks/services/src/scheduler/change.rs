@@ -78,11 +78,11 @@ impl Services {
             return;
         };
         let before = versions.base;
-        let renewed = Versions { base, ..versions };
-        match self.store.save_service(&renewed).await {
+        let updated = Versions { base, ..versions };
+        match self.store.save_service(&updated).await {
             Ok(()) => {
                 tracing::info!(service = id, "switched traffic to the new version");
-                self.versions.insert(id.clone(), renewed);
+                self.versions.insert(id.clone(), updated);
                 self.step(context, Input::Switched { service: id, base });
             }
             Err(error) if self.is_overtaken(context, &error) => {}
@@ -117,9 +117,9 @@ impl Services {
         }
         let previous = versions.history.last().map(|past| past.instance_version);
         let deploys = !versions.is_stable() || previous != Some(versions.current.instance_version);
-        let renewed = versions.settled();
-        match self.store.save_service(&renewed).await {
-            Ok(()) => *versions = renewed,
+        let updated = versions.settled();
+        match self.store.save_service(&updated).await {
+            Ok(()) => *versions = updated,
             Err(error) => tracing::warn!(
                 service = id,
                 error = &error as &dyn std::error::Error,

@@ -128,7 +128,7 @@ impl Services {
         let service = self.plan.services().get(&instance.service);
         let slot = service.and_then(|service| service.slots.get(&instance.index));
         let launch = slot
-            .filter(|slot| !slot.is_ending())
+            .filter(|slot| !slot.is_terminating())
             .and_then(|slot| slot.task.as_ref());
         if let Some(launch) = launch.filter(|launch| launch.task_id == main)
             && let Some(agent_id) = launch.agent_id()

@@ -15,7 +15,7 @@ pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
     TaskUpdate {
         state: match is_draining(&status) {
             // A kill for a drain is not the task's fault.
-            true if status.state() == TaskState::TaskKilled => ObservedState::Vanished,
+            true if status.state() == TaskState::TaskKilled => ObservedState::Lost,
             _ => observed(status.state()),
         },
         message: match observed(status.state()) {
@@ -65,7 +65,7 @@ fn observed(state: TaskState) -> ObservedState {
         TaskUnreachable => ObservedState::Unreachable,
         TaskFinished | TaskFailed | TaskKilled | TaskError => ObservedState::Ended,
         // `TASK_UNKNOWN` means that the master does not know the agent, so no further update will come.
-        TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => ObservedState::Vanished,
+        TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => ObservedState::Lost,
     }
 }
 

@@ -80,7 +80,7 @@ impl Bench {
     }
 
     /// Reports the agents that the masters see as disconnected, and those that also fail probes.
-    fn hear(&mut self, away: &[u32], silent: &[u32], any: bool) {
+    fn record_liveness(&mut self, away: &[u32], silent: &[u32], any: bool) {
         let name = |agent: &u32| format!("a{agent}");
         self.step(Input::AgentLiveness(AgentLiveness {
             away: away.iter().map(name).collect(),
@@ -118,7 +118,7 @@ const AT_ONCE: Partition = Partition::Replace {
 fn endpoints_are_kept_when_all_agents_disconnect() {
     let mut bench = Bench::new(4, AT_ONCE);
     let all = || (vec![0, 1, 2, 3], vec![]);
-    bench.hear(&[0, 1, 2, 3], &[0, 1, 2, 3], false);
+    bench.record_liveness(&[0, 1, 2, 3], &[0, 1, 2, 3], false);
     assert_eq!(
         bench.plan.outage().map(|outage| (outage.silent, outage.agents)),
         Some((4, 4))
@@ -131,17 +131,17 @@ fn endpoints_are_kept_when_all_agents_disconnect() {
     bench.pass(3_600_000);
     assert_eq!(bench.stands(), all());
     // The first agent to reconnect does not get the instances of the others.
-    bench.hear(&[0, 1, 3], &[0, 1, 3], true);
+    bench.record_liveness(&[0, 1, 3], &[0, 1, 3], true);
     bench.tell(2, "t", 2, ObservedState::Running, CheckResults::default());
     bench.pass(5_000);
     assert_eq!(bench.stands(), all());
     for agent in [0, 1] {
         bench.tell(agent, "t", agent, ObservedState::Running, CheckResults::default());
     }
-    bench.hear(&[3], &[3], true);
+    bench.record_liveness(&[3], &[3], true);
     assert_eq!(bench.stands(), all());
     // The last agent does not reconnect, and its instance is replaced after a delay.
-    bench.pass(SETTLE - 1);
+    bench.pass(SETTLE_DURATION - 1);
     assert_eq!(bench.stands().1, [0; 0]);
     bench.pass(1);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![3]));
@@ -151,37 +151,37 @@ fn endpoints_are_kept_when_all_agents_disconnect() {
 #[test]
 fn a_dead_majority_is_replaced_after_a_delay() {
     let mut bench = Bench::new(3, AT_ONCE);
-    bench.hear(&[0, 1], &[0, 1], true);
+    bench.record_liveness(&[0, 1], &[0, 1], true);
     bench.tell(0, "t", 0, ObservedState::Unreachable, CheckResults::default());
     bench.tell(1, "t", 1, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
-    assert_eq!(bench.plan.wake_at(bench.now), Some(HOLD));
-    bench.pass(HOLD);
+    assert_eq!(bench.plan.wake_at(bench.now), Some(REPLACEMENT_HOLD));
+    bench.pass(REPLACEMENT_HOLD);
     assert_eq!(bench.stands(), (vec![2], vec![0, 1]));
 }
 
 #[test]
 fn a_single_unresponsive_agent_is_excluded_and_then_replaced() {
     let mut bench = Bench::new(3, AT_ONCE);
-    bench.hear(&[1], &[], true);
+    bench.record_liveness(&[1], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]), "it answers");
-    bench.hear(&[1], &[1], true);
+    bench.record_liveness(&[1], &[1], true);
     assert_eq!(bench.stands(), (vec![0, 2], vec![]));
     assert!(bench.plan.is_suspect(bench.now, "a1") && !bench.plan.is_suspect(bench.now, "a0"));
     bench.tell(1, "t", 1, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0, 2], vec![1]));
     // It reconnects before replacement, and regains its state without new check results.
     bench.tell(1, "t", 1, ObservedState::Running, CheckResults::default());
-    bench.hear(&[], &[], true);
+    bench.record_liveness(&[], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
     assert!(bench.plan.is_suspect(bench.now, "a1"), "it was silent a moment ago");
-    assert!(!bench.plan.is_suspect(bench.now + SUSPECT_FOR, "a1"));
+    assert!(!bench.plan.is_suspect(bench.now + SUSPECT_DURATION, "a1"));
 }
 
 #[test]
 fn the_only_agent_of_a_cluster_is_waited_for() {
     let mut bench = Bench::new(1, AT_ONCE);
-    bench.hear(&[0], &[0], false);
+    bench.record_liveness(&[0], &[0], false);
     bench.tell(0, "t", 0, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0], vec![]));
     bench.tell(0, "t", 0, ObservedState::Running, CheckResults::default());
@@ -192,10 +192,10 @@ fn the_only_agent_of_a_cluster_is_waited_for() {
 fn an_unconfirmed_launch_on_an_unresponsive_agent_is_abandoned() {
     for (partition, missing) in [(AT_ONCE, vec![1]), (Partition::Keep, vec![])] {
         let mut bench = Bench::new(3, partition);
-        bench.tell(1, "t", 1, ObservedState::Vanished, CheckResults::default());
+        bench.tell(1, "t", 1, ObservedState::Lost, CheckResults::default());
         bench.launch(1, "u", 2);
         assert_eq!(bench.stands().1, [0; 0]);
-        bench.hear(&[2], &[2], true);
+        bench.record_liveness(&[2], &[2], true);
         assert_eq!(bench.stands(), (vec![0], missing));
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::plan::{
     CheckResults, DesiredService, Effect, Input, InstanceId, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
 };
-use crate::plan::{SIDE, Service};
+use crate::plan::{SECOND_SIDE_START, Service};
 use crate::spec::{Backoff, CanaryPolicy, CanarySize, Operator, Strategy as Order, UpdatePolicy};
 
 mod min_ready;
@@ -350,7 +350,7 @@ impl World {
     }
 
     /// Returns true if a task belongs to a version that used to serve.
-    fn retires(&self, task_id: &str) -> bool {
+    fn is_retiring(&self, task_id: &str) -> bool {
         let index = InstanceId::from_task_id(task_id).unwrap().index;
         !Service::same_side(index, self.base) && self.tasks[task_id].0 != self.version
     }
@@ -410,7 +410,7 @@ impl World {
         let aside = self.spec.update.strategy == Order::BlueGreen;
         let most = self.spec.instances + if aside { self.spec.instances } else { bounds.extra };
         // A retired version may stay for the configured time, with more instances than are now desired.
-        if !self.tasks.keys().any(|id| self.retires(id)) {
+        if !self.tasks.keys().any(|id| self.is_retiring(id)) {
             assert!(live <= most as usize, "{live} of {most}");
         }
     }
@@ -584,7 +584,7 @@ fn blue_green_switches_all_instances_at_once() {
         assert_eq!(world.versions(), [new; 3]);
         assert_eq!(world.plan.services()["web"].rollout.state, RolloutState::Done);
     }
-    assert_eq!(world.base, SIDE);
+    assert_eq!(world.base, SECOND_SIDE_START);
 
     // A version that never becomes ready never serves.
     let good = world.version;

@@ -6,14 +6,14 @@ use crate::plan::{Effect, Millis};
 
 impl Service {
     /// Advances the update, killing outdated instances as allowed. Returns true if the index ranges changed.
-    pub(in crate::plan) fn roll(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
+    pub(in crate::plan) fn advance_rollout(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
         if self.removed {
             return false;
         }
         let ready_since = self.counters.ready_since.first().zip(self.counters.ready_since.last());
         let count = InstanceCounts {
             wanted: self.wanted(),
-            renewed: self.counters.renewed,
+            updated: self.counters.updated,
             ready: self.counters.current,
             outdated: self.outdated(),
             outdated_ready: u32::try_from(self.counters.outdated_ready.len()).unwrap_or(u32::MAX),
@@ -95,10 +95,10 @@ impl Service {
 
     /// Returns true if another instance may get the new version. A canary limits this until it has passed.
     fn canary_allows_more(&self) -> bool {
-        let renewed = self.slots.len() - self.outdated() as usize;
+        let updated = self.slots.len() - self.outdated() as usize;
         self.rollout
-            .watched()
-            .is_none_or(|canary| renewed < canary.instances as usize)
+            .pending_canary()
+            .is_none_or(|canary| updated < canary.instances as usize)
     }
 
     /// Advances a blue-green update: kills leftovers on the new side, and switches when all new instances are ready.

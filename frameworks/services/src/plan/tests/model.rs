@@ -180,7 +180,7 @@ impl World {
             self.step(Input::Launched(vec![launch]));
             for task_id in task_ids {
                 if self.away.contains(&agent) {
-                    self.updates.push_back((task_id, ObservedState::Vanished));
+                    self.updates.push_back((task_id, ObservedState::Lost));
                     continue;
                 }
                 let task = Task {
@@ -255,7 +255,7 @@ impl World {
                     self.updates.push_back((task_id, ObservedState::Ended));
                 }
                 Some(_) => {}
-                None => self.updates.push_back((task_id, ObservedState::Vanished)),
+                None => self.updates.push_back((task_id, ObservedState::Lost)),
             }
         }
     }
@@ -282,7 +282,7 @@ impl World {
                 Some(task) if task.alive && self.away.contains(&task.agent) => ObservedState::Unreachable,
                 Some(task) if task.alive => ObservedState::Running,
                 Some(_) => ObservedState::Ended,
-                None => ObservedState::Vanished,
+                None => ObservedState::Lost,
             };
             self.updates.push_back((task_id, state));
         }

@@ -43,12 +43,12 @@ impl Replicated {
                 lost += 1;
             }
         }
-        let is_over = |key: &&str| match (key.strip_prefix(TASK), key.strip_prefix(RESTARTS)) {
+        let is_terminal = |key: &&str| match (key.strip_prefix(TASK), key.strip_prefix(RESTARTS)) {
             (Some(task), _) => !self.written.live.contains(task),
             (_, Some(service)) => !known.services.contains_key(service),
             _ => key.starts_with(SERVICE) && !self.written.services.contains_key(*key),
         };
-        for key in stored.keys().filter(is_over) {
+        for key in stored.keys().filter(is_terminal) {
             if key.starts_with(SERVICE) {
                 self.state.delete(key).await.map_err(failed("delete", key))?;
                 lost += 1;
