@@ -60,7 +60,7 @@ pub enum Stop {
     /// The tasks keep running, and the next agent process recovers them.
     LeaveTasks,
     /// The tasks are killed and the agent leaves the cluster.
-    EndTasks,
+    KillTasks,
 }
 
 /// A fatal error of the agent.
@@ -88,7 +88,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The configured resources are less than running tasks use.
-    #[error("resources: {0}")]
+    #[error("the configured resources are insufficient: {0}")]
     Resources(capacity::InsufficientResources),
     /// The journal failed while running.
     #[error("the journal failed; tasks keep running and are recovered when the agent restarts")]
@@ -108,9 +108,9 @@ pub fn main_with(args: Args) -> ExitCode {
             .thread_stack_size(512 << 10)
             .enable_all()
             .build()
-            .map_err(system("start the runtime"))?;
+            .map_err(system_error("start the runtime"))?;
         let outcome = runtime.block_on(async {
-            let stop = signals(stop_tasks).map_err(system("install signal handlers"))?;
+            let stop = handle_signals(stop_tasks).map_err(system_error("install signal handlers"))?;
             run(config, stop).await
         });
         runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -118,7 +118,7 @@ pub fn main_with(args: Args) -> ExitCode {
     });
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error),
+        Err(error) => report_failure(&error),
     }
 }
 
@@ -128,10 +128,10 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         tracing::info!(name, value, "setting");
     }
     let layout = Layout::new(&config.work_dir);
-    let (tickets, durable) = mpsc::unbounded_channel();
-    let (checkpoint, saved) = Checkpoint::open(&layout, tickets)?;
+    let (commit_sender, commits) = mpsc::unbounded_channel();
+    let (checkpoint, saved) = Checkpoint::open(&layout, commit_sender)?;
     let access_file = layout.access();
-    let access = Access::open(access_file.clone()).map_err(system(format!("read {}", access_file.display())))?;
+    let access = Access::open(access_file.clone()).map_err(system_error(format!("read {}", access_file.display())))?;
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
     let (containerizer, notes) = Containerizer::open(containerizer::Config {
         runtime_dir: config.runtime_dir.clone(),
@@ -149,7 +149,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         }
     }
     let disk = Disk::open(&layout.sandboxes(), layout.images(), config.disk);
-    let disk = disk.map_err(system(format!(
+    let disk = disk.map_err(system_error(format!(
         "set up --disk-isolation in {}",
         layout.work_dir().display()
     )))?;
@@ -158,7 +158,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         false => tracing::warn!(isolator = "disk", text = disk.note(), "isolation is not enforced"),
     }
     let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
-    let persistent = persistent.map_err(system(format!(
+    let persistent = persistent.map_err(system_error(format!(
         "set up persistent volumes in {}",
         layout.work_dir().display()
     )))?;
@@ -167,12 +167,15 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         address: config.listen,
         source,
     })?;
-    let address = listener.local_addr().map_err(system("read the listening address"))?;
+    let address = listener
+        .local_addr()
+        .map_err(system_error("read the listening address"))?;
 
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system("read the boot id"))?;
+    let boot_id =
+        std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
     let layers = layout.layers();
     let settings = config.images.settings(&layers, &config.fetch, boot_id.trim());
-    let images = Images::open(&layers, settings).map_err(system(format!("open {}", layers.display())))?;
+    let images = Images::open(&layers, settings).map_err(system_error(format!("open {}", layers.display())))?;
 
     let config = Arc::new(config);
     let cluster = saved.agent.cluster.clone();
@@ -185,22 +188,26 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         ),
         address,
     ));
-    let (mut core, mut first) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
-    let kept = images
+    let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
+    let images_in_use = images
         .recover(&core.containers_alive())
-        .map_err(system("recover the images in use"))?;
-    for (container, digest) in kept {
-        core.step(Clock::start().now(), Input::Prepared(container, digest), &mut first);
+        .map_err(system_error("recover the images in use"))?;
+    for (container, digest) in images_in_use {
+        core.step(
+            Clock::start().now(),
+            Input::Prepared(container, digest),
+            &mut initial_effects,
+        );
     }
-    let parallel = std::thread::available_parallelism().map_or(2, usize::from);
-    let fetched = layout.fetched();
-    let fetcher = Fetcher::open(config.fetch.settings(fetched.clone()));
+    let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
+    let fetch_cache = layout.fetched();
+    let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
     let is_private = config.policy.hidden_sandboxes.is_some();
     file_modes::correct(&layout, &config.runtime_dir, &core.containers_alive(), is_private);
     warn_of_inaccessible_directories(&layout);
     let socket = executor_socket(&layout);
     let endpoint = Endpoint {
-        address: reachable(address).to_string(),
+        address: connectable_address(address).to_string(),
         socket: socket
             .as_ref()
             .map(|_| layout.executors_socket())
@@ -215,19 +222,20 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         disk,
         persistent,
         networks,
-        start_permits: Arc::new(Semaphore::new((parallel * 2).max(4))),
-        fetcher: fetcher.map_err(system(format!("open {}", fetched.display())))?,
+        start_permits: Arc::new(Semaphore::new((cpu_count * 2).max(4))),
+        fetcher: fetcher.map_err(system_error(format!("open {}", fetch_cache.display())))?,
         images,
         launches: LaunchMetrics::default(),
         cancellations: Mutex::default(),
         pod_lock: Mutex::default(),
     });
-    let stopping = Arc::clone(&launcher);
+    let shutdown_launcher = Arc::clone(&launcher);
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
     let driver = Driver::new(core, Arc::clone(&launcher), checkpoint, events.clone(), Clock::start());
 
     let token_file = &launcher.config.token_file;
-    let secret = AgentToken::open(token_file).map_err(system(format!("use {} as the token", token_file.display())))?;
+    let secret =
+        AgentToken::open(token_file).map_err(system_error(format!("use {} as the token", token_file.display())))?;
     let containerizer = launcher.containerizer.clone();
     let executor_api = executor_api::router(events.clone(), containerizer, launcher.networks.clone(), access.clone());
     let api = server::Api {
@@ -241,45 +249,47 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         access: access.clone(),
         meter: driver.meter(),
     };
-    let for_executors = mesos_paths::with_aliases(executor_api.clone());
-    let local = socket.map(|socket| proffer_http::serve(socket, for_executors, |stream, _| Caller::at_socket(stream)));
+    let executor_router = mesos_paths::with_aliases(executor_api.clone());
+    let socket_server =
+        socket.map(|socket| proffer_http::serve(socket, executor_router, |stream, _| Caller::from_unix_socket(stream)));
     let router = server::router(api, executor_api);
     tracing::debug!(target: "proffer::routes", ?router, "serving routes");
     let router = mesos_paths::with_aliases(router);
-    let port = DualListener::open(listener, access).map_err(system("read the listening address"))?;
-    let server = proffer_http::serve(port, router, Caller::at_port);
+    let port = DualListener::open(listener, access).map_err(system_error("read the listening address"))?;
+    let server = proffer_http::serve(port, router, Caller::from_tcp);
     if let Some(path) = &config.address_file {
-        atomic::write_atomically(path, address.to_string()).map_err(system(format!("write {}", path.display())))?;
+        atomic::write_atomically(path, address.to_string())
+            .map_err(system_error(format!("write {}", path.display())))?;
     }
     tracing::info!(%address, "listening");
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
-    let watch = tokio::spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
-    let look_after = tokio::spawn(network::run(Arc::clone(&launcher), events.clone()));
-    let upkeep = tokio::spawn(housekeeping::collect_garbage(launcher, events.clone()));
-    let stopper = tokio::spawn(async move {
-        while let Some(how) = stop.recv().await {
-            let event = match how {
+    let disk_monitor = tokio::spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
+    let network_monitor = tokio::spawn(network::run(Arc::clone(&launcher), events.clone()));
+    let garbage_collector = tokio::spawn(housekeeping::collect_garbage(launcher, events.clone()));
+    let stop_forwarder = tokio::spawn(async move {
+        while let Some(stop_mode) = stop.recv().await {
+            let event = match stop_mode {
                 Stop::LeaveTasks => Event::Stop,
-                Stop::EndTasks => Event::Input(Input::Leave),
+                Stop::KillTasks => Event::Input(Input::Leave),
             };
             let _ = events.send(event).await;
         }
     });
-    let outcome = driver.run(inbox, durable, first).await;
-    stopping.cancel_all();
+    let outcome = driver.run(inbox, commits, initial_effects).await;
+    shutdown_launcher.cancel_all();
     if let Ok(Some(_open)) = &outcome {
         // The link exits once its last messages are sent and the master has closed the stream.
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
-        stopping.persistent.release_mounts(&stopping.layout);
-        if let Err(error) = stopping.networks.leave() {
+        shutdown_launcher.persistent.release_mounts(&shutdown_launcher.layout);
+        if let Err(error) = shutdown_launcher.networks.leave() {
             tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }
-    for task in [stopper, watch, look_after, upkeep, link] {
+    for task in [stop_forwarder, disk_monitor, network_monitor, garbage_collector, link] {
         task.abort();
     }
     server.abort();
-    local.iter().for_each(tokio::task::JoinHandle::abort);
+    socket_server.iter().for_each(tokio::task::JoinHandle::abort);
     tracing::info!("stopped");
     outcome.map(drop).map_err(Error::from)
 }
@@ -289,11 +299,11 @@ fn executor_socket(layout: &Layout) -> Option<UnixListener> {
     let path = layout.executors_socket();
     // A killed agent leaves its socket behind. The work directory's lock makes removing it safe.
     let _ = std::fs::remove_file(&path);
-    let opened = UnixListener::bind(&path).and_then(|listener| {
+    let bound = UnixListener::bind(&path).and_then(|listener| {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
         Ok(listener)
     });
-    opened
+    bound
         .inspect_err(
             |error| tracing::warn!(path = %path.display(), %error, "failed to create the executor socket: executors use the agent's port"),
         )
@@ -301,7 +311,7 @@ fn executor_socket(layout: &Layout) -> Option<UnixListener> {
 }
 
 /// Replaces a wildcard address by the loopback address.
-fn reachable(address: SocketAddr) -> SocketAddr {
+fn connectable_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -318,7 +328,8 @@ async fn recover(
     containerizer: &Containerizer,
     networks: &Networks,
 ) -> Result<(Core, Vec<Effect>), Error> {
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system("read the boot id"))?;
+    let boot_id =
+        std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
     let settings = Settings {
         agent: v1::AgentInfo {
             hostname: config.hostname.clone(),
@@ -336,22 +347,23 @@ async fn recover(
     let mut effects = Vec::new();
     let (mut core, alive) = Core::recover(settings, Box::new(RandomIds), saved, &mut effects);
     let found = containerizer.recover(&alive).await?;
-    let heard: HashSet<ContainerId> = found.iter().map(|(id, _)| id.clone()).collect();
-    let unheard = alive.iter().filter(|id| !heard.contains(id)).cloned();
-    let unheard = unheard.map(|id| (id, Recovered::Unknown)).collect::<Vec<_>>();
-    let runs = |(id, found): &(ContainerId, Recovered)| matches!(found, Recovered::Running { .. }).then(|| id.clone());
-    let running: Vec<ContainerId> = found.iter().filter_map(runs).collect();
+    let found_ids: HashSet<ContainerId> = found.iter().map(|(id, _)| id.clone()).collect();
+    let missing = alive.iter().filter(|id| !found_ids.contains(id)).cloned();
+    let missing = missing.map(|id| (id, Recovered::Unknown)).collect::<Vec<_>>();
+    let id_if_running =
+        |(id, found): &(ContainerId, Recovered)| matches!(found, Recovered::Running { .. }).then(|| id.clone());
+    let running: Vec<ContainerId> = found.iter().filter_map(id_if_running).collect();
     let pods: Vec<ContainerId> = running.iter().filter_map(ContainerId::pod).collect();
     let joined = networks.recover(|container| {
-        let mut known = running.iter().chain(&pods);
-        known.any(|known| known.as_str() == container)
+        let mut live_ids = running.iter().chain(&pods);
+        live_ids.any(|live_ids| live_ids.as_str() == container)
     });
     let (clock, tasks) = (Clock::start(), alive.len());
-    for (container, network) in joined.map_err(system("recover the networks of containers"))? {
+    for (container, network) in joined.map_err(system_error("recover the networks of containers"))? {
         let joined = Input::Joined(ContainerId(container), networks::infos(&network));
         core.step(clock.now(), joined, &mut effects);
     }
-    for (container, recovered) in found.into_iter().chain(unheard) {
+    for (container, recovered) in found.into_iter().chain(missing) {
         core.step(clock.now(), Input::Found(container, recovered), &mut effects);
     }
     if config.disk_is_detected {
@@ -366,26 +378,26 @@ async fn recover(
 }
 
 /// Turns signals into stop requests. A second signal during a shutdown leaves the remaining tasks running.
-fn signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
+fn handle_signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
     let (stop, stops) = mpsc::channel(4);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut leave = signal(SignalKind::user_defined1())?;
     tokio::spawn(async move {
-        let mut ending = false;
+        let mut is_stopping = false;
         loop {
-            let how = tokio::select! {
-                _ = terminate.recv() => if stop_tasks && !ending { Stop::EndTasks } else { Stop::LeaveTasks },
-                _ = interrupt.recv() => if stop_tasks && !ending { Stop::EndTasks } else { Stop::LeaveTasks },
-                _ = leave.recv() => Stop::EndTasks,
+            let stop_mode = tokio::select! {
+                _ = terminate.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::LeaveTasks },
+                _ = interrupt.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::LeaveTasks },
+                _ = leave.recv() => Stop::KillTasks,
             };
-            ending = true;
-            let tasks = match how {
-                Stop::EndTasks => "end",
+            is_stopping = true;
+            let tasks = match stop_mode {
+                Stop::KillTasks => "end",
                 Stop::LeaveTasks => "run on",
             };
-            tracing::info!(tasks, "asked to stop");
-            if stop.send(how).await.is_err() {
+            tracing::info!(tasks, "received a stop signal");
+            if stop.send(stop_mode).await.is_err() {
                 return;
             }
         }
@@ -404,12 +416,12 @@ fn warn_of_inaccessible_directories(layout: &Layout) {
     }
 }
 
-fn system(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+fn system_error(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
     let action = action.into();
     move |source| Error::System { action, source }
 }
 
-fn fail(error: &dyn std::error::Error) -> ExitCode {
+fn report_failure(error: &dyn std::error::Error) -> ExitCode {
     tracing::error!("{}", with_causes(error));
     ExitCode::FAILURE
 }

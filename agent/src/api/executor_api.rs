@@ -38,7 +38,7 @@ use crate::spec::ContainerId;
 /// The number of unread events at which an executor's stream is closed.
 const EVENTS_MAX: usize = 1024;
 /// The heartbeat interval of an idle stream.
-const HEARTBEAT: Duration = Duration::from_secs(30);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The size limit of a call. A resubscribing executor sends all of its tasks.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -60,11 +60,12 @@ struct Credentials {
     container: Option<ContainerId>,
 }
 
-const OUTSIDE: &str = "this cluster requires authentication, so executors may call only from their own containers";
+const OUTSIDE_CONTAINER: &str =
+    "this cluster requires authentication, so executors may call only from their own containers";
 const PATH: &str = "/api/v1/executor";
 
 /// Returns true if the path belongs to this API.
-pub(crate) fn is_own(path: &str) -> bool {
+pub(crate) fn serves_path(path: &str) -> bool {
     let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
     path == PATH || service.is_some_and(|method| method.starts_with('/'))
 }
@@ -84,13 +85,13 @@ pub(crate) fn router(
     let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()));
     // The server that merges this router provides the fallback.
     axum::Router::new()
-        .route(PATH, axum::routing::post(over_http).with_state(api))
+        .route(PATH, axum::routing::post(handle_http).with_state(api))
         .merge(grpc.into_axum_router().reset_fallback())
 }
 
 impl Api {
-    fn caller(&self, headers: &HeaderMap, extensions: &Extensions) -> Result<Credentials, Failure> {
-        let (token, requires_authentication) = (bearer(headers), self.access.requires_authentication());
+    fn caller(&self, headers: &HeaderMap, extensions: &Extensions) -> Result<Credentials, CallError> {
+        let (token, requires_authentication) = (bearer_token(headers), self.access.requires_authentication());
         let caller = extensions.get::<ConnectInfo<Caller>>();
         let caller = caller.filter(|_| token.is_empty() || requires_authentication);
         let Some(ConnectInfo(caller)) = caller else {
@@ -98,14 +99,19 @@ impl Api {
         };
         let tree = self.containerizer.tree();
         if requires_authentication && caller.is_outside(tree, &self.networks) {
-            return Err(Failure::Outside);
+            return Err(CallError::OutsideContainer);
         }
         let container = caller.container(tree, &self.networks);
         Ok(Credentials { token, container })
     }
 
-    async fn call(&self, caller: Credentials, call: Call, events: Option<mpsc::Sender<Event>>) -> Result<(), Failure> {
-        let (answer, answered) = oneshot::channel();
+    async fn call(
+        &self,
+        caller: Credentials,
+        call: Call,
+        events: Option<mpsc::Sender<Event>>,
+    ) -> Result<(), CallError> {
+        let (answer, response) = oneshot::channel();
         let event = event::Event::Executor {
             token: caller.token,
             container: caller.container,
@@ -113,62 +119,65 @@ impl Api {
             answer,
             events,
         };
-        self.inbox.send(event).await.map_err(|_| Failure::Stopping)?;
-        answered.await.map_err(|_| Failure::Stopping)?.map_err(Failure::Refused)
+        self.inbox.send(event).await.map_err(|_| CallError::Stopping)?;
+        response
+            .await
+            .map_err(|_| CallError::Stopping)?
+            .map_err(CallError::Rejected)
     }
 
-    async fn subscribe(&self, caller: Credentials, call: Call) -> Result<impl Stream<Item = Event> + use<>, Failure> {
-        let (events, received) = mpsc::channel(EVENTS_MAX);
+    async fn subscribe(&self, caller: Credentials, call: Call) -> Result<impl Stream<Item = Event> + use<>, CallError> {
+        let (events, receiver) = mpsc::channel(EVENTS_MAX);
         self.call(caller, call, Some(events)).await?;
-        Ok(with_heartbeats(received))
+        Ok(with_heartbeats(receiver))
     }
 }
 
 /// Adds a heartbeat after each idle interval.
-fn with_heartbeats(received: mpsc::Receiver<Event>) -> impl Stream<Item = Event> {
-    futures_util::stream::unfold(received, async |mut received| {
-        let event = match tokio::time::timeout(HEARTBEAT, received.recv()).await {
+fn with_heartbeats(receiver: mpsc::Receiver<Event>) -> impl Stream<Item = Event> {
+    futures_util::stream::unfold(receiver, async |mut receiver| {
+        let event = match tokio::time::timeout(HEARTBEAT_INTERVAL, receiver.recv()).await {
             Ok(event) => event?,
-            Err(_nothing) => Event {
+            Err(_elapsed) => Event {
                 r#type: Some(Heartbeat.into()),
                 ..Event::default()
             },
         };
-        Some((event, received))
+        Some((event, receiver))
     })
 }
 
-enum Failure {
-    Refused(Rejection),
+enum CallError {
+    Rejected(Rejection),
     /// The caller is in no container.
-    Outside,
+    OutsideContainer,
     Stopping,
 }
 
-impl From<Failure> for Status {
-    fn from(failure: Failure) -> Self {
+impl From<CallError> for Status {
+    fn from(failure: CallError) -> Self {
         match failure {
-            Failure::Refused(Rejection { kind, message }) => match kind {
+            CallError::Rejected(Rejection { kind, message }) => match kind {
                 RejectionKind::Unauthenticated => Status::unauthenticated(message),
                 RejectionKind::NotSubscribed => Status::failed_precondition(message),
                 RejectionKind::Invalid => Status::invalid_argument(message),
             },
-            Failure::Outside => Status::permission_denied(OUTSIDE),
-            Failure::Stopping => Status::unavailable("the agent is stopping"),
+            CallError::OutsideContainer => Status::permission_denied(OUTSIDE_CONTAINER),
+            CallError::Stopping => Status::unavailable("the agent is stopping"),
         }
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for CallError {
     fn into_response(self) -> Response {
         let (status, message) = match self {
-            Failure::Refused(Rejection { kind, message }) => match kind {
+            CallError::Rejected(Rejection { kind, message }) => match kind {
                 RejectionKind::Unauthenticated => (StatusCode::UNAUTHORIZED, message),
                 RejectionKind::NotSubscribed => (StatusCode::FORBIDDEN, message),
                 RejectionKind::Invalid => (StatusCode::BAD_REQUEST, message),
             },
-            Failure::Outside => (StatusCode::FORBIDDEN, OUTSIDE.into()),
-            Failure::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent is stopping".into()),
+            CallError::OutsideContainer => (StatusCode::FORBIDDEN, OUTSIDE_CONTAINER.into()),
+            CallError::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent is stopping".into()),
         };
         (status, message).into_response()
     }
@@ -182,7 +191,9 @@ impl Executor for Api {
         let caller = self.caller(request.metadata().as_ref(), request.extensions())?;
         let call = request.into_inner();
         if call.r#type() != Type::Subscribe {
-            return Err(Status::invalid_argument("`type` must be SUBSCRIBE here"));
+            return Err(Status::invalid_argument(
+                "type: must be SUBSCRIBE in a call to Executor.Subscribe",
+            ));
         }
         let events = Api::subscribe(self, caller, call).await?;
         Ok(tonic::Response::new(Box::pin(events.map(Ok))))
@@ -196,36 +207,38 @@ impl Executor for Api {
 }
 
 /// Returns the bearer token, or an empty string.
-fn bearer(headers: &HeaderMap) -> String {
-    let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let token = shown.and_then(|shown| shown.split_once(' '));
+fn bearer_token(headers: &HeaderMap) -> String {
+    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let token = authorization.and_then(|authorization| authorization.split_once(' '));
     match token {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim().to_owned(),
         _ => String::new(),
     }
 }
 
-async fn over_http(State(api): State<Api>, request: Request) -> Response {
-    match answer(api, request).await {
+async fn handle_http(State(api): State<Api>, request: Request) -> Response {
+    match respond(api, request).await {
         Ok(response) | Err(response) => response,
     }
 }
 
-async fn answer(api: Api, request: Request) -> Result<Response, Response> {
-    let refused = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
+async fn respond(api: Api, request: Request) -> Result<Response, Response> {
+    let to_response = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
     let (head, body) = request.into_parts();
-    let encoding = Encoding::of_body(&head.headers).map_err(refused)?;
+    let encoding = Encoding::of_body(&head.headers).map_err(to_response)?;
     let caller = api.caller(&head.headers, &head.extensions);
     let caller = caller.map_err(IntoResponse::into_response)?;
-    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
-    let call: Call = encoding.decode(body).map_err(refused)?;
+    let body = proffer_http::body::read(body, BODY_BYTES_MAX)
+        .await
+        .map_err(to_response)?;
+    let call: Call = encoding.decode(body).map_err(to_response)?;
     if call.r#type() != Type::Subscribe {
         api.call(caller, call, None)
             .await
             .map_err(IntoResponse::into_response)?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    let encoding = Encoding::of_answer(&head.headers).map_err(refused)?;
+    let encoding = Encoding::of_answer(&head.headers).map_err(to_response)?;
     let events = api.subscribe(caller, call).await.map_err(IntoResponse::into_response)?;
     // One HTTP chunk per record, because some clients assume that.
     let records = events.map(move |event| Ok::<_, Infallible>(recordio::encode(&encoding.encode(&event))));

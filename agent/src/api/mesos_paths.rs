@@ -7,32 +7,32 @@ use axum::http::uri::PathAndQuery;
 use tower::util::MapRequest;
 
 /// The process name of a Mesos agent, plain and percent-encoded.
-const NAMES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
+const MESOS_PREFIXES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
 
 /// Wraps a router so that it also serves the aliases.
 pub(crate) fn with_aliases(router: Router) -> Router {
-    Router::new().fallback_service(MapRequest::new(router.with_state(()), plain))
+    Router::new().fallback_service(MapRequest::new(router.with_state(()), canonicalize))
 }
 
-fn plain(mut request: Request) -> Request {
-    if let Some(uri) = plain_uri(request.uri()) {
+fn canonicalize(mut request: Request) -> Request {
+    if let Some(uri) = canonical_uri(request.uri()) {
         *request.uri_mut() = uri;
     }
     request
 }
 
 /// Returns the canonical URI, or `None` if it is canonical already.
-fn plain_uri(uri: &Uri) -> Option<Uri> {
+fn canonical_uri(uri: &Uri) -> Option<Uri> {
     let path = uri.path();
-    let below = NAMES.into_iter().find_map(|name| path.strip_prefix(name));
-    let below = below.filter(|rest| rest.starts_with('/')).unwrap_or(path);
-    let plain = below.strip_suffix(".json").unwrap_or(below);
-    if plain == path {
+    let unprefixed = MESOS_PREFIXES.into_iter().find_map(|name| path.strip_prefix(name));
+    let unprefixed = unprefixed.filter(|rest| rest.starts_with('/')).unwrap_or(path);
+    let canonical = unprefixed.strip_suffix(".json").unwrap_or(unprefixed);
+    if canonical == path {
         return None;
     }
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(PathAndQuery::try_from(format!("{plain}{query}")).ok()?);
+    parts.path_and_query = Some(PathAndQuery::try_from(format!("{canonical}{query}")).ok()?);
     Uri::from_parts(parts).ok()
 }
 
@@ -42,18 +42,21 @@ mod tests {
 
     #[test]
     fn paths_of_mesos_lead_to_the_same_pages() {
-        let plain = |uri: &str| plain_uri(&uri.parse().unwrap()).map(|uri| uri.to_string());
-        assert_eq!(plain("/slave(1)/api/v1/executor").as_deref(), Some("/api/v1/executor"));
+        let canonical = |uri: &str| canonical_uri(&uri.parse().unwrap()).map(|uri| uri.to_string());
         assert_eq!(
-            plain("/slave%281%29/state.json?a=/b.json").as_deref(),
+            canonical("/slave(1)/api/v1/executor").as_deref(),
+            Some("/api/v1/executor")
+        );
+        assert_eq!(
+            canonical("/slave%281%29/state.json?a=/b.json").as_deref(),
             Some("/state?a=/b.json")
         );
         assert_eq!(
-            plain("http://agent:5051/slave(1)/health").as_deref(),
+            canonical("http://agent:5051/slave(1)/health").as_deref(),
             Some("http://agent:5051/health")
         );
         for same in ["/health", "/files/read?path=/a.json", "/slave(1)", "/slave(1)x"] {
-            assert_eq!(plain(same), None, "{same}");
+            assert_eq!(canonical(same), None, "{same}");
         }
     }
 }

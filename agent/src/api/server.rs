@@ -61,9 +61,9 @@ pub(crate) struct Api {
 pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
     let grpc = tonic::service::Routes::new(AgentOperatorServer::new(api.clone()));
     let pages = axum::Router::new()
-        .route("/api/v1", post(calls::over_http))
-        .route("/api/v1/", post(calls::over_http))
-        .route("/api/v1/operator", post(calls::over_http))
+        .route("/api/v1", post(calls::handle_http))
+        .route("/api/v1/", post(calls::handle_http))
+        .route("/api/v1/operator", post(calls::handle_http))
         .route("/health", get(health::health))
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
@@ -86,7 +86,7 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .reset_fallback()
         .merge(executor_api)
         .merge(pages)
-        .fallback(unknown)
+        .fallback(not_found)
         .layer(axum::middleware::from_fn_with_state(api, guard))
 }
 
@@ -97,35 +97,35 @@ async fn guard(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if let Err(refusal) = guard::check(&request, &api.hosts) {
-        return refused(refusal);
+    if let Err(rejection) = guard::check(&request, &api.hosts) {
+        return rejection_response(rejection);
     }
     let path = request.uri().path();
     // Load balancers and systemd have no credential. Containers get only `/health`.
-    let is_open = path == "/health"
+    let is_public = path == "/health"
         || matches!(path, "/livez" | "/readyz")
-            && !caller.is_contained(api.launcher.containerizer.tree(), &api.launcher.networks);
-    if is_open || executor_api::is_own(path) {
+            && !caller.may_be_in_container(api.launcher.containerizer.tree(), &api.launcher.networks);
+    if is_public || executor_api::serves_path(path) {
         return next.run(request).await;
     }
-    let permit = CallerPermissions::find(&api, &caller, request.headers());
-    let permit = permit.and_then(|permit| permit.check_page(&request).map(|()| permit));
-    match permit {
-        Ok(permit) => {
-            let removal = permit.caller().map(|caller| api.access.removal(caller));
-            request.extensions_mut().insert(permit);
-            match removal {
-                Some(removal) => revocation::run(next.run(request), removal).await,
+    let permissions = CallerPermissions::authenticate(&api, &caller, request.headers());
+    let permissions = permissions.and_then(|permissions| permissions.authorize_path(&request).map(|()| permissions));
+    match permissions {
+        Ok(permissions) => {
+            let revoked = permissions.caller().map(|caller| api.access.revoked(caller));
+            request.extensions_mut().insert(permissions);
+            match revoked {
+                Some(revoked) => revocation::run(next.run(request), revoked).await,
                 None => next.run(request).await,
             }
         }
         Err(status) if is_grpc(request.headers()) => status.into_http(),
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 /// The fallback. Without it, gRPC's fallback would answer every path with status 200.
-async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
+async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path();
     if is_grpc(&headers) {
         return Status::unimplemented(format!("there is no method {path}")).into_http();
@@ -138,11 +138,11 @@ async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     (StatusCode::NOT_FOUND, text).into_response()
 }
 
-fn refused(refusal: Refusal) -> Response {
-    (refusal.status, refusal.text).into_response()
+fn rejection_response(rejection: Refusal) -> Response {
+    (rejection.status, rejection.text).into_response()
 }
 
-fn refusal(status: &Status) -> Response {
+fn error_response(status: &Status) -> Response {
     (http_status(status.code()), status.message().to_owned()).into_response()
 }
 
@@ -162,17 +162,17 @@ fn http_status(code: tonic::Code) -> StatusCode {
 
 impl Api {
     /// Runs a function on the core, between two steps.
-    async fn inspect<T: Send + 'static>(&self, look: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Status> {
-        let (answer, answered) = oneshot::channel();
-        let event = Event::Inspect(Box::new(move |core| drop(answer.send(look(core)))));
+    async fn inspect<T: Send + 'static>(&self, query: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Status> {
+        let (reply, response) = oneshot::channel();
+        let event = Event::Inspect(Box::new(move |core| drop(reply.send(query(core)))));
         let stopping = || Status::unavailable("the agent is stopping");
         self.events.send(event).await.map_err(|_| stopping())?;
-        answered.await.map_err(|_| stopping())
+        response.await.map_err(|_| stopping())
     }
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|_| Status::internal("the call failed"))
+        .map_err(|_| Status::internal("internal error: the call's worker thread panicked or was cancelled"))
 }

@@ -10,28 +10,28 @@ use proffer_units::unix_time;
 use crate::spec::{Pressure, Usage};
 
 /// Builds the statistics of a container with these requests and limits.
-pub(crate) fn of(
+pub(crate) fn from_usage(
     resources: &[v1::Resource],
     limits: &BTreeMap<String, v1::value::Scalar>,
     usage: &Usage,
     disk_used_bytes: Option<u64>,
 ) -> v1::ResourceStatistics {
     let seconds = |micros: Option<u64>| micros.map(|micros| micros as f64 / 1e6);
-    let small = |count: Option<u64>| count.and_then(|count| u32::try_from(count).ok());
+    let to_u32 = |count: Option<u64>| count.and_then(|count| u32::try_from(count).ok());
     let request = |name: &str| {
-        let own = resources.iter().filter(|resource| resource.name == name);
-        let amounts = own.filter_map(|resource| resource.scalar.as_ref());
+        let matching = resources.iter().filter(|resource| resource.name == name);
+        let amounts = matching.filter_map(|resource| resource.scalar.as_ref());
         amounts.map(|scalar| scalar.value).reduce(|sum, value| sum + value)
     };
     let limit = |name: &str| limits.get(name).map(|limit| limit.value).or_else(|| request(name));
     v1::ResourceStatistics {
         timestamp: unix_time::now().as_secs_f64(),
-        processes: small(usage.processes),
-        threads: small(usage.pids),
+        processes: to_u32(usage.processes),
+        threads: to_u32(usage.pids),
         cpus_user_time_secs: seconds(usage.cpu_user_usec),
         cpus_system_time_secs: seconds(usage.cpu_system_usec),
-        cpus_nr_periods: small(usage.cpu_periods),
-        cpus_nr_throttled: small(usage.cpu_periods_throttled),
+        cpus_nr_periods: to_u32(usage.cpu_periods),
+        cpus_nr_throttled: to_u32(usage.cpu_periods_throttled),
         cpus_throttled_time_secs: seconds(usage.cpu_throttled_usec),
         cpus_limit: limit("cpus").filter(|limit| limit.is_finite()),
         cpus_soft_limit: request("cpus"),
@@ -52,21 +52,22 @@ pub(crate) fn of(
         net_tx_packets: usage.network_sent_packets,
         disk_limit_bytes: crate::launch::task_spec::disk_bytes(resources).ok().flatten(),
         disk_used_bytes,
-        blkio_statistics: disks(usage),
+        blkio_statistics: io_statistics(usage),
         pressure: pressure(usage),
         ..Default::default()
     }
 }
 
 /// Returns the I/O totals over all devices.
-fn disks(usage: &Usage) -> Option<blkio::Statistics> {
+fn io_statistics(usage: &Usage) -> Option<blkio::Statistics> {
     let values = |read: Option<u64>, written: Option<u64>| {
-        let both = [(Operation::Read, read), (Operation::Write, written)];
+        let operations = [(Operation::Read, read), (Operation::Write, written)];
         let value = |(operation, value): (Operation, Option<u64>)| blkio::Value {
             op: value.map(|_| operation.into()),
             value,
         };
-        both.map(value)
+        operations
+            .map(value)
             .into_iter()
             .filter(|value| value.value.is_some())
             .collect()
@@ -84,7 +85,7 @@ fn disks(usage: &Usage) -> Option<blkio::Statistics> {
 }
 
 fn pressure(usage: &Usage) -> Option<v1::PressureStatistics> {
-    let one = |pressure: Option<Pressure>| {
+    let to_wire = |pressure: Option<Pressure>| {
         pressure.map(|pressure| WirePressure {
             some_percent: Some(pressure.some_percent),
             full_percent: Some(pressure.full_percent),
@@ -92,12 +93,12 @@ fn pressure(usage: &Usage) -> Option<v1::PressureStatistics> {
             full_total_secs: Some(pressure.full_usec as f64 / 1e6),
         })
     };
-    let all = v1::PressureStatistics {
-        cpu: one(usage.cpu_pressure),
-        memory: one(usage.memory_pressure),
-        io: one(usage.io_pressure),
+    let statistics = v1::PressureStatistics {
+        cpu: to_wire(usage.cpu_pressure),
+        memory: to_wire(usage.memory_pressure),
+        io: to_wire(usage.io_pressure),
     };
-    (all != v1::PressureStatistics::default()).then_some(all)
+    (statistics != v1::PressureStatistics::default()).then_some(statistics)
 }
 
 #[cfg(test)]
@@ -106,7 +107,7 @@ mod tests {
 
     #[test]
     fn figures_that_the_host_lacks_are_left_out() {
-        let statistics = of(&[], &BTreeMap::new(), &Usage::default(), None);
+        let statistics = from_usage(&[], &BTreeMap::new(), &Usage::default(), None);
         assert_eq!(statistics.pressure, None);
         assert_eq!(statistics.blkio_statistics, None);
         let usage = Usage {
@@ -120,12 +121,12 @@ mod tests {
             ..Usage::default()
         };
         let limits = [("cpus".to_owned(), v1::value::Scalar { value: 2.5 })].into();
-        let statistics = of(&[], &limits, &usage, None);
+        let statistics = from_usage(&[], &limits, &usage, None);
         assert_eq!(statistics.cpus_limit, Some(2.5));
         let cpu = statistics.pressure.unwrap().cpu.unwrap();
         assert_eq!(cpu.some_total_secs, Some(1.5));
-        let disks = statistics.blkio_statistics.unwrap();
-        assert_eq!(disks.throttling[0].io_service_bytes[1].value, Some(2));
-        assert_eq!(disks.throttling[0].io_serviced, []);
+        let io_statistics = statistics.blkio_statistics.unwrap();
+        assert_eq!(io_statistics.throttling[0].io_service_bytes[1].value, Some(2));
+        assert_eq!(io_statistics.throttling[0].io_serviced, []);
     }
 }

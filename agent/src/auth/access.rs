@@ -18,7 +18,7 @@ use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
 /// The capacity of the revocation channel. A subscriber that lags behind treats its caller as revoked.
-const REMOVALS_MAX: usize = 64;
+const REVOCATIONS_MAX: usize = 64;
 
 /// A cheaply cloneable handle to the policy.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ struct Inner {
 #[derive(Debug)]
 struct Certificate {
     settings: Arc<ServerConfig>,
-    inspector: ScopedTokenVerifier,
+    verifier: ScopedTokenVerifier,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl Access {
             Err(error) if error.kind() == io::ErrorKind::NotFound => link::Access::default(),
             Err(error) => return Err(error),
         };
-        let (removed, _) = broadcast::channel(REMOVALS_MAX);
+        let (removed, _) = broadcast::channel(REVOCATIONS_MAX);
         Ok(Self(Arc::new(Inner {
             file,
             certificate: Mutex::default(),
@@ -63,10 +63,10 @@ impl Access {
         })))
     }
 
-    pub(crate) fn certify(&self, credential: &Credential) {
-        if let Some(inspector) = ScopedTokenVerifier::new(credential) {
+    pub(crate) fn set_certificate(&self, credential: &Credential) {
+        if let Some(verifier) = ScopedTokenVerifier::new(credential) {
             let settings = server::of_agent(credential);
-            *self.0.certificate.lock() = Some(Arc::new(Certificate { settings, inspector }));
+            *self.0.certificate.lock() = Some(Arc::new(Certificate { settings, verifier }));
         }
     }
 
@@ -81,17 +81,17 @@ impl Access {
         self.set_master_time(access.now_ms);
         let removed: Arc<[String]> = std::mem::take(&mut access.removed).into();
         access.now_ms = 0;
-        let is_news = {
+        let changed = {
             let mut policy = self.0.policy.lock();
-            let is_news = policy.access != access;
+            let changed = policy.access != access;
             policy.access = access.clone();
-            is_news
+            changed
         };
         if !removed.is_empty() {
             // Fails only if there is no subscriber.
             let _ = self.0.removed.send(removed);
         }
-        if !is_news {
+        if !changed {
             return;
         }
         tracing::info!(closed = access.closed, "received the access policy");
@@ -115,25 +115,25 @@ impl Access {
     }
 
     /// Verifies a scoped token.
-    pub(crate) fn pass(&self, text: &str) -> Result<ScopedToken, ScopedTokenError> {
+    pub(crate) fn verify_token(&self, text: &str) -> Result<ScopedToken, ScopedTokenError> {
         let certificate = self.0.certificate.lock().clone().ok_or(ScopedTokenError::Unknown)?;
         let now_ms = self.0.policy.lock().now_ms();
-        certificate.inspector.check(text, now_ms)
+        certificate.verifier.check(text, now_ms)
     }
 
     /// Returns true for a valid token that may read only metrics.
     pub(crate) fn is_metrics_token(&self, text: &str) -> bool {
         let Ok(token) = text.parse::<Token>() else { return false };
         let policy = self.0.policy.lock();
-        let known = policy.access.figures.iter().find(|known| known.id == token.id);
-        known.is_some_and(|known| {
-            let is_over = known.ends_ms.is_some_and(|end| end <= policy.now_ms());
-            !is_over && token.secret().has_hash(&known.sha256)
+        let entry = policy.access.figures.iter().find(|entry| entry.id == token.id);
+        entry.is_some_and(|entry| {
+            let is_expired = entry.ends_ms.is_some_and(|end| end <= policy.now_ms());
+            !is_expired && token.secret().has_hash(&entry.sha256)
         })
     }
 
     /// Waits until a principal's credentials are revoked.
-    pub(crate) fn removal(&self, caller: &str) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn revoked(&self, caller: &str) -> impl Future<Output = ()> + Send + use<> {
         let (mut removed, caller) = (self.0.removed.subscribe(), caller.to_owned());
         async move {
             loop {
@@ -152,7 +152,7 @@ impl ReceivedPolicy {
     /// Returns the masters' time, or the local time until a master has sent it.
     fn now_ms(&self) -> i64 {
         match self.time {
-            Some((heard, then)) => then.saturating_add(unix_time::milliseconds(heard.elapsed())),
+            Some((received_at, master_ms)) => master_ms.saturating_add(unix_time::milliseconds(received_at.elapsed())),
             None => unix_time::milliseconds(unix_time::now()),
         }
     }
@@ -217,16 +217,16 @@ mod tests {
         };
         let access = open(&directory);
         assert_eq!(
-            access.pass(&pass(i64::MAX)),
+            access.verify_token(&pass(i64::MAX)),
             Err(ScopedTokenError::Unknown),
             "it has no certificate"
         );
-        access.certify(&authority.issue_credential(&machine));
+        access.set_certificate(&authority.issue_credential(&machine));
         for ahead in [0, HOUR_MS, -HOUR_MS] {
             let masters_ms = own_time_ms() + ahead;
             access.set_master_time(masters_ms);
-            assert!(access.pass(&pass(masters_ms + 60_000)).is_ok());
-            assert_eq!(access.pass(&pass(masters_ms)), Err(ScopedTokenError::Ended));
+            assert!(access.verify_token(&pass(masters_ms + 60_000)).is_ok());
+            assert_eq!(access.verify_token(&pass(masters_ms)), Err(ScopedTokenError::Ended));
         }
     }
 
@@ -236,7 +236,7 @@ mod tests {
         let authority = Authority::generate();
         let token = |id: &[u8]| Token::new(Kind::Principal, authority.pin(), id, Secret::random());
         let (valid, ended) = (token(b"1"), token(b"2"));
-        let known = |token: &Token, ends_ms| link::FiguresToken {
+        let entry = |token: &Token, ends_ms| link::FiguresToken {
             principal: "prometheus".to_owned(),
             id: token.id.clone(),
             sha256: token.secret().hash().to_vec(),
@@ -247,7 +247,7 @@ mod tests {
         let policy = link::Access {
             closed: true,
             now_ms,
-            figures: vec![known(&valid, None), known(&ended, Some(now_ms))],
+            figures: vec![entry(&valid, None), entry(&ended, Some(now_ms))],
             removed: Vec::new(),
         };
         access.update(policy).await;
@@ -261,7 +261,7 @@ mod tests {
     async fn whoever_is_removed_is_told_apart() {
         let directory = tempfile::tempdir().unwrap();
         let access = open(&directory);
-        let (mut anna, mut bert) = (Box::pin(access.removal("anna")), Box::pin(access.removal("bert")));
+        let (mut anna, mut bert) = (Box::pin(access.revoked("anna")), Box::pin(access.revoked("bert")));
         let removed = vec!["anna".to_owned()];
         access
             .update(link::Access {

@@ -40,21 +40,20 @@ enum CallerOrigin {
 
 impl Caller {
     /// Identifies the peer of a connection to the agent's port.
-    pub(crate) fn at_port(connection: &Connection, address: SocketAddr) -> Self {
-        let own = connection.local_addr();
+    pub(crate) fn from_tcp(connection: &Connection, address: SocketAddr) -> Self {
+        let local = connection.local_addr();
         Caller {
-            addresses: own.ok().map(|own| (unmapped(address), unmapped(own))),
+            addresses: local.ok().map(|local| (unmapped(address), unmapped(local))),
             is_encrypted: connection.is_encrypted(),
             ..Caller::default()
         }
     }
 
     /// Identifies the peer of a connection to the executor socket.
-    pub(crate) fn at_socket(stream: &UnixStream) -> Self {
-        let process = stream.peer_cred().ok().and_then(|peer| peer.pid());
+    pub(crate) fn from_unix_socket(stream: &UnixStream) -> Self {
+        let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
         // Read at once, before the pid can be reused.
-        let cgroup =
-            process.and_then(|process| cgroup_of(&std::fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?));
+        let cgroup = pid.and_then(|pid| cgroup_of(&std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?));
         Caller {
             cgroup,
             ..Caller::default()
@@ -62,7 +61,7 @@ impl Caller {
     }
 
     /// Returns true if it is, or may be, in one of the agent's containers.
-    pub(crate) fn is_contained(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
+    pub(crate) fn may_be_in_container(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
         *self.locate(tree, networks) != CallerOrigin::Outside
     }
 
@@ -72,7 +71,7 @@ impl Caller {
 
     /// Returns true if it is on this machine, in a container or not.
     pub(crate) fn is_on_this_host(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.is_contained(tree, networks)
+        self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.may_be_in_container(tree, networks)
     }
 
     /// Returns true if it is certainly outside the agent's containers.
@@ -94,13 +93,13 @@ impl Caller {
             if let (Some(cgroup), Some(tree)) = (&self.cgroup, tree) {
                 return classify_cgroup(&tree.mounted(cgroup), tree.root());
             }
-            let Some((caller, own)) = self.addresses else {
+            let Some((caller, local)) = self.addresses else {
                 return CallerOrigin::Unknown;
             };
             match networks.origin(caller.ip()) {
                 Origin::Container(id) => CallerOrigin::Container(ContainerId(id)),
                 Origin::Somebody => CallerOrigin::Unknown,
-                Origin::Elsewhere if is_local(caller) => locate(caller, own, tree),
+                Origin::Elsewhere if is_local(caller) => locate(caller, local, tree),
                 Origin::Elsewhere => CallerOrigin::Outside,
             }
         })
@@ -113,14 +112,14 @@ fn is_local(address: SocketAddr) -> bool {
 }
 
 /// Returns true if the `caller` end of a local connection was certainly created outside the agent's containers.
-pub(crate) fn is_outside(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> bool {
-    locate(caller, own, tree) == CallerOrigin::Outside
+pub(crate) fn is_outside(caller: SocketAddr, local: SocketAddr, tree: Option<&Hierarchy>) -> bool {
+    locate(caller, local, tree) == CallerOrigin::Outside
 }
 
 /// Looks up where the `caller` end of a local connection was created.
-fn locate(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> CallerOrigin {
+fn locate(caller: SocketAddr, local: SocketAddr, tree: Option<&Hierarchy>) -> CallerOrigin {
     let Some(tree) = tree else { return CallerOrigin::Unknown };
-    let found = proffer_network::socket_cgroup(caller, own).and_then(|id| {
+    let found = proffer_network::socket_cgroup(caller, local).and_then(|id| {
         let cgroup = proffer_shim::cgroup::open(tree.directory(), id)?;
         std::fs::read_link(format!("/proc/self/fd/{}", cgroup.as_raw_fd()))
     });
@@ -136,7 +135,7 @@ fn locate(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> Call
 /// Classifies a cgroup. Those of containers are under `root`.
 fn classify_cgroup(cgroup: &Path, root: &Path) -> CallerOrigin {
     match cgroup.strip_prefix(root) {
-        Ok(below) => ContainerId::from_cgroup(below).map_or(CallerOrigin::Unknown, CallerOrigin::Container),
+        Ok(relative) => ContainerId::from_cgroup(relative).map_or(CallerOrigin::Unknown, CallerOrigin::Container),
         Err(_) if cgroup.starts_with("/") => CallerOrigin::Outside,
         Err(_) => CallerOrigin::Unknown,
     }
@@ -152,11 +151,11 @@ fn cgroup_of(text: &str) -> Option<String> {
 /// Converts an IPv4-mapped IPv6 address to IPv4.
 fn unmapped(address: SocketAddr) -> SocketAddr {
     match address {
-        SocketAddr::V6(six) => match six.ip().to_ipv4_mapped() {
-            Some(four) => SocketAddr::new(four.into(), six.port()),
+        SocketAddr::V6(ipv6) => match ipv6.ip().to_ipv4_mapped() {
+            Some(ipv4) => SocketAddr::new(ipv4.into(), ipv6.port()),
             None => address,
         },
-        four => four,
+        ipv4 => ipv4,
     }
 }
 
@@ -166,8 +165,8 @@ mod tests {
 
     #[test]
     fn own_addresses_are_told_from_others() {
-        for own in ["127.0.0.1:1", "127.8.8.8:1", "[::1]:1"] {
-            assert!(is_local(own.parse().unwrap()), "{own}");
+        for local in ["127.0.0.1:1", "127.8.8.8:1", "[::1]:1"] {
+            assert!(is_local(local.parse().unwrap()), "{local}");
         }
         for other in ["192.0.2.1:1", "[2001:db8::1]:1"] {
             assert!(!is_local(other.parse().unwrap()), "{other}");
@@ -180,19 +179,19 @@ mod tests {
     fn of_whom_nothing_is_known_counts_as_contained() {
         let caller = Caller::default();
         let networks = Networks::new(proffer_network::Settings::default());
-        assert!(caller.is_contained(None, &networks));
-        let own = "127.0.0.1:5".parse().unwrap();
+        assert!(caller.may_be_in_container(None, &networks));
+        let local = "127.0.0.1:5".parse().unwrap();
         let caller = |address: &str| Caller {
-            addresses: Some((address.parse().unwrap(), own)),
+            addresses: Some((address.parse().unwrap(), local)),
             ..Caller::default()
         };
-        assert!(caller("127.0.0.1:1").is_contained(None, &networks));
+        assert!(caller("127.0.0.1:1").may_be_in_container(None, &networks));
         assert!(
-            !caller("192.0.2.1:1").is_contained(None, &networks),
+            !caller("192.0.2.1:1").may_be_in_container(None, &networks),
             "it is another host"
         );
         assert!(
-            caller("10.77.0.9:1").is_contained(None, &networks),
+            caller("10.77.0.9:1").may_be_in_container(None, &networks),
             "it is one of a container's"
         );
     }

@@ -41,29 +41,33 @@ impl DualListener {
     /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
     pub(crate) fn open(listener: TcpListener, access: Access) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let (served, ready) = mpsc::channel(READY_MAX);
-        tokio::spawn(accept(listener, access, served));
+        let (ready_sender, ready) = mpsc::channel(READY_MAX);
+        tokio::spawn(accept(listener, access, ready_sender));
         Ok(DualListener { address, ready })
     }
 }
 
-async fn accept(mut listener: TcpListener, access: Access, served: mpsc::Sender<(Connection, SocketAddr)>) {
+async fn accept(mut listener: TcpListener, access: Access, ready_sender: mpsc::Sender<(Connection, SocketAddr)>) {
     let pending_connections = PendingConnections::default();
     loop {
         let (stream, address) = tokio::select! {
             accepted = Listener::accept(&mut listener) => accepted,
-            () = served.closed() => return,
+            () = ready_sender.closed() => return,
         };
-        let (access, served, mut place) = (access.clone(), served.clone(), pending_connections.enter(address.ip()));
+        let (access, ready_sender, mut slot) = (
+            access.clone(),
+            ready_sender.clone(),
+            pending_connections.enter(address.ip()),
+        );
         tokio::spawn(async move {
             let opened = tokio::select! {
                 opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, open(stream, &access)) => opened,
-                () = place.lost() => return,
+                () = slot.lost() => return,
             };
-            drop(place);
+            drop(slot);
             match opened {
                 // If the server has stopped, this closes the connection.
-                Ok(Ok(connection)) => drop(served.send((connection, address)).await),
+                Ok(Ok(connection)) => drop(ready_sender.send((connection, address)).await),
                 Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
                 Err(_) => tracing::debug!(%address, "closed a connection that sent nothing"),
             }
@@ -134,11 +138,11 @@ impl AsyncWrite for Connection {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, pieces),
+            Connection::Plain(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
+            Connection::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
         }
     }
 

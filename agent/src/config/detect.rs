@@ -13,11 +13,11 @@ use crate::storage::disk::du;
 /// The default ports, below Linux's ephemeral range.
 const PORTS: (u64, u64) = (31_000, 31_999);
 
-/// The timeout for measuring a work directory that has no `disk-of-others` file yet.
-const MEASURE_MAX: Duration = Duration::from_secs(3);
+/// The timeout for measuring a work directory that has no `disk-of-used_by_others` file yet.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Adds any of cpus, mem, disk and ports that is missing. Returns true if disk was.
-pub(super) fn fill(resources: &mut Vec<v1::Resource>, work_dir: &Path) -> Result<bool, Error> {
+pub(super) fn add_missing(resources: &mut Vec<v1::Resource>, work_dir: &Path) -> Result<bool, Error> {
     let missing = |resources: &[v1::Resource], name: &str| resources.iter().all(|resource| resource.name != name);
     if missing(resources, "cpus") {
         let cpus = std::thread::available_parallelism()
@@ -27,7 +27,7 @@ pub(super) fn fill(resources: &mut Vec<v1::Resource>, work_dir: &Path) -> Result
     if missing(resources, "mem") {
         let total = memory_mebibytes()
             .ok_or_else(|| Error::new("resources", "failed to detect mem from /proc/meminfo: specify it"))?;
-        resources.push(syntax::scalar("mem", less_reserve(total, 1024) as f64));
+        resources.push(syntax::scalar("mem", subtract_reserve(total, 1024) as f64));
     }
     let is_disk_missing = missing(resources, "disk");
     if is_disk_missing {
@@ -47,23 +47,23 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     let status = rustix::fs::statvfs(layout.work_dir())?;
     let mebibytes = |blocks: u64| (blocks * status.f_frsize) >> 20;
     let (size, free) = (mebibytes(status.f_blocks), mebibytes(status.f_bavail));
-    let known = std::fs::read_to_string(layout.disk_of_others());
-    let others = match known.ok().and_then(|text| text.trim().parse().ok()) {
-        Some(others) => others,
+    let stored = std::fs::read_to_string(layout.disk_of_others());
+    let used_by_others = match stored.ok().and_then(|text| text.trim().parse().ok()) {
+        Some(used_by_others) => used_by_others,
         None => {
-            let (own_bytes, is_all) = du::measure_within(layout.work_dir(), MEASURE_MAX)?;
-            let others = size.saturating_sub(free).saturating_sub(own_bytes >> 20);
-            if is_all && let Err(error) = std::fs::write(layout.disk_of_others(), others.to_string()) {
+            let (work_dir_bytes, is_complete) = du::measure_within(layout.work_dir(), MEASURE_TIMEOUT)?;
+            let used_by_others = size.saturating_sub(free).saturating_sub(work_dir_bytes >> 20);
+            if is_complete && let Err(error) = std::fs::write(layout.disk_of_others(), used_by_others.to_string()) {
                 tracing::warn!(%error, "failed to save how much of the disk other programs use");
             }
-            others
+            used_by_others
         }
     };
-    Ok(less_reserve(size.saturating_sub(others), 5 * 1024))
+    Ok(subtract_reserve(size.saturating_sub(used_by_others), 5 * 1024))
 }
 
 /// Subtracts a reserve for the host, but at most half.
-fn less_reserve(total: u64, reserve: u64) -> u64 {
+fn subtract_reserve(total: u64, reserve: u64) -> u64 {
     total.saturating_sub(reserve).max(total / 2)
 }
 
@@ -87,11 +87,11 @@ mod tests {
             (status.f_blocks * status.f_frsize) >> 20
         };
         let first = disk_mebibytes(&layout).unwrap();
-        let others: u64 = std::fs::read_to_string(layout.disk_of_others())
+        let used_by_others: u64 = std::fs::read_to_string(layout.disk_of_others())
             .unwrap()
             .parse()
             .unwrap();
-        assert_eq!(first, less_reserve(size() - others, 5 * 1024));
+        assert_eq!(first, subtract_reserve(size() - used_by_others, 5 * 1024));
         std::fs::write(directory.path().join("sandbox"), vec![1; 8 << 20]).unwrap();
         assert_eq!(disk_mebibytes(&layout).unwrap(), first);
         std::fs::write(layout.disk_of_others(), (size() - 100).to_string()).unwrap();

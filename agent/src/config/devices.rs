@@ -12,18 +12,22 @@ const GPUS: &str = "gpus";
 /// The nodes that every NVIDIA GPU needs besides its own.
 const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
 /// The resource names that cannot be devices.
-const OTHERS: [&str; 4] = ["cpus", "mem", "disk", "ports"];
+const NON_DEVICE_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 
 /// Parses `NAME=/dev/node[+/dev/node…]` entries and adds their resources. Detects GPUs if `gpus` are offered and none
 /// is named.
-pub(super) fn units(named: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
+pub(super) fn units(
+    entries_text: &[String],
+    resources: &mut Vec<v1::Resource>,
+    dev: &Path,
+) -> Result<Vec<DeviceUnit>, Error> {
     let mut units = Vec::new();
-    for text in named.iter().filter(|text| !text.is_empty()) {
+    for text in entries_text.iter().filter(|text| !text.is_empty()) {
         units.push(unit(text)?);
     }
     let offers_gpus = resources.iter().any(|resource| resource.name == GPUS);
     if offers_gpus && units.iter().all(|unit: &DeviceUnit| unit.resource != GPUS) {
-        units.extend(nvidia(dev));
+        units.extend(detect_nvidia(dev));
     }
     let mut names: Vec<&str> = units.iter().map(|unit| unit.resource.as_str()).collect();
     names.extend(offers_gpus.then_some(GPUS));
@@ -50,22 +54,22 @@ pub(super) fn units(named: &[String], resources: &mut Vec<v1::Resource>, dev: &P
 }
 
 fn unit(text: &str) -> Result<DeviceUnit, Error> {
-    let refused = |problem: String| Error::new("devices", format!("`{text}`: {problem}"));
+    let invalid = |problem: String| Error::new("devices", format!("`{text}`: {problem}"));
     let (resource, nodes) = text
         .split_once('=')
-        .filter(|(resource, _)| !resource.is_empty() && !OTHERS.contains(resource))
-        .ok_or_else(|| refused("expected NAME=/dev/NODE, with further nodes of the same device after a +".into()))?;
+        .filter(|(resource, _)| !resource.is_empty() && !NON_DEVICE_RESOURCES.contains(resource))
+        .ok_or_else(|| invalid("expected NAME=/dev/NODE, with further nodes of the same device after a +".into()))?;
     let nodes: Vec<PathBuf> = nodes.split('+').map(PathBuf::from).collect();
     for node in &nodes {
         let below_dev = node.starts_with("/dev") && !node.components().any(|part| part.as_os_str() == "..");
         if !below_dev {
-            return Err(refused(format!("{} is not below /dev", node.display())));
+            return Err(invalid(format!("{} is not below /dev", node.display())));
         }
         let kind = node
             .metadata()
-            .map_err(|error| refused(format!("{}: {error}", node.display())))?;
+            .map_err(|error| invalid(format!("{}: {error}", node.display())))?;
         if !kind.file_type().is_char_device() && !kind.file_type().is_block_device() {
-            return Err(refused(format!("{} is not a device", node.display())));
+            return Err(invalid(format!("{} is not a device", node.display())));
         }
     }
     Ok(DeviceUnit {
@@ -75,7 +79,7 @@ fn unit(text: &str) -> Result<DeviceUnit, Error> {
 }
 
 /// Finds `/dev/nvidia0` and so on, in order.
-fn nvidia(dev: &Path) -> Vec<DeviceUnit> {
+fn detect_nvidia(dev: &Path) -> Vec<DeviceUnit> {
     let shared: Vec<PathBuf> = NVIDIA_SHARED
         .iter()
         .map(|name| dev.join(name))
@@ -101,22 +105,22 @@ pub(super) fn io_max(texts: &[String]) -> Result<Vec<IoMax>, Error> {
     texts
         .iter()
         .filter(|text| !text.is_empty())
-        .map(|text| one_io_max(text))
+        .map(|text| parse_io_max(text))
         .collect()
 }
 
-fn one_io_max(text: &str) -> Result<IoMax, Error> {
-    let refused = |problem: &str| Error::new("io-max", format!("`{text}`: {problem}"));
+fn parse_io_max(text: &str) -> Result<IoMax, Error> {
+    let invalid = |problem: &str| Error::new("io-max", format!("`{text}`: {problem}"));
     let mut parts = text.split(':');
     let path = Path::new(parts.next().unwrap_or_default());
-    let metadata = path.metadata().map_err(|error| refused(&error.to_string()))?;
+    let metadata = path.metadata().map_err(|error| invalid(&error.to_string()))?;
     if !metadata.file_type().is_block_device() {
-        return Err(refused("is not a block device"));
+        return Err(invalid("is not a block device"));
     }
     let device = metadata.rdev();
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     if Path::new("/sys/dev/block").join(&device).join("partition").exists() {
-        return Err(refused(
+        return Err(invalid(
             "is a partition; name the whole disk, as the kernel limits only that",
         ));
     }
@@ -126,18 +130,18 @@ fn one_io_max(text: &str) -> Result<IoMax, Error> {
     };
     for part in parts {
         let expected = "expected /dev/DISK:KEY=NUMBER… with the keys rbps, wbps, riops, wiops";
-        let (key, value) = part.split_once('=').ok_or_else(|| refused(expected))?;
+        let (key, value) = part.split_once('=').ok_or_else(|| invalid(expected))?;
         let value: u64 = value
             .parse()
             .ok()
             .filter(|value| *value > 0)
-            .ok_or_else(|| refused(expected))?;
+            .ok_or_else(|| invalid(expected))?;
         match key {
             "rbps" => limit.read_bytes = Some(value),
             "wbps" => limit.write_bytes = Some(value),
             "riops" => limit.read_operations = Some(value),
             "wiops" => limit.write_operations = Some(value),
-            _ => return Err(refused(expected)),
+            _ => return Err(invalid(expected)),
         }
     }
     Ok(limit)
@@ -177,10 +181,10 @@ mod tests {
     #[test]
     fn named_devices_are_offered() {
         let mut resources = offered("cpus:1");
-        let named = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
-        let units = units(&named, &mut resources, Path::new("/nowhere")).unwrap();
-        assert_eq!(units[0].to_string(), named[0]);
-        assert_eq!(syntax::show_resources(&resources), "cpus:1;fpgas:2");
+        let entries_text = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
+        let units = units(&entries_text, &mut resources, Path::new("/nowhere")).unwrap();
+        assert_eq!(units[0].to_string(), entries_text[0]);
+        assert_eq!(syntax::format_resources(&resources), "cpus:1;fpgas:2");
         for bad in [
             "fpgas",
             "=/dev/null",
@@ -189,8 +193,8 @@ mod tests {
             "f=/dev/../etc/passwd",
             "f=/dev/none",
         ] {
-            let refused = super::units(&[bad.to_owned()], &mut offered("cpus:1"), Path::new("/dev"));
-            assert!(refused.unwrap_err().to_string().starts_with("--devices"), "{bad}");
+            let invalid = super::units(&[bad.to_owned()], &mut offered("cpus:1"), Path::new("/dev"));
+            assert!(invalid.unwrap_err().to_string().starts_with("--devices"), "{bad}");
         }
     }
 

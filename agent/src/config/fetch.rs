@@ -9,7 +9,7 @@ use super::{Error, at_least};
 use crate::storage::fetcher;
 
 /// The first retry delay of a download.
-pub(super) const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The flags of the fetcher.
 #[derive(Debug, Clone, clap::Args)]
@@ -70,7 +70,12 @@ pub struct Fetch {
 
 fn proxies() -> Result<Proxies, Error> {
     let proxies = Proxies::of_environment(|name| std::env::var(name).ok());
-    proxies.map_err(|problem| Error::new("fetch-ca-file", format!("cannot be used with the proxies: {problem}")))
+    proxies.map_err(|problem| {
+        Error::new(
+            "fetch-ca-file",
+            format!("invalid proxy settings in the environment: {problem}"),
+        )
+    })
 }
 
 impl Fetch {
@@ -107,7 +112,7 @@ impl Fetch {
             cache_bytes: self.cache_bytes,
             bytes_max: self.bytes_max,
             stall: self.stall,
-            pause: PAUSE,
+            pause: FIRST_RETRY_DELAY,
             ca_file: self.ca_file.clone(),
             proxies: self.proxies.clone(),
             parallel: usize::try_from(self.parallel).unwrap_or(1),

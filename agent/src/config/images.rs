@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_images::transport;
 use proffer_images::{Ids, Settings};
 
-use super::fetch::PAUSE;
+use super::fetch::FIRST_RETRY_DELAY;
 use super::{Error, at_least};
 
 /// The flags for pulling and storing images.
@@ -49,7 +49,7 @@ pub struct ImageArgs {
         env = "PROFFER_AGENT_IMAGE_UIDS",
         default_value = "auto",
         value_name = "FIRST:COUNT",
-        value_parser = uids
+        value_parser = parse_uids
     )]
     pub image_uids: Uids,
 }
@@ -81,8 +81,8 @@ impl Uids {
     fn resolve(self, directory: &Path) -> Option<Ids> {
         match self {
             Uids::Auto => {
-                let mut known = [DEFAULT_IDS, LEGACY_IDS].into_iter();
-                known
+                let mut default_ranges = [DEFAULT_IDS, LEGACY_IDS].into_iter();
+                default_ranges
                     .find(|ids| store(directory, Some(*ids)).is_dir())
                     .or(Some(DEFAULT_IDS))
             }
@@ -98,26 +98,26 @@ fn store(directory: &Path, ids: Option<Ids>) -> PathBuf {
     directory.join("1").join(range)
 }
 
-fn uids(text: &str) -> Result<Uids, String> {
+fn parse_uids(text: &str) -> Result<Uids, String> {
     match text {
         "auto" => return Ok(Uids::Auto),
         "none" => return Ok(Uids::None),
         _ => {}
     }
-    let accepted = || "FIRST:COUNT, such as 700000000:65536, is accepted, or `auto` or `none`".to_owned();
-    let (first, count) = text.split_once(':').ok_or_else(accepted)?;
+    let expected = || "FIRST:COUNT, such as 700000000:65536, is accepted, or `auto` or `none`".to_owned();
+    let (first, count) = text.split_once(':').ok_or_else(expected)?;
     let number = |text: &str| text.trim().parse::<u32>().ok().filter(|number| *number > 0);
     let ids = number(first)
         .zip(number(count))
         .filter(|(first, count)| first.checked_add(*count).is_some());
-    let (first, count) = ids.ok_or_else(accepted)?;
+    let (first, count) = ids.ok_or_else(expected)?;
     Ok(Uids::Range(Ids { first, count }))
 }
 
 /// Warns of accounts whose subordinate IDs let them act as users of images.
-fn warn_of_overlaps(ids: Ids) {
+fn warn_about_overlaps(ids: Ids) {
     for file in ["/etc/subuid", "/etc/subgid"] {
-        for account in overlapping(&std::fs::read_to_string(file).unwrap_or_default(), ids) {
+        for account in overlapping_accounts(&std::fs::read_to_string(file).unwrap_or_default(), ids) {
             tracing::warn!(
                 file,
                 account,
@@ -131,7 +131,7 @@ fn warn_of_overlaps(ids: Ids) {
 }
 
 /// The accounts in a subuid(5) file whose ranges overlap `ids`.
-fn overlapping(file: &str, ids: Ids) -> impl Iterator<Item = &str> {
+fn overlapping_accounts(file: &str, ids: Ids) -> impl Iterator<Item = &str> {
     let (begin, end) = (u64::from(ids.first), u64::from(ids.first) + u64::from(ids.count));
     file.lines().filter_map(move |line| {
         let mut fields = line.trim().split(':');
@@ -195,7 +195,7 @@ impl Images {
         let ids = args.image_uids.resolve(directory);
         if let Some(ids) = ids {
             tracing::info!(first = ids.first, count = ids.count, "host ids of the users of images");
-            warn_of_overlaps(ids);
+            warn_about_overlaps(ids);
         }
         Settings {
             directory: store(directory, ids),
@@ -209,7 +209,7 @@ impl Images {
                 ca_file: fetch.ca_file.clone(),
                 added_ca_file: None,
                 stall: fetch.stall,
-                pause: PAUSE,
+                pause: FIRST_RETRY_DELAY,
                 proxies: fetch.proxies.clone(),
             },
             boot_id: boot_id.to_owned(),
@@ -227,10 +227,10 @@ mod tests {
             first: 500_000,
             count: 65_536,
         };
-        assert_eq!(uids("500000:65536"), Ok(Uids::Range(ids)));
-        assert_eq!(uids("none"), Ok(Uids::None));
+        assert_eq!(parse_uids("500000:65536"), Ok(Uids::Range(ids)));
+        assert_eq!(parse_uids("none"), Ok(Uids::None));
         for bad in ["", "0:65536", "1", "1:0", "4294967295:2", "a:b"] {
-            assert!(uids(bad).unwrap_err().contains("FIRST:COUNT"), "{bad}");
+            assert!(parse_uids(bad).unwrap_err().contains("FIRST:COUNT"), "{bad}");
         }
     }
 
@@ -248,7 +248,10 @@ mod tests {
     #[test]
     fn overlapping_subordinate_ids_are_found() {
         let file = "before:434464:65536\nseventh:493216:65536\n#old:500000:1\nbad\nlast:565535:1\nafter:565536:9\n";
-        assert_eq!(overlapping(file, LEGACY_IDS).collect::<Vec<_>>(), ["seventh", "last"]);
-        assert_eq!(overlapping(file, DEFAULT_IDS).count(), 0);
+        assert_eq!(
+            overlapping_accounts(file, LEGACY_IDS).collect::<Vec<_>>(),
+            ["seventh", "last"]
+        );
+        assert_eq!(overlapping_accounts(file, DEFAULT_IDS).count(), 0);
     }
 }

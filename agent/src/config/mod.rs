@@ -97,7 +97,7 @@ pub struct Args {
         default_value = "",
         hide_default_value = true,
         value_name = "NAME:VALUE;...",
-        value_parser = checked(syntax::resources)
+        value_parser = validated_by(syntax::resources)
     )]
     pub resources: String,
     /// Attributes that frameworks can choose agents by, such as `rack:r1;zone:a`
@@ -107,7 +107,7 @@ pub struct Args {
         default_value = "",
         hide_default_value = true,
         value_name = "NAME:VALUE;...",
-        value_parser = checked(syntax::attributes)
+        value_parser = validated_by(syntax::attributes)
     )]
     pub attributes: String,
     /// Region and zone of this agent, for frameworks that spread their tasks
@@ -140,7 +140,7 @@ pub struct Args {
     #[arg(long, env = "PROFFER_AGENT_CGROUP_ROOT", value_name = "PATH", value_parser = cgroup_root)]
     pub cgroup_root: Option<String>,
     /// Let tasks run as root
-    #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_root_tasks: bool,
     /// Linux capabilities that tasks may request, such as `NET_RAW,SYS_PTRACE`
@@ -149,11 +149,11 @@ pub struct Args {
         env = "PROFFER_AGENT_ALLOW_CAPABILITIES",
         value_delimiter = ',',
         value_name = "NAME,...",
-        value_parser = checked(capability)
+        value_parser = validated_by(capability)
     )]
     pub allow_capabilities: Vec<String>,
     /// Let tasks disable the seccomp filter
-    #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_unconfined_tasks: bool,
     /// Host directories that tasks may write to, if file permissions allow it
@@ -172,7 +172,7 @@ pub struct Args {
     /// Let tasks read each other's sandboxes, if file permissions allow it
     ///
     /// Use it only if all teams trust each other: by default their tasks run as the same user.
-    #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub shared_sandboxes: bool,
     /// Devices to assign to one task at a time, such as `fpgas=/dev/fpga0`
@@ -255,7 +255,7 @@ pub struct Args {
         env = "PROFFER_AGENT_GC_HEADROOM",
         default_value = "0.1",
         value_name = "SHARE",
-        value_parser = share
+        value_parser = fraction
     )]
     pub gc_headroom: f64,
     /// Maximum size of each of a task's stdout and stderr; beyond it the oldest output is removed
@@ -300,7 +300,7 @@ pub struct Args {
     /// process recovers them
     ///
     /// SIGUSR1 always kills all tasks.
-    #[arg(long, env = "PROFFER_AGENT_STOP_TASKS_ON_EXIT", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
+    #[arg(long, env = "PROFFER_AGENT_STOP_TASKS_ON_EXIT", value_name = "BOOL", value_parser = bool_parser(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub stop_tasks_on_exit: bool,
     /// Additional host names under which browsers and tools reach this agent
@@ -411,7 +411,7 @@ pub struct Error {
     flag: &'static str,
     problem: String,
     /// The file and line, if a settings file set it.
-    place: Option<String>,
+    location: Option<String>,
 }
 
 impl Error {
@@ -419,13 +419,13 @@ impl Error {
         Self {
             flag,
             problem: problem.into(),
-            place: None,
+            location: None,
         }
     }
 
     fn at(self, origins: &Origins) -> Self {
         Self {
-            place: origins.place(self.flag),
+            location: origins.place(self.flag),
             ..self
         }
     }
@@ -433,8 +433,8 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Some(place) => write!(f, "{place}: {}: {}", self.flag, self.problem),
+        match &self.location {
+            Some(location) => write!(f, "{location}: {}: {}", self.flag, self.problem),
             None => write!(f, "--{}: {}", self.flag, self.problem),
         }
     }
@@ -446,10 +446,10 @@ impl Config {
     /// Validates the flags, detects the unspecified values, and creates the work directory.
     pub fn resolve(args: Args) -> Result<Self, Error> {
         let origins = args.origins.clone();
-        Self::resolve_here(args).map_err(|error| error.at(&origins))
+        Self::resolve_on_host(args).map_err(|error| error.at(&origins))
     }
 
-    fn resolve_here(args: Args) -> Result<Self, Error> {
+    fn resolve_on_host(args: Args) -> Result<Self, Error> {
         let advertise = args.advertise.as_ref().and_then(|text| text.rsplit_once(':'));
         let advertise = advertise.map(|(host, port)| (host.to_owned(), port.parse().unwrap_or(0)));
         let listen_ip = args.listen.ip();
@@ -468,19 +468,19 @@ impl Config {
         let isolation: Vec<String> = args.isolation.into_iter().filter(|name| !name.is_empty()).collect();
         let named = !isolation.is_empty();
         let (isolation, disk) = isolators(isolation, args.disk_isolation);
-        let writable = present("writable", args.writable)?;
+        let writable = existing_paths("writable", args.writable)?;
         let has_own_mounts = isolation.iter().any(|name| name == "filesystem");
         if has_own_mounts {
-            check_seen(&work_dir, &writable)?;
+            check_visible_to_tasks(&work_dir, &writable)?;
         }
         let mut resources = syntax::resources(&args.resources)?;
-        let disk_is_detected = detect::fill(&mut resources, &work_dir)?;
+        let disk_is_detected = detect::add_missing(&mut resources, &work_dir)?;
         let policy = Policy {
             named,
             capabilities: capabilities(&args.allow_capabilities)?,
             unconfined: args.allow_unconfined_tasks,
             writable,
-            host_volumes: present("host-volumes", args.host_volumes)?,
+            host_volumes: existing_paths("host-volumes", args.host_volumes)?,
             hidden_sandboxes: (has_own_mounts && !args.shared_sandboxes).then(|| Layout::new(&work_dir).sandboxes()),
             devices: devices::units(&args.devices, &mut resources, Path::new("/dev"))?,
             io_max: devices::io_max(&args.io_max)?,
@@ -495,7 +495,7 @@ impl Config {
             .unwrap_or_else(|| PathBuf::from("/run/proffer").join(&instance));
         let names = [advertise.as_ref().map(|(host, _)| host.as_str()), Some(&hostname)];
         Ok(Self {
-            address: address::of_host(names, listen_ip, &args.master),
+            address: address::detect_address(names, listen_ip, &args.master),
             allowed_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
             masters: args.master,
             join_token: args.join_token,
@@ -548,8 +548,8 @@ impl Config {
             ("work-dir", self.work_dir.display().to_string()),
             ("runtime-dir", self.runtime_dir.display().to_string()),
             ("cgroup-root", self.cgroup_root.clone()),
-            ("resources", syntax::show_resources(&self.resources)),
-            ("attributes", syntax::show_attributes(&self.attributes)),
+            ("resources", syntax::format_resources(&self.resources)),
+            ("attributes", syntax::format_attributes(&self.attributes)),
             (
                 "domain",
                 self.domain
@@ -565,7 +565,7 @@ impl Config {
             ("writable", paths(&self.policy.writable)),
             ("host-volumes", paths(&self.policy.host_volumes)),
             ("shared-sandboxes", self.policy.hidden_sandboxes.is_none().to_string()),
-            ("devices", list(&self.policy.devices)),
+            ("devices", format_devices(&self.policy.devices)),
             ("io-max", self.policy.io_max.len().to_string()),
             ("default-user", self.default_user.clone().unwrap_or_default()),
             ("kill-grace", self.kill_grace.as_secs_f64().to_string()),
@@ -602,12 +602,12 @@ fn default_hostname(listen: IpAddr) -> String {
 }
 
 /// Wraps a parser as a clap validator that keeps the original text.
-fn checked<T: 'static>(parse: fn(&str) -> Result<T, Error>) -> impl Fn(&str) -> Result<String, String> + Clone {
+fn validated_by<T: 'static>(parse: fn(&str) -> Result<T, Error>) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |text| parse(text).map(|_| text.to_owned()).map_err(|error| error.problem)
 }
 
 /// Accepts `true` and `false`, `yes` and `no`, `on` and `off`, `1` and `0`.
-fn switch() -> BoolishValueParser {
+fn bool_parser() -> BoolishValueParser {
     BoolishValueParser::new()
 }
 
@@ -615,8 +615,8 @@ fn host_port(text: &str) -> Result<String, String> {
     let accepted = || "HOST:PORT with a port from 1 to 65535 is accepted".to_owned();
     let (host, port) = text.trim().rsplit_once(':').ok_or_else(accepted)?;
     let port: u16 = port.parse().map_err(|_| accepted())?;
-    let is_plain = !host.is_empty() && !host.contains(['/', ' ', '@']);
-    (is_plain && port > 0)
+    let is_valid_host = !host.is_empty() && !host.contains(['/', ' ', '@']);
+    (is_valid_host && port > 0)
         .then(|| format!("{host}:{port}"))
         .ok_or_else(accepted)
 }
@@ -667,8 +667,8 @@ fn capability(name: &str) -> Result<u64, Error> {
     if name.is_empty() {
         return Ok(0);
     }
-    let plain = name.trim_start_matches("CAP_").to_ascii_uppercase();
-    let number = match Capability::from_str_name(&plain) {
+    let normalized = name.trim_start_matches("CAP_").to_ascii_uppercase();
+    let number = match Capability::from_str_name(&normalized) {
         Some(capability) => u32::try_from(i32::from(capability) - CAPABILITY_ENUM_BASE).ok(),
         None => None,
     };
@@ -681,7 +681,7 @@ fn capability(name: &str) -> Result<u64, Error> {
     Ok(1 << number.ok_or_else(unknown)?)
 }
 
-fn present(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+fn existing_paths(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
     let mut resolved = Vec::new();
     for path in paths.into_iter().filter(|path| !path.as_os_str().is_empty()) {
         if !path.is_absolute() || !path.exists() {
@@ -694,7 +694,7 @@ fn present(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Erro
 }
 
 /// Rejects directories that containers hide, because no task could then start.
-fn check_seen(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
+fn check_visible_to_tasks(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
     if let Some(private) = ["/dev", "/proc", "/sys"].iter().find(|path| work_dir.starts_with(path)) {
         let problem = format!(
             "{} is in {private}, and tasks have their own {private}",
@@ -703,15 +703,15 @@ fn check_seen(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
         return Err(Error::new("work-dir", problem));
     }
     // These exist in every task's `/dev`.
-    let own = ["/dev/shm", "/dev/pts", "/dev/mqueue"];
+    let provided = ["/dev/shm", "/dev/pts", "/dev/mqueue"];
     for path in writable {
-        let real = path.canonicalize().unwrap_or_else(|_| path.clone());
+        let canonical = path.canonicalize().unwrap_or_else(|_| path.clone());
         let private = ["/tmp", "/dev"]
             .iter()
-            .find(|private| real.starts_with(private) && real != Path::new(private));
+            .find(|private| canonical.starts_with(private) && canonical != Path::new(private));
         if let Some(private) = private
-            && !work_dir.starts_with(&real)
-            && !own.iter().any(|own| real == Path::new(own))
+            && !work_dir.starts_with(&canonical)
+            && !provided.iter().any(|provided| canonical == Path::new(provided))
         {
             let problem = format!(
                 "{} is in {private}, and tasks have their own {private}: choose a directory elsewhere",
@@ -723,14 +723,14 @@ fn check_seen(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
     Ok(())
 }
 
-fn list(units: &[DeviceUnit]) -> String {
-    let shown: Vec<_> = units.iter().map(DeviceUnit::to_string).collect();
-    shown.join(",")
+fn format_devices(units: &[DeviceUnit]) -> String {
+    let texts: Vec<_> = units.iter().map(DeviceUnit::to_string).collect();
+    texts.join(",")
 }
 
 fn paths(paths: &[PathBuf]) -> String {
-    let shown: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
-    shown.join(",")
+    let texts: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
+    texts.join(",")
 }
 
 fn cgroup_root(path: &str) -> Result<String, String> {
@@ -746,9 +746,13 @@ fn domain(text: &str) -> Result<v1::DomainInfo, String> {
     proffer_proto::domain::parse(text).map_err(|rejection| format!("{} is accepted", rejection.accepted))
 }
 
-fn share(text: &str) -> Result<f64, String> {
-    let share = text.trim().parse().ok().filter(|share| (0.0..=1.0).contains(share));
-    share.ok_or_else(|| "a number from 0 to 1, such as 0.1, is accepted".to_owned())
+fn fraction(text: &str) -> Result<f64, String> {
+    let fraction = text
+        .trim()
+        .parse()
+        .ok()
+        .filter(|fraction| (0.0..=1.0).contains(fraction));
+    fraction.ok_or_else(|| "a number from 0 to 1, such as 0.1, is accepted".to_owned())
 }
 
 fn log_limits(bytes_max: u64, files: u32) -> Result<LogLimits, Error> {
@@ -794,15 +798,15 @@ mod tests {
     #[test]
     fn what_is_left_open_is_detected() {
         let config = resolve(&["--resources", "cpus:0.5;ports:[31000-31009]"]).unwrap();
-        let shown = syntax::show_resources(&config.resources);
-        assert!(shown.starts_with("cpus:0.5;disk:"), "{shown}");
+        let texts = syntax::format_resources(&config.resources);
+        assert!(texts.starts_with("cpus:0.5;disk:"), "{texts}");
         assert!(
-            shown.contains(";mem:") && shown.ends_with(";ports:[31000-31009]"),
-            "{shown}"
+            texts.contains(";mem:") && texts.ends_with(";ports:[31000-31009]"),
+            "{texts}"
         );
         // If the disk is reserved, no unreserved disk is detected.
         let config = resolve(&["--resources", "disk(db):100"]).unwrap();
-        assert!(syntax::show_resources(&config.resources).contains("disk(db):100;mem:"));
+        assert!(syntax::format_resources(&config.resources).contains("disk(db):100;mem:"));
         assert!(!config.disk_is_detected);
         assert_eq!(config.hostname, "127.0.0.1");
         assert_eq!(config.kill_grace, Duration::from_secs(5));
@@ -822,10 +826,10 @@ mod tests {
             (json, "disk"),
             ("ports:[]", "ports"),
         ] {
-            let shown = syntax::show_resources(&resolve(&["--resources", given]).unwrap().resources);
+            let texts = syntax::format_resources(&resolve(&["--resources", given]).unwrap().resources);
             assert!(
-                !shown.contains(name) && shown.split(';').count() == 3,
-                "{given}: {shown}"
+                !texts.contains(name) && texts.split(';').count() == 3,
+                "{given}: {texts}"
             );
         }
     }
@@ -843,7 +847,9 @@ mod tests {
         let link = elsewhere.path().join("link");
         std::os::unix::fs::symlink(below_tmp.path(), &link).unwrap();
         assert!(writable(&link).is_err());
-        let work_dir = check_seen(Path::new("/dev/shm/proffer"), &[]).unwrap_err().to_string();
+        let work_dir = check_visible_to_tasks(Path::new("/dev/shm/proffer"), &[])
+            .unwrap_err()
+            .to_string();
         assert!(work_dir.starts_with("--work-dir"), "{work_dir}");
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use proffer_network::{Settings, Subnet};
 
 /// The DNS port.
-const NAME_PORT: u16 = 53;
+const DNS_PORT: u16 = 53;
 
 /// The flags of container networks.
 #[derive(Debug, Clone, clap::Args)]
@@ -26,7 +26,7 @@ pub struct NetworkArgs {
         env = "PROFFER_AGENT_CONTAINER_DNS",
         value_delimiter = ',',
         value_name = "IP[:PORT],...",
-        value_parser = server
+        value_parser = dns_server
     )]
     pub container_dns: Vec<SocketAddrV4>,
     /// DNS search domains for containers with their own network; by default the host's
@@ -55,7 +55,7 @@ pub struct NetworkArgs {
         value_parser = ["enforce", "warn"]
     )]
     pub firewall_check: String,
-    /// Packets that the host forwards if the agent enabled forwarding: `containers` or `all`
+    /// Packets that the host forwards if the agent enabled forwarding: `containers` or `wildcard`
     #[arg(
         long,
         env = "PROFFER_AGENT_HOST_FORWARDING",
@@ -86,7 +86,7 @@ pub struct NetworkArgs {
 #[derive(Debug, Clone)]
 pub struct Network {
     pub subnet: Subnet,
-    pub names: Vec<SocketAddrV4>,
+    pub dns_servers: Vec<SocketAddrV4>,
     pub search: Vec<String>,
     pub mtu: Option<u16>,
     pub enforces_firewall_check: bool,
@@ -99,7 +99,7 @@ impl Network {
     pub(super) fn resolve(args: NetworkArgs) -> Self {
         Network {
             subnet: args.container_subnet,
-            names: args.container_dns,
+            dns_servers: args.container_dns,
             search: args
                 .container_search
                 .into_iter()
@@ -115,21 +115,27 @@ impl Network {
         }
     }
 
-    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listens` is its
+    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listen_address` is its
     /// address.
-    pub(crate) fn settings(&self, records: PathBuf, runtime: PathBuf, table: String, listens: SocketAddr) -> Settings {
+    pub(crate) fn settings(
+        &self,
+        records: PathBuf,
+        runtime: PathBuf,
+        table: String,
+        listen_address: SocketAddr,
+    ) -> Settings {
         Settings {
             records,
             runtime,
             table,
             subnet: self.subnet,
-            names: self.names.clone(),
+            names: self.dns_servers.clone(),
             search: self.search.clone(),
-            agent: match listens {
+            agent: match listen_address {
                 SocketAddr::V4(address) => Some(address),
                 SocketAddr::V6(address) => {
-                    let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, address.port());
-                    address.ip().is_unspecified().then_some(all)
+                    let wildcard = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, address.port());
+                    address.ip().is_unspecified().then_some(wildcard)
                 }
             },
             mtu: self.mtu,
@@ -141,7 +147,7 @@ impl Network {
     }
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
-        let names: Vec<String> = self.names.iter().map(SocketAddrV4::to_string).collect();
+        let names: Vec<String> = self.dns_servers.iter().map(SocketAddrV4::to_string).collect();
         let plugins: Vec<String> = self.cni_plugins.iter().map(|path| path.display().to_string()).collect();
         let check = if self.enforces_firewall_check {
             "enforce"
@@ -162,11 +168,11 @@ impl Network {
     }
 }
 
-fn server(text: &str) -> Result<SocketAddrV4, String> {
+fn dns_server(text: &str) -> Result<SocketAddrV4, String> {
     let text = text.trim();
-    let plain = text
+    let with_default_port = text
         .parse::<Ipv4Addr>()
-        .map(|address| SocketAddrV4::new(address, NAME_PORT));
-    let server = plain.or_else(|_| text.parse::<SocketAddrV4>());
-    server.map_err(|_| "IPv4 addresses, such as 10.0.0.2 or 127.0.0.1:8053, are accepted".to_owned())
+        .map(|address| SocketAddrV4::new(address, DNS_PORT));
+    let dns_server = with_default_port.or_else(|_| text.parse::<SocketAddrV4>());
+    dns_server.map_err(|_| "IPv4 addresses, such as 10.0.0.2 or 127.0.0.1:8053, are accepted".to_owned())
 }

@@ -17,7 +17,7 @@ pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
     let Ok(ephemeral) = std::fs::read_to_string(EPHEMERAL) else {
         return Ok(());
     };
-    let Some(ephemeral) = two(&ephemeral) else {
+    let Some(ephemeral) = parse_range(&ephemeral) else {
         return Ok(());
     };
     let reserved = std::fs::read_to_string(RESERVED).unwrap_or_default();
@@ -29,7 +29,7 @@ pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
         .flat_map(|ranges| &ranges.range)
         .map(|range| range.begin..=range.end)
         .collect();
-    match conflict(&offered, &ephemeral, &ranges(&reserved)) {
+    match first_conflict(&offered, &ephemeral, &ranges(&reserved)) {
         None => Ok(()),
         Some(port) => Err(Error::new(
             "resources",
@@ -44,21 +44,21 @@ pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
 }
 
 /// Returns the first offered port that the kernel may assign.
-fn conflict(
+fn first_conflict(
     offered: &[RangeInclusive<u64>],
     ephemeral: &RangeInclusive<u64>,
     reserved: &[RangeInclusive<u64>],
 ) -> Option<u64> {
-    let shared = offered.iter().flat_map(|ports| {
+    let overlap = offered.iter().flat_map(|ports| {
         // Bounds the iteration, whatever the ranges say.
         *ports.start().max(ephemeral.start())..=*ports.end().min(ephemeral.end()).min(&65_535)
     });
-    shared
+    overlap
         .into_iter()
         .find(|port| !reserved.iter().any(|ports| ports.contains(port)))
 }
 
-fn two(text: &str) -> Option<RangeInclusive<u64>> {
+fn parse_range(text: &str) -> Option<RangeInclusive<u64>> {
     let mut numbers = text.split_whitespace().map(str::parse);
     Some(numbers.next()?.ok()?..=numbers.next()?.ok()?)
 }
@@ -77,13 +77,16 @@ mod tests {
 
     #[test]
     fn ephemeral_ports_are_offered_only_when_reserved() {
-        let ephemeral = two("32768\t60999\n").unwrap();
-        assert_eq!(conflict(&[31_000..=31_999], &ephemeral, &[]), None);
-        assert_eq!(conflict(&[31_000..=40_000], &ephemeral, &[]), Some(32_768));
+        let ephemeral = parse_range("32768\t60999\n").unwrap();
+        assert_eq!(first_conflict(&[31_000..=31_999], &ephemeral, &[]), None);
+        assert_eq!(first_conflict(&[31_000..=40_000], &ephemeral, &[]), Some(32_768));
         assert_eq!(
-            conflict(&[40_000..=40_002], &ephemeral, &ranges("39000,40000-40001\n")),
+            first_conflict(&[40_000..=40_002], &ephemeral, &ranges("39000,40000-40001\n")),
             Some(40_002)
         );
-        assert_eq!(conflict(&[40_000..=40_002], &ephemeral, &ranges("40000-40002")), None);
+        assert_eq!(
+            first_conflict(&[40_000..=40_002], &ephemeral, &ranges("40000-40002")),
+            None
+        );
     }
 }

@@ -11,37 +11,37 @@ use super::Error;
 
 /// Parses resources, including static reservations such as `disk(role):10240`.
 pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
-    let bad = |problem: String| Error::new("resources", problem);
+    let invalid = |problem: String| Error::new("resources", problem);
     let is_json = text.trim_start().starts_with('[');
-    let plain = match is_json {
+    let normalized = match is_json {
         true => text.to_owned(),
         false => text
             .split(';')
-            .map(in_mebibytes)
+            .map(normalize_size)
             .collect::<Result<Vec<_>, _>>()?
             .join(";"),
     };
-    let resources = Resources::parse(&plain).map_err(|rejection| bad(rejection.to_string()))?;
+    let resources = Resources::parse(&normalized).map_err(|rejection| invalid(rejection.to_string()))?;
     let mut names: Vec<&str> = text
         .split(';')
         .filter_map(|part| Some(part.split_once(':')?.0.trim()))
         .collect();
     names.sort_unstable();
-    if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1])
+    if let Some(duplicate) = names.windows(2).find(|pair| pair[0] == pair[1])
         && !is_json
     {
-        return Err(bad(format!("`{}` is given twice", twice[0])));
+        return Err(invalid(format!("`{}` is given twice", duplicate[0])));
     }
     if !resources.converted().is_empty() {
         let problem = format!(
             "{} can be created only by an operation, not by this flag",
             resources.converted()
         );
-        return Err(bad(problem));
+        return Err(invalid(problem));
     }
     let mut resources = resources.to_wire();
     // Parsing drops zero amounts, but `disk:0` must still disable detection.
-    for name in named(text) {
+    for name in resource_names(text) {
         if resources.iter().all(|resource| resource.name != name) {
             resources.push(match name.as_str() {
                 "ports" => v1::Resource {
@@ -57,7 +57,7 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         .filter_map(|ports| ports.ranges.as_ref())
         .flat_map(|ranges| &ranges.range);
     match ranges.find(|range| range.end > 65_535) {
-        Some(range) => Err(bad(format!(
+        Some(range) => Err(invalid(format!(
             "ports: {} is not a valid port; up to 65535 is accepted",
             range.end
         ))),
@@ -66,7 +66,7 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
 }
 
 /// Returns the names in a valid resource string, including those with zero amounts.
-fn named(text: &str) -> Vec<String> {
+fn resource_names(text: &str) -> Vec<String> {
     if let Ok(list) = serde_json::from_str::<Vec<v1::Resource>>(text) {
         return list.into_iter().map(|resource| resource.name).collect();
     }
@@ -75,11 +75,11 @@ fn named(text: &str) -> Vec<String> {
 }
 
 /// Converts `mem:8GiB` to `mem:8192`.
-fn in_mebibytes(part: &str) -> Result<String, Error> {
-    let Some((subject, value)) = part.split_once(':') else {
+fn normalize_size(part: &str) -> Result<String, Error> {
+    let Some((name_and_role, value)) = part.split_once(':') else {
         return Ok(part.to_owned());
     };
-    let name = subject.split('(').next().unwrap_or_default().trim();
+    let name = name_and_role.split('(').next().unwrap_or_default().trim();
     let is_size = ["mem", "disk"].contains(&name) && value.trim().ends_with(|c: char| c.is_ascii_alphabetic());
     if !is_size || value.trim().parse::<f64>().is_ok() {
         return Ok(part.to_owned());
@@ -88,7 +88,7 @@ fn in_mebibytes(part: &str) -> Result<String, Error> {
         let problem = format!("{name} is {value:?}: {}", accepted.replace("bytes", "MiB here"));
         Error::new("resources", problem)
     })?;
-    Ok(format!("{subject}:{}", bytes as f64 / f64::from(1 << 20)))
+    Ok(format!("{name_and_role}:{}", bytes as f64 / f64::from(1 << 20)))
 }
 
 /// Parses attributes.
@@ -99,10 +99,10 @@ pub(super) fn attributes(text: &str) -> Result<Vec<v1::Attribute>, Error> {
 
 /// Parses one attribute. Values other than text use the syntax of resources.
 fn attribute(part: &str) -> Result<v1::Attribute, Error> {
-    let refused = |problem: String| Error::new("attributes", problem);
+    let invalid = |problem: String| Error::new("attributes", problem);
     let pair = part.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
     let pair = pair.filter(|(name, value)| !name.is_empty() && !value.is_empty());
-    let (name, value) = pair.ok_or_else(|| refused(format!("`{part}` is not name:value")))?;
+    let (name, value) = pair.ok_or_else(|| invalid(format!("`{part}` is not of the form name:value")))?;
     let is_enclosed = |begin, end| value.starts_with(begin) && value.ends_with(end);
     let mut attribute = v1::Attribute {
         name: name.to_owned(),
@@ -117,7 +117,7 @@ fn attribute(part: &str) -> Result<v1::Attribute, Error> {
     }
     let parsed = Resources::parse(&format!("value:{value}"));
     let parsed = parsed
-        .map_err(|rejection| refused(format!("{name}: {rejection}")))?
+        .map_err(|rejection| invalid(format!("{name}: {rejection}")))?
         .to_wire();
     match parsed.into_iter().next() {
         Some(parsed) => {
@@ -129,7 +129,11 @@ fn attribute(part: &str) -> Result<v1::Attribute, Error> {
             attribute.set_type(Type::Set);
             attribute.set = Some(Set::default());
         }
-        None if value.starts_with('[') => return Err(refused(format!("{name} has no range"))),
+        None if value.starts_with('[') => {
+            return Err(invalid(format!(
+                "attribute {name} has an empty list of ranges; expected a value such as [1-5]"
+            )));
+        }
         None => attribute.scalar = Some(Scalar { value: 0.0 }),
     }
     Ok(attribute)
@@ -158,15 +162,15 @@ pub(super) fn range(name: &str, begin: u64, end: u64) -> v1::Resource {
 }
 
 /// Formats resources in the flag's syntax.
-pub(super) fn show_resources(resources: &[v1::Resource]) -> String {
+pub(super) fn format_resources(resources: &[v1::Resource]) -> String {
     // Invalid resources were rejected earlier.
     Resources::from_wire(resources).unwrap_or_default().to_string()
 }
 
 /// Formats attributes in the flag's syntax.
-pub(super) fn show_attributes(attributes: &[v1::Attribute]) -> String {
-    let shown = attributes.iter().map(|attribute| {
-        show(
+pub(super) fn format_attributes(attributes: &[v1::Attribute]) -> String {
+    let formatted = attributes.iter().map(|attribute| {
+        format_attribute(
             &attribute.name,
             attribute.scalar.as_ref(),
             attribute.ranges.as_ref(),
@@ -174,19 +178,19 @@ pub(super) fn show_attributes(attributes: &[v1::Attribute]) -> String {
             attribute.text.as_ref(),
         )
     });
-    shown.collect::<Vec<_>>().join(";")
+    formatted.collect::<Vec<_>>().join(";")
 }
 
-fn show(
+fn format_attribute(
     name: &str,
     scalar: Option<&Scalar>,
     ranges: Option<&Ranges>,
     set: Option<&Set>,
     text: Option<&Text>,
 ) -> String {
-    let mut shown = format!("{name}:");
+    let mut formatted = format!("{name}:");
     if let Some(scalar) = scalar {
-        let _ = write!(shown, "{}", scalar.value);
+        let _ = write!(formatted, "{}", scalar.value);
     }
     if let Some(ranges) = ranges {
         let parts: Vec<_> = ranges
@@ -194,15 +198,15 @@ fn show(
             .iter()
             .map(|range| format!("{}-{}", range.begin, range.end))
             .collect();
-        let _ = write!(shown, "[{}]", parts.join(","));
+        let _ = write!(formatted, "[{}]", parts.join(","));
     }
     if let Some(set) = set {
-        let _ = write!(shown, "{{{}}}", set.item.join(","));
+        let _ = write!(formatted, "{{{}}}", set.item.join(","));
     }
     if let Some(text) = text {
-        shown.push_str(&text.value);
+        formatted.push_str(&text.value);
     }
-    shown
+    formatted
 }
 
 #[cfg(test)]
@@ -212,25 +216,25 @@ mod tests {
     #[test]
     fn text_goes_there_and_back() {
         let text = "cpus:1.5;cpus(ads/web):0.5;disk(db):10240;labels:{a,b};mem:64;ports:[31000-31009,31020-31020]";
-        assert_eq!(show_resources(&resources(text).unwrap()), text);
+        assert_eq!(format_resources(&resources(text).unwrap()), text);
         let text = "rack:r1;zone:a-b;rating:3;rows:[1-4];uses:{a,b};spare:0;half:[a";
-        assert_eq!(show_attributes(&attributes(text).unwrap()), text);
+        assert_eq!(format_attributes(&attributes(text).unwrap()), text);
         assert_eq!(
-            show_resources(&resources("ports:[5-9, 1-4,8-12]").unwrap()),
+            format_resources(&resources("ports:[5-9, 1-4,8-12]").unwrap()),
             "ports:[1-12]"
         );
     }
 
     #[test]
     fn sizes_are_mebibytes() {
-        let text = show_resources(&resources("mem:8GiB; disk(db) : 1.5GiB;disk:100").unwrap());
+        let text = format_resources(&resources("mem:8GiB; disk(db) : 1.5GiB;disk:100").unwrap());
         assert_eq!(text, "disk:100;disk(db):1536;mem:8192");
         assert!(resources("mem:8G").unwrap_err().to_string().contains("8GiB"));
     }
 
     #[test]
     fn nonsense_is_refused() {
-        for bad in [
+        for invalid in [
             "cpus",
             "cpus:",
             ":1",
@@ -241,10 +245,10 @@ mod tests {
             "ports:5",
             "ports:[1-70000]",
         ] {
-            assert!(resources(bad).is_err(), "{bad}");
+            assert!(resources(invalid).is_err(), "{invalid}");
         }
-        for bad in ["rack", "rack:", ":r1", "rating:NaN", "rows:[a-b]"] {
-            assert!(attributes(bad).is_err(), "{bad}");
+        for invalid in ["rack", "rack:", ":r1", "rating:NaN", "rows:[a-b]"] {
+            assert!(attributes(invalid).is_err(), "{invalid}");
         }
         assert!(resources("cpus:1;cpus:2").unwrap_err().to_string().contains("twice"));
         let dynamic = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":4},

@@ -123,11 +123,11 @@ pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<Stri
 /// Returns the validation error of a command, if any. The command may be empty if the container has an image.
 pub(super) fn validate_command(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Option<String> {
     let value = command.value.as_deref().unwrap_or_default();
-    let has_own = images::has_image(container);
-    if command.shell() && value.is_empty() && !has_own {
+    let root_has = images::has_image(container);
+    if command.shell() && value.is_empty() && !root_has {
         return Some("command.value: must be the shell command when `shell` is true".into());
     }
-    if !command.shell() && value.is_empty() && command.arguments.is_empty() && !has_own {
+    if !command.shell() && value.is_empty() && command.arguments.is_empty() && !root_has {
         return Some("command.value: must be the program when `shell` is false".into());
     }
     if value.contains('\0') || command.arguments.iter().any(|argument| argument.contains('\0')) {

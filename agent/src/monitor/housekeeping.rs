@@ -88,7 +88,7 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
 }
 
 fn log_disk_state(work_dir: &Path, is_full: bool) {
-    let free_mebibytes = gc::room(work_dir).unwrap_or_default().free_bytes >> 20;
+    let free_mebibytes = gc::disk_space(work_dir).unwrap_or_default().free_bytes >> 20;
     let disk = work_dir.display();
     match is_full {
         true => tracing::warn!(

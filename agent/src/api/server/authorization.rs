@@ -19,7 +19,7 @@ use proffer_proto::v1::agent::response::GetContainers;
 use tonic::Status;
 
 use super::{Api, files};
-use crate::api::sessions::names;
+use crate::api::sessions::split_container_id;
 use crate::auth::caller::Caller;
 use crate::storage::sandbox::files::owner_of;
 
@@ -29,11 +29,11 @@ const TLS_REQUIRED: &str =
     "this port requires TLS and a scoped token: use the `proffer` command, which gets one from the masters";
 const TOKEN_REQUIRED: &str = "this agent requires a scoped token from the masters: use the `proffer` command with a credential, or on this \
  machine the token in the file that the agent's flag `token-file` names";
-const FOR_MASTERS: &str = "this credential is for masters, and agents do not accept it: use the `proffer` command, which exchanges \
+const MASTER_CREDENTIAL: &str = "this credential is for masters, and agents do not accept it: use the `proffer` command, which exchanges \
      it for a scoped token";
 const REMOTE_AGENT_TOKEN: &str =
     "the agent's token is accepted on the agent's machine only: use the `proffer` command with a credential";
-const CONTAINED: &str = "authorization: callers in containers of this agent need `Bearer` and the agent's token, which is in the file \
+const CALLER_IN_CONTAINER: &str = "authorization: callers in containers of this agent need `Bearer` and the agent's token, which is in the file \
  that its flag `token-file` names. So do other local callers if the kernel cannot report their cgroup (that \
  needs Linux 5.8 and the module inet_diag)";
 const METRICS_ONLY: &str = "this credential is for `/metrics` only";
@@ -62,39 +62,39 @@ enum CallTarget {
 
 impl CallerPermissions {
     /// Authenticates a request by its credential and its origin.
-    pub(super) fn find(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
+    pub(super) fn authenticate(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
         let (tree, networks) = (api.launcher.containerizer.tree(), &api.launcher.networks);
         let requires_authentication = api.access.requires_authentication();
         if requires_authentication && !caller.is_encrypted() && !caller.is_on_this_host(tree, networks) {
             return Err(Status::permission_denied(TLS_REQUIRED));
         }
-        let shown = headers.get(header::AUTHORIZATION);
-        let credential = shown.and_then(|shown| shown.to_str().ok()?.split_once(' '));
+        let authorization = headers.get(header::AUTHORIZATION);
+        let credential = authorization.and_then(|authorization| authorization.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
-            Some(pass) if is_scoped_token(pass) => {
-                let pass = api.access.pass(pass);
-                let pass = pass.map_err(|refusal| Status::unauthenticated(refusal.to_string()))?;
-                return Ok(CallerPermissions::ScopedToken(Arc::new(pass)));
+            Some(scoped_token) if is_scoped_token(scoped_token) => {
+                let scoped_token = api.access.verify_token(scoped_token);
+                let scoped_token = scoped_token.map_err(|error| Status::unauthenticated(error.to_string()))?;
+                return Ok(CallerPermissions::ScopedToken(Arc::new(scoped_token)));
             }
             Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
-            Some(_) if requires_authentication => return Err(Status::unauthenticated(FOR_MASTERS)),
+            Some(_) if requires_authentication => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
             _ => {}
         }
-        let has_token = api.secret.check(shown.map(HeaderValue::as_bytes)).is_ok();
+        let has_token = api.secret.check(authorization.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
             true if requires_authentication && !caller.is_on_this_host(tree, networks) => {
                 Err(Status::unauthenticated(REMOTE_AGENT_TOKEN))
             }
             true => Ok(CallerPermissions::Owner),
             false if requires_authentication => Err(Status::unauthenticated(TOKEN_REQUIRED)),
-            false if caller.is_contained(tree, networks) => Err(Status::unauthenticated(CONTAINED)),
-            false => Ok(CallerPermissions::Anonymous(shown.cloned())),
+            false if caller.may_be_in_container(tree, networks) => Err(Status::unauthenticated(CALLER_IN_CONTAINER)),
+            false => Ok(CallerPermissions::Anonymous(authorization.cloned())),
         }
     }
 
     /// Returns the permissions that the middleware attached to the request.
-    pub(super) fn of(extensions: &axum::http::Extensions) -> Result<Self, Status> {
+    pub(super) fn from_extensions(extensions: &axum::http::Extensions) -> Result<Self, Status> {
         let found = extensions.get::<CallerPermissions>().cloned();
         found.ok_or_else(|| Status::unauthenticated(TOKEN_REQUIRED))
     }
@@ -102,13 +102,13 @@ impl CallerPermissions {
     /// Returns the principal, whose revocation aborts the request.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
-            CallerPermissions::ScopedToken(pass) => Some(&pass.caller),
+            CallerPermissions::ScopedToken(scoped_token) => Some(&scoped_token.caller),
             CallerPermissions::Anonymous(_) | CallerPermissions::Owner | CallerPermissions::MetricsOnly => None,
         }
     }
 
     /// Authorizes a request by its path. API calls are authorized after their body is parsed.
-    pub(super) fn check_page(&self, request: &Request) -> Result<(), Status> {
+    pub(super) fn authorize_path(&self, request: &Request) -> Result<(), Status> {
         let path = request.uri().path();
         let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
         if path.starts_with("/api/v1") || service.is_some() {
@@ -121,52 +121,53 @@ impl CallerPermissions {
             "/version" => self.check(None, &CallTarget::Agent),
             "/metrics" | "/metrics/snapshot" if matches!(self, CallerPermissions::MetricsOnly) => Ok(()),
             "/flags" => self.check(Some(Right::Operate), &CallTarget::Agent),
-            _ if path.starts_with("/files/") => self.check(Some(Right::Read), &sandbox_of(request.uri())),
+            _ if path.starts_with("/files/") => self.check(Some(Right::Read), &target_of_uri(request.uri())),
             _ => self.check(Some(Right::List), &CallTarget::Agent),
         }
     }
 
-    fn check(&self, right: Option<Right>, subject: &CallTarget) -> Result<(), Status> {
-        let pass = match self {
+    fn check(&self, right: Option<Right>, target: &CallTarget) -> Result<(), Status> {
+        let scoped_token = match self {
             CallerPermissions::Anonymous(_) | CallerPermissions::Owner => return Ok(()),
             CallerPermissions::MetricsOnly => return Err(Status::permission_denied(METRICS_ONLY)),
-            CallerPermissions::ScopedToken(pass) => pass,
+            CallerPermissions::ScopedToken(scoped_token) => scoped_token,
         };
-        let allowed = Right::try_from(i32::from(pass.right)).unwrap_or(Right::Unknown);
-        if let Some(right) = right.filter(|right| *right != allowed) {
+        let granted = Right::try_from(i32::from(scoped_token.right)).unwrap_or(Right::Unknown);
+        if let Some(right) = right.filter(|right| *right != granted) {
             let name = |right: Right| right.as_str_name().to_ascii_lowercase();
             let text = format!(
                 "this token is for {:?}, and the call needs {:?}",
-                name(allowed),
+                name(granted),
                 name(right)
             );
             return Err(Status::permission_denied(text));
         }
-        match covers(pass, subject) || right.is_none() {
+        match covers(scoped_token, target) || right.is_none() {
             true => Ok(()),
             false => Err(Status::permission_denied(format!(
                 "this token is only for {}",
-                match &*pass.executor {
-                    "" => format!("framework {}", pass.framework),
-                    executor => format!("{executor} of framework {}", pass.framework),
+                match &*scoped_token.executor {
+                    "" => format!("framework {}", scoped_token.framework),
+                    executor => format!("{executor} of framework {}", scoped_token.framework),
                 }
             ))),
         }
     }
 }
 
-fn covers(pass: &ScopedToken, subject: &CallTarget) -> bool {
-    match subject {
-        CallTarget::Agent => pass.framework.is_empty(),
+fn covers(scoped_token: &ScopedToken, target: &CallTarget) -> bool {
+    match target {
+        CallTarget::Agent => scoped_token.framework.is_empty(),
         CallTarget::Executor { framework, executor } => {
-            pass.framework.is_empty()
-                || pass.framework == *framework && (pass.executor.is_empty() || pass.executor == *executor)
+            scoped_token.framework.is_empty()
+                || scoped_token.framework == *framework
+                    && (scoped_token.executor.is_empty() || scoped_token.executor == *executor)
         }
     }
 }
 
 /// Returns the owner of the sandbox in a file request. The handler reports invalid paths.
-fn sandbox_of(uri: &Uri) -> CallTarget {
+fn target_of_uri(uri: &Uri) -> CallTarget {
     let parameters = Query::<files::QueryParameters>::try_from_uri(uri).ok();
     parameters.map_or(CallTarget::Agent, |Query(parameters)| sandbox(parameters.path()))
 }
@@ -179,44 +180,50 @@ fn sandbox(path: &str) -> CallTarget {
 }
 
 impl Api {
-    pub(super) async fn authorize(&self, permit: &CallerPermissions, call: &Call) -> Result<(), Status> {
+    pub(super) async fn authorize(&self, permissions: &CallerPermissions, call: &Call) -> Result<(), Status> {
         let kind = call.r#type();
         let right = right_for(kind);
-        if let CallerPermissions::Anonymous(shown) = permit {
+        if let CallerPermissions::Anonymous(authorization) = permissions {
             // Without scoped tokens, ATTACH_CONTAINER_OUTPUT needs the agent's token.
-            let is_inside = right == Some(Right::Exec) || kind == Type::AttachContainerOutput;
-            return match is_inside {
-                true => self.secret.check(shown.as_ref().map(HeaderValue::as_bytes)),
+            let needs_agent_token = right == Some(Right::Exec) || kind == Type::AttachContainerOutput;
+            return match needs_agent_token {
+                true => self.secret.check(authorization.as_ref().map(HeaderValue::as_bytes)),
                 false => Ok(()),
             };
         }
-        let CallerPermissions::ScopedToken(_) = permit else {
-            return permit.check(right, &CallTarget::Agent);
+        let CallerPermissions::ScopedToken(_) = permissions else {
+            return permissions.check(right, &CallTarget::Agent);
         };
-        let subject = match kind {
+        let target = match kind {
             // The listing is filtered later, and an input stream names its container in its first message.
-            Type::GetContainers | Type::AttachContainerInput => return permit.check_right(right),
-            Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |asked| &asked.path)),
-            Type::ReadFile => sandbox(call.read_file.as_ref().map_or("", |asked| &asked.path)),
+            Type::GetContainers | Type::AttachContainerInput => return permissions.check_right(right),
+            Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |call_body| &call_body.path)),
+            Type::ReadFile => sandbox(call.read_file.as_ref().map_or("", |call_body| &call_body.path)),
             _ => match container_of(call) {
-                Some(id) => self.subject(id).await?,
+                Some(id) => self.owner_of_container(id).await?,
                 None => CallTarget::Agent,
             },
         };
-        permit.check(right, &subject)
+        permissions.check(right, &target)
     }
 
-    pub(super) async fn authorize_input(&self, permit: &CallerPermissions, container: &WireId) -> Result<(), Status> {
-        match permit {
-            CallerPermissions::ScopedToken(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),
+    pub(super) async fn authorize_input(
+        &self,
+        permissions: &CallerPermissions,
+        container: &WireId,
+    ) -> Result<(), Status> {
+        match permissions {
+            CallerPermissions::ScopedToken(_) => {
+                permissions.check(Some(Right::Exec), &self.owner_of_container(container).await?)
+            }
             _ => Ok(()),
         }
     }
 
     /// Returns the owner of a container, or of an exec session's parent.
-    async fn subject(&self, id: &WireId) -> Result<CallTarget, Status> {
-        let (container, _) = names(id)?;
-        let container = self.in_pod(id).unwrap_or(container);
+    async fn owner_of_container(&self, id: &WireId) -> Result<CallTarget, Status> {
+        let (container, _) = split_container_id(id)?;
+        let container = self.pod_task_container(id).unwrap_or(container);
         let found = self.inspect(move |core| {
             if let Some((name, ..)) = core.executor_of(&container) {
                 return Some((name.framework.clone(), name.executor.clone()));
@@ -238,12 +245,12 @@ impl Api {
 impl CallerPermissions {
     fn check_right(&self, right: Option<Right>) -> Result<(), Status> {
         match self {
-            CallerPermissions::ScopedToken(pass) => {
-                let own = CallTarget::Executor {
-                    framework: pass.framework.clone(),
-                    executor: pass.executor.clone(),
+            CallerPermissions::ScopedToken(scoped_token) => {
+                let token_scope = CallTarget::Executor {
+                    framework: scoped_token.framework.clone(),
+                    executor: scoped_token.executor.clone(),
                 };
-                self.check(right, &own)
+                self.check(right, &token_scope)
             }
             _ => self.check(right, &CallTarget::Agent),
         }
@@ -251,13 +258,13 @@ impl CallerPermissions {
 
     /// Removes the containers that the token does not cover.
     pub(super) fn filter(&self, mut list: GetContainers) -> GetContainers {
-        if let CallerPermissions::ScopedToken(pass) = self {
+        if let CallerPermissions::ScopedToken(scoped_token) = self {
             list.containers.retain(|container| {
-                let subject = CallTarget::Executor {
+                let target = CallTarget::Executor {
                     framework: container.framework_id.clone().unwrap_or_default().value,
                     executor: container.executor_id.clone().unwrap_or_default().value,
                 };
-                covers(pass, &subject)
+                covers(scoped_token, &target)
             });
         }
         list
@@ -269,21 +276,33 @@ impl CallerPermissions {
 fn container_of(call: &Call) -> Option<&WireId> {
     match call.r#type() {
         Type::LaunchNestedContainerSession => {
-            let asked = call.launch_nested_container_session.as_ref();
-            asked.map(|asked| &asked.container_id)
+            let call_body = call.launch_nested_container_session.as_ref();
+            call_body.map(|call_body| &call_body.container_id)
         }
-        Type::AttachContainerOutput => call.attach_container_output.as_ref().map(|asked| &asked.container_id),
+        Type::AttachContainerOutput => call
+            .attach_container_output
+            .as_ref()
+            .map(|call_body| &call_body.container_id),
         Type::WaitNestedContainer | Type::WaitContainer => {
-            let older = call.wait_nested_container.as_ref().map(|asked| &asked.container_id);
-            older.or(call.wait_container.as_ref().map(|asked| &asked.container_id))
+            let deprecated_id = call
+                .wait_nested_container
+                .as_ref()
+                .map(|call_body| &call_body.container_id);
+            deprecated_id.or(call.wait_container.as_ref().map(|call_body| &call_body.container_id))
         }
         Type::KillNestedContainer | Type::KillContainer => {
-            let older = call.kill_nested_container.as_ref().map(|asked| &asked.container_id);
-            older.or(call.kill_container.as_ref().map(|asked| &asked.container_id))
+            let deprecated_id = call
+                .kill_nested_container
+                .as_ref()
+                .map(|call_body| &call_body.container_id);
+            deprecated_id.or(call.kill_container.as_ref().map(|call_body| &call_body.container_id))
         }
         Type::RemoveNestedContainer | Type::RemoveContainer => {
-            let older = call.remove_nested_container.as_ref().map(|asked| &asked.container_id);
-            older.or(call.remove_container.as_ref().map(|asked| &asked.container_id))
+            let deprecated_id = call
+                .remove_nested_container
+                .as_ref()
+                .map(|call_body| &call_body.container_id);
+            deprecated_id.or(call.remove_container.as_ref().map(|call_body| &call_body.container_id))
         }
         _ => None,
     }
@@ -293,7 +312,7 @@ fn container_of(call: &Call) -> Option<&WireId> {
 mod tests {
     use super::*;
 
-    fn pass(right: Right, framework: &str, executor: &str) -> CallerPermissions {
+    fn scoped_token(right: Right, framework: &str, executor: &str) -> CallerPermissions {
         CallerPermissions::ScopedToken(Arc::new(ScopedToken {
             caller: "anna".to_owned(),
             agent: String::new(),
@@ -304,16 +323,16 @@ mod tests {
         }))
     }
 
-    fn may(permit: &CallerPermissions, address: &str) -> bool {
+    fn may(permissions: &CallerPermissions, address: &str) -> bool {
         let request = Request::builder().uri(address).body(axum::body::Body::empty());
-        permit.check_page(&request.unwrap()).is_ok()
+        permissions.authorize_path(&request.unwrap()).is_ok()
     }
 
     #[test]
     fn a_pass_opens_what_it_is_for_and_nothing_else() {
         let file = |executor: &str| format!("/files/read?path=/frameworks/f/executors/{executor}/runs/latest/stdout");
         let encoded = "/files/read?path=%2Fframeworks%2Ff%2Fexecutors%2Fb%2Fruns%2Flatest%2Fstdout";
-        let of_a = pass(Right::Read, "f", "a");
+        let of_a = scoped_token(Right::Read, "f", "a");
         assert!(may(&of_a, &file("a")) && may(&of_a, "/version"));
         for other in [
             &file("b"),
@@ -327,12 +346,15 @@ mod tests {
         ] {
             assert!(!may(&of_a, other), "{other}");
         }
-        let of_framework = pass(Right::Read, "f", "");
+        let of_framework = scoped_token(Right::Read, "f", "");
         assert!(may(&of_framework, &file("a")) && may(&of_framework, encoded));
-        assert!(!may(&pass(Right::List, "f", "a"), &file("a")), "it is another right");
-        let of_all = pass(Right::List, "", "");
+        assert!(
+            !may(&scoped_token(Right::List, "f", "a"), &file("a")),
+            "it is another right"
+        );
+        let of_all = scoped_token(Right::List, "", "");
         assert!(may(&of_all, "/state") && may(&of_all, "/metrics") && !may(&of_all, "/flags"));
-        assert!(may(&pass(Right::Operate, "", ""), "/flags"));
+        assert!(may(&scoped_token(Right::Operate, "", ""), "/flags"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use proffer_proto::{redact, secrets, v1};
 use tonic::Status;
 
 use super::authorization::CallerPermissions;
-use super::{Api, blocking, health, refusal, refused, streams};
+use super::{Api, blocking, error_response, health, rejection_response, streams};
 use crate::core::{Core, Executor};
 use crate::logging;
 use crate::storage::sandbox::files;
@@ -21,23 +21,23 @@ use crate::storage::sandbox::files;
 /// The size limit of a call.
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// The type numbers of Mesos' resource provider calls.
-const ABOUT_PROVIDERS: [i32; 5] = [26, 27, 28, 29, 32];
+const PROVIDER_CALL_TYPES: [i32; 5] = [26, 27, 28, 29, 32];
 const NO_PROVIDERS: &str = "type: this agent has no resource providers; its resources are a setting";
 
 #[tonic::async_trait]
 impl AgentOperator for Api {
     async fn submit(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Response>, Status> {
-        let permit = CallerPermissions::of(request.extensions())?;
-        self.authorize(&permit, request.get_ref()).await?;
-        let answer = self.answer(request.into_inner(), &permit).await;
-        answer.map(tonic::Response::new)
+        let permissions = CallerPermissions::from_extensions(request.extensions())?;
+        self.authorize(&permissions, request.get_ref()).await?;
+        let reply = self.dispatch(request.into_inner(), &permissions).await;
+        reply.map(tonic::Response::new)
     }
 
     type OutputStream = streams::Messages;
 
     async fn output(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Self::OutputStream>, Status> {
-        let permit = CallerPermissions::of(request.extensions())?;
-        self.authorize(&permit, request.get_ref()).await?;
+        let permissions = CallerPermissions::from_extensions(request.extensions())?;
+        self.authorize(&permissions, request.get_ref()).await?;
         let outbound = self.stream(request.into_inner()).await?;
         Ok(tonic::Response::new(streams::messages(outbound)))
     }
@@ -46,129 +46,133 @@ impl AgentOperator for Api {
         &self,
         request: tonic::Request<tonic::Streaming<Call>>,
     ) -> Result<tonic::Response<Response>, Status> {
-        let permit = CallerPermissions::of(request.extensions())?;
-        self.authorize(&permit, &streams::input_call()).await?;
-        self.feed(&permit, request.into_inner()).await?;
+        let permissions = CallerPermissions::from_extensions(request.extensions())?;
+        self.authorize(&permissions, &streams::input_call()).await?;
+        self.open_input(&permissions, request.into_inner()).await?;
         Ok(tonic::Response::new(Response::default()))
     }
 }
 
 /// Handles one call per HTTP request.
-pub(super) async fn over_http(State(api): State<Api>, request: Request) -> HttpResponse {
+pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> HttpResponse {
     let (head, body) = request.into_parts();
-    let permit = match CallerPermissions::of(&head.extensions) {
-        Ok(permit) => permit,
-        Err(status) => return refusal(&status),
+    let permissions = match CallerPermissions::from_extensions(&head.extensions) {
+        Ok(permissions) => permissions,
+        Err(status) => return error_response(&status),
     };
-    if streams::is_streamed(&head.headers) {
-        return streams::feed_over_http(&api, &permit, &head.headers, body).await;
+    if streams::is_streaming_request(&head.headers) {
+        return streams::handle_http_input(&api, &permissions, &head.headers, body).await;
     }
-    match respond(&api, &permit, &head.headers, body).await {
+    match respond(&api, &permissions, &head.headers, body).await {
         Ok(response) | Err(response) => response,
     }
 }
 
 async fn respond(
     api: &Api,
-    permit: &CallerPermissions,
+    permissions: &CallerPermissions,
     headers: &HeaderMap,
     body: axum::body::Body,
 ) -> Result<HttpResponse, HttpResponse> {
-    let written = Encoding::of_body(headers).map_err(refused)?;
-    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
-    let call: Call = written.decode(body.clone()).map_err(refused)?;
-    if written == Encoding::Json && call.r#type() == Type::Unknown && is_about_providers(&body) {
-        return Err(refusal(&Status::unimplemented(NO_PROVIDERS)));
+    let request_encoding = Encoding::of_body(headers).map_err(rejection_response)?;
+    let body = proffer_http::body::read(body, BODY_BYTES_MAX)
+        .await
+        .map_err(rejection_response)?;
+    let call: Call = request_encoding.decode(body.clone()).map_err(rejection_response)?;
+    if request_encoding == Encoding::Json && call.r#type() == Type::Unknown && is_provider_call(&body) {
+        return Err(error_response(&Status::unimplemented(NO_PROVIDERS)));
     }
-    let authorized = api.authorize(permit, &call).await;
-    authorized.map_err(|status| refusal(&status))?;
-    if streams::is_output(&call) {
-        return Ok(streams::output_over_http(api, headers, call).await);
+    let authorized = api.authorize(permissions, &call).await;
+    authorized.map_err(|status| error_response(&status))?;
+    if streams::has_streaming_response(&call) {
+        return Ok(streams::handle_http_output(api, headers, call).await);
     }
     // Without `Accept`, the response uses the request's encoding.
-    let wanted = match headers.contains_key(header::ACCEPT) {
-        true => Encoding::of_answer(headers).map_err(refused)?,
-        false => written,
+    let response_encoding = match headers.contains_key(header::ACCEPT) {
+        true => Encoding::of_answer(headers).map_err(rejection_response)?,
+        false => request_encoding,
     };
-    let response = api.answer(call, permit).await.map_err(|status| refusal(&status))?;
-    let kind = [(header::CONTENT_TYPE, wanted.media_type())];
-    Ok((kind, wanted.encode(&response)).into_response())
+    let response = api
+        .dispatch(call, permissions)
+        .await
+        .map_err(|status| error_response(&status))?;
+    let kind = [(header::CONTENT_TYPE, response_encoding.media_type())];
+    Ok((kind, response_encoding.encode(&response)).into_response())
 }
 
 /// Returns true for a resource provider call, whose type name this agent's enum lacks.
-fn is_about_providers(call: &[u8]) -> bool {
+fn is_provider_call(call: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
-    struct Named {
+    struct CallType {
         r#type: String,
     }
-    serde_json::from_slice(call).is_ok_and(|Named { r#type: name }| name.contains("_RESOURCE_PROVIDER"))
+    serde_json::from_slice(call).is_ok_and(|CallType { r#type: name }| name.contains("_RESOURCE_PROVIDER"))
 }
 
 impl Api {
     #[allow(deprecated, reason = "some calls have two names")]
-    async fn answer(&self, call: Call, permit: &CallerPermissions) -> Result<Response, Status> {
+    async fn dispatch(&self, call: Call, permissions: &CallerPermissions) -> Result<Response, Status> {
         let kind = call.r#type();
-        let mut answer = Response::default();
+        let mut reply = Response::default();
         match kind {
             Type::GetHealth => {
                 // Goes through the driver, so that a stuck loop is not healthy.
                 let healthy = self.inspect(|_| true).await?;
-                answer.get_health = Some(response::GetHealth { healthy });
+                reply.get_health = Some(response::GetHealth { healthy });
             }
             Type::GetVersion => {
                 let version_info = v1::VersionInfo {
-                    version: health::plain_version().into(),
+                    version: health::numeric_version().into(),
                     ..Default::default()
                 };
-                answer.get_version = Some(response::GetVersion { version_info });
+                reply.get_version = Some(response::GetVersion { version_info });
             }
-            Type::GetFlags => answer.get_flags = Some(self.flags()),
+            Type::GetFlags => reply.get_flags = Some(self.flags()),
             Type::GetAgent => {
                 let agent_info = Some(self.inspect(Core::agent_info).await?);
-                answer.get_agent = Some(response::GetAgent {
+                reply.get_agent = Some(response::GetAgent {
                     agent_info,
                     ..Default::default()
                 });
             }
-            Type::GetTasks => answer.get_tasks = Some(self.inspect(tasks).await?),
-            Type::GetFrameworks => answer.get_frameworks = Some(self.inspect(frameworks).await?),
-            Type::GetExecutors => answer.get_executors = Some(self.inspect(executors).await?),
-            Type::GetOperations => answer.get_operations = Some(response::GetOperations::default()),
+            Type::GetTasks => reply.get_tasks = Some(self.inspect(tasks).await?),
+            Type::GetFrameworks => reply.get_frameworks = Some(self.inspect(frameworks).await?),
+            Type::GetExecutors => reply.get_executors = Some(self.inspect(executors).await?),
+            Type::GetOperations => reply.get_operations = Some(response::GetOperations::default()),
             Type::GetState => {
-                let look = |core: &Core| (tasks(core), frameworks(core), executors(core));
-                let (tasks, frameworks, executors) = self.inspect(look).await?;
+                let query = |core: &Core| (tasks(core), frameworks(core), executors(core));
+                let (tasks, frameworks, executors) = self.inspect(query).await?;
                 let get_executors = Some(executors);
                 let state = response::GetState {
                     get_tasks: Some(tasks),
                     get_executors,
                     get_frameworks: Some(frameworks),
                 };
-                answer.get_state = Some(state);
+                reply.get_state = Some(state);
             }
-            Type::GetContainers => answer.get_containers = Some(permit.filter(self.list_containers().await?)),
+            Type::GetContainers => reply.get_containers = Some(permissions.filter(self.list_containers().await?)),
             Type::GetMetrics => {
                 let metrics = self.metrics().await?;
-                answer.get_metrics = Some(response::GetMetrics { metrics });
+                reply.get_metrics = Some(response::GetMetrics { metrics });
             }
             Type::GetLoggingLevel => {
                 let level = logging::level();
-                answer.get_logging_level = Some(response::GetLoggingLevel { level });
+                reply.get_logging_level = Some(response::GetLoggingLevel { level });
             }
             Type::SetLoggingLevel => set_logging_level(call.set_logging_level)?,
-            Type::ListFiles => answer.list_files = Some(self.list_files(call).await?),
-            Type::ReadFile => answer.read_file = Some(self.read_file(call).await?),
-            Type::WaitNestedContainer | Type::WaitContainer => self.wait_container(call, &mut answer).await?,
+            Type::ListFiles => reply.list_files = Some(self.list_files(call).await?),
+            Type::ReadFile => reply.read_file = Some(self.read_file(call).await?),
+            Type::WaitNestedContainer | Type::WaitContainer => self.wait_container(call, &mut reply).await?,
             Type::KillNestedContainer | Type::KillContainer => self.kill_container(call)?,
             Type::RemoveNestedContainer | Type::RemoveContainer => self.remove_container(call)?,
             Type::PruneImages => {
                 let excluded = call.prune_images.unwrap_or_default().excluded_images;
                 let launcher = self.launcher.clone();
                 let pruned = blocking(move || launcher.images.prune(&excluded)).await?;
-                let images =
-                    pruned.map_err(|problem| Status::invalid_argument(format!("excluded_images: {problem}")))?;
+                let images = pruned.map_err(|reason| Status::invalid_argument(format!("excluded_images: {reason}")))?;
                 tracing::info!(images, "pruned unused images");
             }
-            Type::Unknown if call.r#type.is_some_and(|number| ABOUT_PROVIDERS.contains(&number)) => {
+            Type::Unknown if call.r#type.is_some_and(|number| PROVIDER_CALL_TYPES.contains(&number)) => {
                 return Err(Status::unimplemented(NO_PROVIDERS));
             }
             Type::Unknown => return Err(Status::invalid_argument("type: must be one of the agent's calls")),
@@ -176,16 +180,16 @@ impl Api {
                 return Err(Status::unimplemented(format!(
                     "type: {}: {}",
                     other.as_str_name(),
-                    why_not(other)
+                    unsupported_reason(other)
                 )));
             }
         }
         let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
-        answer.set_type(kind);
-        if matches!(permit, CallerPermissions::ScopedToken(_)) {
-            redact_listing(&mut answer);
+        reply.set_type(kind);
+        if matches!(permissions, CallerPermissions::ScopedToken(_)) {
+            redact_listing(&mut reply);
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     /// Returns the effective settings.
@@ -203,11 +207,11 @@ impl Api {
             .list_files
             .ok_or_else(|| Status::invalid_argument("list_files: must be set"))?;
         let launcher = self.launcher.clone();
-        let listed =
+        let listing =
             blocking(move || launcher.with_sandbox_mounted(&call.path, |layout| files::list(layout, &call.path)))
                 .await?;
         Ok(response::ListFiles {
-            file_infos: listed.map_err(super::files::status)?,
+            file_infos: listing.map_err(super::files::status)?,
         })
     }
 
@@ -226,19 +230,19 @@ impl Api {
     }
 }
 
-fn set_logging_level(asked: Option<SetLoggingLevel>) -> Result<(), Status> {
-    let asked = asked.ok_or_else(|| Status::invalid_argument("set_logging_level: must be set"))?;
-    if asked.level > logging::LEVEL_MAX {
+fn set_logging_level(request: Option<SetLoggingLevel>) -> Result<(), Status> {
+    let request = request.ok_or_else(|| Status::invalid_argument("set_logging_level: must be set"))?;
+    if request.level > logging::LEVEL_MAX {
         let text = format!(
             "set_logging_level.level: {} is not between 0 (the configured level) and {} (everything)",
-            asked.level,
+            request.level,
             logging::LEVEL_MAX
         );
         return Err(Status::invalid_argument(text));
     }
-    let nanoseconds = u64::try_from(asked.duration.nanoseconds)
+    let nanoseconds = u64::try_from(request.duration.nanoseconds)
         .map_err(|_| Status::invalid_argument("set_logging_level.duration: must not be negative"))?;
-    match logging::set_level(asked.level, Duration::from_nanos(nanoseconds)) {
+    match logging::set_level(request.level, Duration::from_nanos(nanoseconds)) {
         true => Ok(()),
         false => Err(Status::failed_precondition(
             "the log level is controlled by the program that embeds this agent",
@@ -248,7 +252,7 @@ fn set_logging_level(asked: Option<SetLoggingLevel>) -> Result<(), Status> {
 
 /// Explains why a call type is not served here.
 #[allow(deprecated, reason = "some calls have two names")]
-fn why_not(kind: Type) -> &'static str {
+fn unsupported_reason(kind: Type) -> &'static str {
     match kind {
         Type::LaunchContainer | Type::LaunchNestedContainer => {
             "containers are launched by frameworks; LAUNCH_NESTED_CONTAINER_SESSION runs a program in one"
@@ -264,10 +268,10 @@ fn why_not(kind: Type) -> &'static str {
 }
 
 /// Redacts environments and output, which the `list` permission does not cover.
-fn redact_listing(answer: &mut Response) {
-    let (tasks, executors) = match &mut answer.get_state {
+fn redact_listing(reply: &mut Response) {
+    let (tasks, executors) = match &mut reply.get_state {
         Some(state) => (&mut state.get_tasks, &mut state.get_executors),
-        None => (&mut answer.get_tasks, &mut answer.get_executors),
+        None => (&mut reply.get_tasks, &mut reply.get_executors),
     };
     if let Some(tasks) = tasks {
         let lists = [
@@ -283,27 +287,27 @@ fn redact_listing(answer: &mut Response) {
 }
 
 fn tasks(core: &Core) -> response::GetTasks {
-    let mut answer = response::GetTasks::default();
+    let mut reply = response::GetTasks::default();
     for (name, task) in core.tasks() {
         let list = match (task.is_alive(), task.pid()) {
-            (true, Some(_)) => &mut answer.launched_tasks,
-            (true, None) if task.latest != v1::TaskState::TaskStaging => &mut answer.launched_tasks,
-            (true, None) => &mut answer.queued_tasks,
-            (false, _) => &mut answer.terminated_tasks,
+            (true, Some(_)) => &mut reply.launched_tasks,
+            (true, None) if task.latest != v1::TaskState::TaskStaging => &mut reply.launched_tasks,
+            (true, None) => &mut reply.queued_tasks,
+            (false, _) => &mut reply.terminated_tasks,
         };
         list.push(task.wire(name, None));
     }
-    answer
+    reply
 }
 
 fn executors(core: &Core) -> response::GetExecutors {
-    let of = |executor: &Executor| {
+    let to_wire = |executor: &Executor| {
         let mut executor_info = executor.info.clone();
         secrets::hide_in_executor(&mut executor_info);
         response::get_executors::Executor { executor_info }
     };
     response::GetExecutors {
-        executors: core.executors().map(|(_, executor)| of(executor)).collect(),
+        executors: core.executors().map(|(_, executor)| to_wire(executor)).collect(),
         completed_executors: Vec::new(),
     }
 }

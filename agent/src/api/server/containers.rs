@@ -12,7 +12,7 @@ use proffer_proto::v1::agent::response::{GetContainers, get_containers};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::{Api, blocking, refusal};
+use super::{Api, blocking, error_response};
 use crate::api::statistics;
 use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
 use crate::spec::ContainerId;
@@ -25,29 +25,30 @@ pub(super) struct QueryParameters {
 
 /// Serves `/containers` in the format of Mesos.
 pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    let wanted = parameters.container_id;
-    let is_wanted = |listed: &ContainerSummary| wanted.as_deref().is_none_or(|id| listed.container.as_str() == id);
-    let shown = |(listed, statistics): &(ContainerSummary, v1::ResourceStatistics)| {
-        let mut entry = listed.entry(statistics);
-        entry["container_id"] = json!(listed.container.as_str());
-        entry["status"] = as_json(&listed.status());
+    let requested = parameters.container_id;
+    let is_requested =
+        |summary: &ContainerSummary| requested.as_deref().is_none_or(|id| summary.container.as_str() == id);
+    let to_json = |(summary, statistics): &(ContainerSummary, v1::ResourceStatistics)| {
+        let mut entry = summary.entry(statistics);
+        entry["container_id"] = json!(summary.container.as_str());
+        entry["status"] = as_json(&summary.status());
         entry
     };
     match api.containers().await {
-        Ok(all) => {
-            let wanted = all.iter().filter(|(listed, _)| is_wanted(listed));
-            Json(wanted.map(shown).collect::<Vec<_>>()).into_response()
+        Ok(containers) => {
+            let requested = containers.iter().filter(|(summary, _)| is_requested(summary));
+            Json(requested.map(to_json).collect::<Vec<_>>()).into_response()
         }
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 /// Serves `/monitor/statistics`, which omits the container status.
 pub(super) async fn statistics_page(State(api): State<Api>) -> Response {
-    let shown = |(listed, statistics): &(ContainerSummary, v1::ResourceStatistics)| listed.entry(statistics);
+    let to_json = |(summary, statistics): &(ContainerSummary, v1::ResourceStatistics)| summary.entry(statistics);
     match api.containers().await {
-        Ok(all) => Json(all.iter().map(shown).collect::<Vec<_>>()).into_response(),
-        Err(status) => refusal(&status),
+        Ok(containers) => Json(containers.iter().map(to_json).collect::<Vec<_>>()).into_response(),
+        Err(status) => error_response(&status),
     }
 }
 
@@ -61,7 +62,7 @@ impl Api {
         let containers = self.containers().await?.into_iter();
         Ok(GetContainers {
             containers: containers
-                .map(|(listed, statistics)| listed.to_wire(statistics))
+                .map(|(summary, statistics)| summary.to_wire(statistics))
                 .collect(),
         })
     }
@@ -81,12 +82,12 @@ impl Api {
     /// Lists all containers with their current usage.
     pub(super) async fn containers(&self) -> Result<Vec<(ContainerSummary, v1::ResourceStatistics)>, Status> {
         let (running, launcher) = (self.running().await?, Arc::clone(&self.launcher));
-        let measure = move |listed: ContainerSummary| {
-            let usage = launcher.containerizer.usage(&listed.container).unwrap_or_default();
-            let sandbox = listed.sandbox(&launcher.layout);
+        let measure = move |summary: ContainerSummary| {
+            let usage = launcher.containerizer.usage(&summary.container).unwrap_or_default();
+            let sandbox = summary.sandbox(&launcher.layout);
             let disk_used_bytes = sandbox.ok().and_then(|path| launcher.disk.used(&path).ok()?);
-            let statistics = statistics::of(&listed.resources, &listed.limits, &usage, disk_used_bytes);
-            (listed, statistics)
+            let statistics = statistics::from_usage(&summary.resources, &summary.limits, &usage, disk_used_bytes);
+            (summary, statistics)
         };
         blocking(move || running.into_iter().map(measure).collect()).await
     }

@@ -20,7 +20,7 @@ use proffer_shim::record::Acknowledgement;
 use serde_json::json;
 use tonic::Status;
 
-use super::{Api, blocking, refusal};
+use super::{Api, blocking, error_response};
 use crate::core::Core;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
@@ -28,7 +28,7 @@ use crate::storage::sandbox::files;
 use crate::storage::sandbox::watch::Watch;
 
 /// The size of one read.
-const PIECE_BYTES: u64 = 256 << 10;
+const CHUNK_BYTES: u64 = 256 << 10;
 /// The polling interval of a followed file, in case no inotify watch is available.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum interval between reads of a file that changes constantly.
@@ -62,23 +62,23 @@ impl QueryParameters {
 }
 
 pub(super) async fn browse(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    match look(&api, parameters.path, files::list).await {
-        Ok(files) => Json(files.iter().map(shown).collect::<Vec<_>>()).into_response(),
+    match with_sandbox(&api, parameters.path, files::list).await {
+        Ok(files) => Json(files.iter().map(entry_json).collect::<Vec<_>>()).into_response(),
         Err(response) => response,
     }
 }
 
 pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    let is_end = parameters.offset.is_some_and(|offset| offset < 0);
+    let size_only = parameters.offset.is_some_and(|offset| offset < 0);
     let (offset, length) = (parameters.offset().unwrap_or(0), parameters.length());
-    let read = move |layout: &Layout, path: &str| match is_end {
+    let read = move |layout: &Layout, path: &str| match size_only {
         true => {
             let size = files::read(layout, path, 0, Some(0))?.size;
             Ok((size, Vec::new()))
         }
         false => Ok((offset, files::read(layout, path, offset, length)?.data)),
     };
-    match look(&api, parameters.path, read).await {
+    match with_sandbox(&api, parameters.path, read).await {
         Ok((offset, data)) => Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response(),
         Err(response) => response,
     }
@@ -88,14 +88,14 @@ pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryP
 pub(super) async fn debug(State(api): State<Api>) -> Response {
     match api.inspect(sandboxes).await {
         Ok(found) => {
-            let place = |(path, sandbox): (String, Result<PathBuf, InvalidId>)| Some((path, sandbox.ok()?));
+            let directory = |(path, sandbox): (String, Result<PathBuf, InvalidId>)| Some((path, sandbox.ok()?));
             let layout = &api.launcher.layout;
             let found = found
                 .into_iter()
-                .map(|sandbox| (sandbox.virtual_path(), sandbox.place(layout)));
-            Json(found.filter_map(place).collect::<BTreeMap<_, _>>()).into_response()
+                .map(|sandbox| (sandbox.virtual_path(), sandbox.directory(layout)));
+            Json(found.filter_map(directory).collect::<BTreeMap<_, _>>()).into_response()
         }
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
@@ -117,7 +117,7 @@ impl Sandbox {
         format!("/frameworks/{framework}/executors/{executor}/runs/{container}")
     }
 
-    fn place(&self, layout: &Layout) -> Result<PathBuf, InvalidId> {
+    fn directory(&self, layout: &Layout) -> Result<PathBuf, InvalidId> {
         layout.sandbox(&self.framework, &self.executor, self.container.as_str())
     }
 }
@@ -140,25 +140,25 @@ fn sandboxes(core: &Core) -> Vec<Sandbox> {
 
 pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
     let name = parameters.path.rsplit('/').next().unwrap_or_default();
-    let plain: String = name
+    let safe_name: String = name
         .chars()
         .filter(|letter| letter.is_ascii_graphic() && !"\"\\;".contains(*letter))
         .collect();
-    let disposition = format!("attachment; filename=\"{plain}\"");
+    let disposition = format!("attachment; filename=\"{safe_name}\"");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    match FileStream::begin(api, parameters, false).await {
-        Ok(reading) => (headers, reading.body()).into_response(),
+    match FileStream::open(api, parameters, false).await {
+        Ok(file_stream) => (headers, file_stream.body()).into_response(),
         Err(response) => response,
     }
 }
 
 pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
-    match FileStream::begin(api, parameters, true).await {
-        Ok(reading) => (headers, reading.body()).into_response(),
+    match FileStream::open(api, parameters, true).await {
+        Ok(file_stream) => (headers, file_stream.body()).into_response(),
         Err(response) => response,
     }
 }
@@ -171,14 +171,14 @@ pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query
         let text = "path must name `stdout` or `stderr` of a task, and offset must be 0 or more";
         return (StatusCode::BAD_REQUEST, text).into_response();
     };
-    let container = match look(&api, parameters.path.clone(), files::container).await {
+    let container = match with_sandbox(&api, parameters.path.clone(), files::container).await {
         Ok(container) => container,
         Err(response) => return response,
     };
     let containerizer = &api.launcher.containerizer;
     match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => refusal(&Status::internal(with_causes(&error))),
+        Err(error) => error_response(&Status::internal(with_causes(&error))),
     }
 }
 
@@ -194,16 +194,16 @@ struct FileStream {
     /// The container whose exit ends a followed stream.
     container: Option<ContainerId>,
     /// Set when the container has exited.
-    ended: bool,
+    has_exited: bool,
     watch: Option<Arc<Watch>>,
     /// When a read last returned data and reached the end of the file.
-    read_at: Option<Instant>,
+    last_read_at: Option<Instant>,
 }
 
 impl FileStream {
-    async fn begin(api: Api, parameters: QueryParameters, follows: bool) -> Result<Self, Response> {
+    async fn open(api: Api, parameters: QueryParameters, follow_writes: bool) -> Result<Self, Response> {
         let offset = parameters.offset().unwrap_or(0);
-        let found = look(&api, parameters.path.clone(), move |layout, path| {
+        let found = with_sandbox(&api, parameters.path.clone(), move |layout, path| {
             Ok((
                 files::read(layout, path, offset, Some(1))?,
                 files::container(layout, path)?,
@@ -226,40 +226,46 @@ impl FileStream {
             path: parameters.path,
             offset: start,
             size,
-            end: (!follows).then_some(end),
-            container: follows.then_some(container),
-            ended: false,
-            watch: if follows { Watch::new().ok().map(Arc::new) } else { None },
-            read_at: None,
+            end: (!follow_writes).then_some(end),
+            container: follow_writes.then_some(container),
+            has_exited: false,
+            watch: if follow_writes {
+                Watch::new().ok().map(Arc::new)
+            } else {
+                None
+            },
+            last_read_at: None,
         })
     }
 
     fn body(self) -> Body {
-        let pieces = futures_util::stream::unfold(self, |mut reading| async {
-            let piece = reading.next().await?;
-            Some((piece, reading))
+        let chunks = futures_util::stream::unfold(self, |mut file_stream| async {
+            let chunk = file_stream.next().await?;
+            Some((chunk, file_stream))
         });
-        Body::from_stream(pieces)
+        Body::from_stream(chunks)
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, std::io::Error>> {
         loop {
-            if let Some(rest) = self.read_at.and_then(|at| POLL_INTERVAL_MIN.checked_sub(at.elapsed()))
+            if let Some(rest) = self
+                .last_read_at
+                .and_then(|at| POLL_INTERVAL_MIN.checked_sub(at.elapsed()))
                 && self.container.is_some()
             {
                 tokio::time::sleep(rest).await;
             }
             // Checked before the read, so that the last write is not missed.
-            let container = self.container.as_ref().filter(|_| !self.ended);
-            let lives = container.is_some_and(|id| self.api.launcher.containerizer.holds(id));
+            let container = self.container.as_ref().filter(|_| !self.has_exited);
+            let is_running = container.is_some_and(|id| self.api.launcher.containerizer.holds(id));
             let length = self
                 .end
-                .map_or(PIECE_BYTES, |end| end.saturating_sub(self.offset).min(PIECE_BYTES));
+                .map_or(CHUNK_BYTES, |end| end.saturating_sub(self.offset).min(CHUNK_BYTES));
             if length == 0 {
                 return None;
             }
             let (offset, watch) = (self.offset, self.watch.clone());
-            let found = look(&self.api, self.path.clone(), move |layout, path| {
+            let found = with_sandbox(&self.api, self.path.clone(), move |layout, path| {
                 // Watch before reading, so that no change is missed. Log rotation replaces the file, so watch it again
                 // each time.
                 if let Some(watch) = watch
@@ -269,21 +275,23 @@ impl FileStream {
                 }
                 files::read(layout, path, offset, Some(length))
             });
-            let Ok(part) = found.await else {
-                return Some(Err(std::io::Error::other("the file is gone")));
+            let Ok(chunk) = found.await else {
+                return Some(Err(std::io::Error::other(
+                    "the file was removed or became unreadable while it was being sent",
+                )));
             };
-            let is_truncated = part.size < std::mem::replace(&mut self.size, part.size);
-            if part.kept_from.is_some() || is_truncated || part.data.is_empty() && self.end.is_some() {
+            let is_truncated = chunk.size < std::mem::replace(&mut self.size, chunk.size);
+            if chunk.kept_from.is_some() || is_truncated || chunk.data.is_empty() && self.end.is_some() {
                 return Some(Err(std::io::Error::other(
                     "a part of the file was removed before it was sent",
                 )));
             }
-            if !part.data.is_empty() {
-                self.offset += part.data.len() as u64;
-                self.read_at = (part.data.len() < PIECE_BYTES as usize).then(Instant::now);
-                return Some(Ok(part.data.into()));
+            if !chunk.data.is_empty() {
+                self.offset += chunk.data.len() as u64;
+                self.last_read_at = (chunk.data.len() < CHUNK_BYTES as usize).then(Instant::now);
+                return Some(Ok(chunk.data.into()));
             }
-            if !lives {
+            if !is_running {
                 return None;
             }
             self.wait().await;
@@ -299,22 +307,22 @@ impl FileStream {
                 _ => std::future::pending().await,
             }
         };
-        let ended = async {
+        let has_exited = async {
             match &self.container {
                 Some(id) if containerizer.knows(id) => drop(containerizer.wait(id).await),
                 _ => std::future::pending().await,
             }
         };
-        let ended = tokio::select! {
+        let has_exited = tokio::select! {
             () = changed => false,
-            () = ended => true,
+            () = has_exited => true,
             () = tokio::time::sleep(POLL_INTERVAL) => false,
         };
-        self.ended |= ended;
+        self.has_exited |= has_exited;
     }
 }
 
-async fn look<T: Send + 'static>(
+async fn with_sandbox<T: Send + 'static>(
     api: &Api,
     path: String,
     work: impl FnOnce(&Layout, &str) -> Result<T, files::Error> + Send + 'static,
@@ -323,7 +331,7 @@ async fn look<T: Send + 'static>(
     let result = blocking(move || launcher.with_sandbox_mounted(&path, |layout| work(layout, &path)))
         .await
         .and_then(|result| result.map_err(status));
-    result.map_err(|status| refusal(&status))
+    result.map_err(|status| error_response(&status))
 }
 
 pub(super) fn status(error: files::Error) -> Status {
@@ -336,7 +344,7 @@ pub(super) fn status(error: files::Error) -> Status {
 }
 
 /// Formats a directory entry as Mesos does.
-fn shown(file: &v1::FileInfo) -> serde_json::Value {
+fn entry_json(file: &v1::FileInfo) -> serde_json::Value {
     let seconds = file.mtime.as_ref().map_or(0, |time| time.nanoseconds / 1_000_000_000);
     json!({
         "path": file.path,

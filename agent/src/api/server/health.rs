@@ -23,7 +23,7 @@ pub(super) async fn health() -> &'static str {
 pub(super) async fn live(State(api): State<Api>) -> Response {
     match tokio::time::timeout(RESPONSE_TIMEOUT, api.inspect(|_| ())).await {
         Ok(Ok(())) => Json(json!({ "live": true })).into_response(),
-        _ => no("live", "the agent's event loop is not responding"),
+        _ => probe_failure("live", "the agent's event loop is not responding"),
     }
 }
 
@@ -31,22 +31,22 @@ pub(super) async fn live(State(api): State<Api>) -> Response {
 pub(super) async fn ready(State(api): State<Api>) -> Response {
     match tokio::time::timeout(RESPONSE_TIMEOUT, api.inspect(Core::is_registered)).await {
         Ok(Ok(true)) => Json(json!({ "ready": true })).into_response(),
-        Ok(Ok(false)) => no("ready", "the agent is not registered with a master"),
-        _ => no("ready", "the agent's event loop is not responding"),
+        Ok(Ok(false)) => probe_failure("ready", "the agent is not registered with a master"),
+        _ => probe_failure("ready", "the agent's event loop is not responding"),
     }
 }
 
-fn no(what: &str, reason: &str) -> Response {
-    let body = json!({ what: false, "reason": reason });
+fn probe_failure(probe: &str, reason: &str) -> Response {
+    let body = json!({ probe: false, "reason": reason });
     (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
 }
 
 pub(super) async fn version() -> Response {
-    Json(json!({ "version": plain_version() })).into_response()
+    Json(json!({ "version": numeric_version() })).into_response()
 }
 
 /// Returns the version without a pre-release or build suffix, because Mesos clients parse it as numbers.
-pub(super) fn plain_version() -> &'static str {
+pub(super) fn numeric_version() -> &'static str {
     let version = env!("CARGO_PKG_VERSION");
     version.split(['-', '+']).next().unwrap_or(version)
 }

@@ -10,7 +10,7 @@ use proffer_proto::v1::TaskState;
 use proffer_units::unix_time;
 use tonic::Status;
 
-use super::{Api, blocking, refusal};
+use super::{Api, blocking, error_response};
 use crate::core::executors::Phase;
 use crate::core::{Core, ResourceShare};
 use crate::storage::fetcher;
@@ -27,7 +27,7 @@ pub(super) async fn snapshot(State(api): State<Api>) -> Response {
             )
             .into_response()
         }
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
@@ -43,9 +43,9 @@ pub(super) struct CoreMetrics {
     /// Tasks terminated since the agent started, by state.
     pub(super) ended: BTreeMap<TaskState, u64>,
     /// All tasks, including terminal ones with unacknowledged updates.
-    pub(super) tasks_known: usize,
+    pub(super) task_count: usize,
     /// Unacknowledged status updates.
-    pub(super) updates_waiting: usize,
+    pub(super) unacknowledged_updates: usize,
     /// The numbers of registering, running and terminating executors. A command task counts as its own executor.
     pub(super) executors: [usize; 3],
     /// The total and the allocated amount of each of [`RESOURCES`].
@@ -53,50 +53,50 @@ pub(super) struct CoreMetrics {
 }
 
 impl CoreMetrics {
-    pub(super) fn of(core: &Core) -> Self {
+    pub(super) fn collect(core: &Core) -> Self {
         let mut tasks = BTreeMap::new();
         let mut executors = [0; 3];
-        let mut held = Vec::new();
+        let mut allocated = Vec::new();
         for (_, task) in core.tasks().filter(|(_, task)| task.is_alive()) {
             *tasks.entry(task.latest).or_default() += 1;
-            held.push(ResourceShare {
+            allocated.push(ResourceShare {
                 resources: task.info.resources.clone(),
                 ..ResourceShare::default()
             });
             if task.executor.is_none() {
-                let place = match task.phase {
+                let phase_index = match task.phase {
                     crate::core::Phase::Running { .. } => 1,
                     crate::core::Phase::Ending(_) => 2,
                     _ => 0,
                 };
-                executors[place] += 1;
+                executors[phase_index] += 1;
             }
         }
         for (_, executor) in core.executors() {
-            held.push(ResourceShare {
+            allocated.push(ResourceShare {
                 resources: executor.info.resources.clone(),
                 ..ResourceShare::default()
             });
-            let place = match executor.phase {
+            let phase_index = match executor.phase {
                 Phase::Pod => 1,
                 Phase::Ending(_) => 2,
                 _ if executor.is_subscribed() => 1,
                 _ => 0,
             };
-            executors[place] += 1;
+            executors[phase_index] += 1;
         }
         let total = core.agent_info().resources;
         let amounts = RESOURCES.map(|name| {
-            let held = held.iter().map(|part| amount(&part.resources, name)).sum();
-            (name, (amount(&total, name), held))
+            let allocated = allocated.iter().map(|part| amount(&part.resources, name)).sum();
+            (name, (amount(&total, name), allocated))
         });
         Self {
             is_registered: core.is_registered(),
             frameworks: core.frameworks().count(),
             tasks,
             ended: core.ended().clone(),
-            tasks_known: core.tasks().count(),
-            updates_waiting: core.tasks().map(|(_, task)| task.updates.len()).sum(),
+            task_count: core.tasks().count(),
+            unacknowledged_updates: core.tasks().map(|(_, task)| task.updates.len()).sum(),
             executors,
             resources: amounts.into(),
         }
@@ -104,30 +104,32 @@ impl CoreMetrics {
 }
 
 fn amount(resources: &[v1::Resource], name: &str) -> f64 {
-    let own = resources.iter().filter(|resource| resource.name == name);
-    own.filter_map(|resource| resource.scalar.as_ref())
+    let matching = resources.iter().filter(|resource| resource.name == name);
+    matching
+        .filter_map(|resource| resource.scalar.as_ref())
         .map(|scalar| scalar.value)
         .sum()
 }
 
 impl Api {
     pub(super) async fn metrics(&self) -> Result<Vec<v1::Metric>, Status> {
-        let stats = self.inspect(CoreMetrics::of).await?;
+        let stats = self.inspect(CoreMetrics::collect).await?;
         let work_dir = self.launcher.layout.work_dir().to_owned();
-        let room = blocking(move || gc::room(&work_dir)).await?;
-        let mut metrics = of_core(&stats);
-        metrics.extend(of_fetcher(self.launcher.fetcher.figures()));
-        metrics.extend(of_images(self.launcher.images.figures()));
+        let disk_space = blocking(move || gc::disk_space(&work_dir)).await?;
+        let mut metrics = core_metrics(&stats);
+        metrics.extend(fetcher_metrics(self.launcher.fetcher.figures()));
+        metrics.extend(image_metrics(self.launcher.images.figures()));
         metrics.extend(
-            room.ok()
-                .map(|room| metric("agent/disk_free_bytes", room.free_bytes as f64)),
+            disk_space
+                .ok()
+                .map(|disk_space| metric("agent/disk_free_bytes", disk_space.free_bytes as f64)),
         );
         let failures = self.launcher.launches.failures();
         metrics.push(metric("slave/container_launch_errors", failures as f64));
         let started = std::time::Duration::try_from_secs_f64(self.started).unwrap_or_default();
         let now = unix_time::now();
         metrics.push(metric("slave/uptime_secs", now.saturating_sub(started).as_secs_f64()));
-        metrics.extend(of_host());
+        metrics.extend(host_metrics());
         Ok(metrics)
     }
 }
@@ -139,14 +141,14 @@ fn metric(name: &str, value: f64) -> v1::Metric {
     }
 }
 
-fn of_core(stats: &CoreMetrics) -> Vec<v1::Metric> {
+fn core_metrics(stats: &CoreMetrics) -> Vec<v1::Metric> {
     let registered = f64::from(u8::from(stats.is_registered));
     let alive: usize = stats.tasks.values().sum();
     let mut metrics = vec![
         metric("agent/registered", registered),
         metric("agent/tasks_alive", alive as f64),
-        metric("agent/tasks_known", stats.tasks_known as f64),
-        metric("agent/updates_unacknowledged", stats.updates_waiting as f64),
+        metric("agent/tasks_known", stats.task_count as f64),
+        metric("agent/updates_unacknowledged", stats.unacknowledged_updates as f64),
         metric("slave/registered", registered),
         metric("slave/frameworks_active", stats.frameworks as f64),
     ];
@@ -181,22 +183,22 @@ fn of_core(stats: &CoreMetrics) -> Vec<v1::Metric> {
     metrics
 }
 
-fn of_fetcher(stats: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
-    let held = stats.held;
+fn fetcher_metrics(stats: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
+    let cache = stats.cache;
     [
         ("containerizer/fetcher/task_fetches_running", stats.running),
         ("containerizer/fetcher/task_fetches_succeeded", stats.succeeded),
         ("containerizer/fetcher/task_fetches_failed", stats.failed),
         ("containerizer/fetcher/downloaded_bytes", stats.bytes),
-        ("containerizer/fetcher/cache_entries", held.entries),
-        ("containerizer/fetcher/cache_size_used_bytes", held.bytes),
-        ("containerizer/fetcher/cache_size_total_bytes", held.bytes_max),
+        ("containerizer/fetcher/cache_entries", cache.entries),
+        ("containerizer/fetcher/cache_size_used_bytes", cache.bytes),
+        ("containerizer/fetcher/cache_size_total_bytes", cache.bytes_max),
     ]
     .map(|(name, value)| metric(name, value as f64))
     .to_vec()
 }
 
-fn of_images(stats: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
+fn image_metrics(stats: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
     [
         ("agent/images", stats.images),
         ("agent/image_layers", stats.layers),
@@ -210,13 +212,13 @@ fn of_images(stats: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
 }
 
 /// Returns the host's load, CPUs and memory from `/proc`.
-fn of_host() -> Vec<v1::Metric> {
+fn host_metrics() -> Vec<v1::Metric> {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').filter_map(|number| number.parse().ok());
     let mut metrics: Vec<_> = ["1min", "5min", "15min"]
         .iter()
         .zip(load)
-        .map(|(span, load)| metric(&format!("system/load_{span}"), load))
+        .map(|(window, load)| metric(&format!("system/load_{window}"), load))
         .collect();
     let cpus = std::thread::available_parallelism();
     metrics.extend(cpus.ok().map(|cpus| metric("system/cpus_total", cpus.get() as f64)));

@@ -7,7 +7,7 @@ use proffer_proto::v1::agent::{Call, Response, call, response};
 use tonic::Status;
 
 use super::Api;
-use crate::api::sessions::{self, NestedName, Outbound, Target};
+use crate::api::sessions::{self, OutputStream, SessionId, Target};
 use crate::core::Phase;
 use crate::spec::ContainerId;
 
@@ -15,16 +15,16 @@ const SIGKILL: i32 = 9;
 
 impl Api {
     /// Handles the calls whose response is an output stream.
-    pub(super) async fn stream(&self, call: Call) -> Result<Outbound, Status> {
+    pub(super) async fn stream(&self, call: Call) -> Result<OutputStream, Status> {
         match call.r#type() {
             Type::LaunchNestedContainerSession => {
-                let asked = call.launch_nested_container_session;
-                self.launch_session(asked.ok_or_else(|| missing("launch_nested_container_session"))?)
+                let request = call.launch_nested_container_session;
+                self.launch_session(request.ok_or_else(|| missing("launch_nested_container_session"))?)
                     .await
             }
             Type::AttachContainerOutput => {
-                let asked = call.attach_container_output;
-                self.attach_output(asked.ok_or_else(|| missing("attach_container_output"))?)
+                let request = call.attach_container_output;
+                self.attach_output(request.ok_or_else(|| missing("attach_container_output"))?)
                     .await
             }
             other => Err(Status::invalid_argument(format!(
@@ -34,35 +34,35 @@ impl Api {
         }
     }
 
-    async fn launch_session(&self, asked: call::LaunchNestedContainerSession) -> Result<Outbound, Status> {
-        let (parent, nested) = sessions::names(&asked.container_id)?;
+    async fn launch_session(&self, request: call::LaunchNestedContainerSession) -> Result<OutputStream, Status> {
+        let (parent, nested) = sessions::split_container_id(&request.container_id)?;
         let nested = nested.ok_or_else(|| {
             Status::invalid_argument("container_id.parent: must name the container in which the program is to run")
         })?;
         let target = self.target(parent, "container_id.parent").await?;
-        self.sessions.launch(&self.launcher, target, nested, asked).await
+        self.sessions.launch(&self.launcher, target, nested, request).await
     }
 
-    async fn attach_output(&self, asked: call::AttachContainerOutput) -> Result<Outbound, Status> {
-        let (mut container, nested) = sessions::names(&asked.container_id)?;
-        if let Some(in_pod) = self.in_pod(&asked.container_id) {
-            container = in_pod;
+    async fn attach_output(&self, request: call::AttachContainerOutput) -> Result<OutputStream, Status> {
+        let (mut container, nested) = sessions::split_container_id(&request.container_id)?;
+        if let Some(pod_task_container) = self.pod_task_container(&request.container_id) {
+            container = pod_task_container;
         } else if nested.is_some() {
             let text =
                 "container_id.parent: must be unset; a session's output goes only to the caller that launched it";
             return Err(Status::invalid_argument(text));
         }
         let target = self.target(container, "container_id").await?;
-        let spec = target.describe(&self.launcher)?;
+        let spec = target.container_spec(&self.launcher)?;
         let containerizer = self.launcher.containerizer.clone();
         Ok(sessions::follow(containerizer, target.container, spec.sandbox))
     }
 
     /// Returns the container ID if it names a task in a pod.
-    pub(super) fn in_pod(&self, id: &v1::ContainerId) -> Option<ContainerId> {
+    pub(super) fn pod_task_container(&self, id: &v1::ContainerId) -> Option<ContainerId> {
         let container = ContainerId(id.to_string());
-        let known = id.parent.is_some() && self.launcher.containerizer.knows(&container);
-        known.then_some(container)
+        let exists = id.parent.is_some() && self.launcher.containerizer.knows(&container);
+        exists.then_some(container)
     }
 
     /// Finds the running task or executor of a container.
@@ -71,19 +71,24 @@ impl Api {
         let found = self.inspect(move |core| {
             let framework = |id: &str| {
                 let mut frameworks = core.frameworks();
-                frameworks.find(|framework| framework.id.as_ref().is_some_and(|own| own.value == id))
+                frameworks.find(|framework| {
+                    framework
+                        .id
+                        .as_ref()
+                        .is_some_and(|framework_id| framework_id.value == id)
+                })
             };
-            if let Some((name, stands_for, parts)) = core.executor_of(&id) {
-                return Some((true, framework(&name.framework)?.clone(), stands_for, Some(parts)));
+            if let Some((name, task_info, parts)) = core.executor_of(&id) {
+                return Some((true, framework(&name.framework)?.clone(), task_info, Some(parts)));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
-            let runs = matches!(task.phase, Phase::Running { .. } | Phase::Ending(_));
-            Some((runs, framework(&name.framework)?.clone(), task.info.clone(), None))
+            let is_running = matches!(task.phase, Phase::Running { .. } | Phase::Ending(_));
+            Some((is_running, framework(&name.framework)?.clone(), task.info.clone(), None))
         });
-        let (runs, framework, task, parts) = found
+        let (is_running, framework, task, parts) = found
             .await?
             .ok_or_else(|| Status::not_found(format!("{field}: no container is named {container}")))?;
-        if !runs {
+        if !is_running {
             return Err(Status::failed_precondition(format!(
                 "{field}: {container} is not running"
             )));
@@ -97,9 +102,9 @@ impl Api {
     }
 
     pub(super) async fn wait_container(&self, call: Call, answer: &mut Response) -> Result<(), Status> {
-        let asked = call.wait_nested_container.map(|wait| wait.container_id);
-        let asked = asked.or(call.wait_container.map(|wait| wait.container_id));
-        let session = self.sessions.find(&nested(asked, "wait_container")?)?;
+        let request = call.wait_nested_container.map(|wait| wait.container_id);
+        let request = request.or(call.wait_container.map(|wait| wait.container_id));
+        let session = self.sessions.find(&nested(request, "wait_container")?)?;
         let exit_status = session.wait().await.wait_status();
         answer.wait_nested_container = Some(response::WaitNestedContainer {
             exit_status,
@@ -118,8 +123,8 @@ impl Api {
 
     pub(super) fn kill_container(&self, call: Call) -> Result<(), Status> {
         let nested_kill = call.kill_nested_container.map(|kill| (kill.container_id, kill.signal));
-        let asked = nested_kill.or(call.kill_container.map(|kill| (kill.container_id, kill.signal)));
-        let (id, signal) = asked.ok_or_else(|| missing("kill_container"))?;
+        let request = nested_kill.or(call.kill_container.map(|kill| (kill.container_id, kill.signal)));
+        let (id, signal) = request.ok_or_else(|| missing("kill_container"))?;
         let signal = signal.unwrap_or(SIGKILL);
         if !(1..=64).contains(&signal) {
             return Err(Status::invalid_argument(format!(
@@ -130,14 +135,14 @@ impl Api {
     }
 
     pub(super) fn remove_container(&self, call: Call) -> Result<(), Status> {
-        let asked = call.remove_nested_container.map(|remove| remove.container_id);
-        let asked = asked.or(call.remove_container.map(|remove| remove.container_id));
-        self.sessions.remove(&nested(asked, "remove_container")?)
+        let request = call.remove_nested_container.map(|remove| remove.container_id);
+        let request = request.or(call.remove_container.map(|remove| remove.container_id));
+        self.sessions.remove(&nested(request, "remove_container")?)
     }
 }
 
-fn nested(id: Option<v1::ContainerId>, field: &str) -> Result<NestedName, Status> {
-    let (_, nested) = sessions::names(&id.ok_or_else(|| missing(field))?)?;
+fn nested(id: Option<v1::ContainerId>, field: &str) -> Result<SessionId, Status> {
+    let (_, nested) = sessions::split_container_id(&id.ok_or_else(|| missing(field))?)?;
     nested.ok_or_else(|| {
         Status::invalid_argument(
             "container_id.parent: must be set; a task's container can be stopped only through its framework",

@@ -8,26 +8,26 @@ use proffer_proto::v1::TaskState;
 use tonic::Status;
 
 use super::metrics::CoreMetrics;
-use super::{Api, blocking, refusal};
+use super::{Api, blocking, error_response};
 use crate::launch::launcher::LaunchMetrics;
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc::{self, DiskSpace};
 
 pub(super) async fn page(State(api): State<Api>) -> Response {
-    match api.seen().await {
-        Ok(seen) => {
+    match api.metrics_snapshot().await {
+        Ok(snapshot) => {
             let mut page = Page::default();
-            seen.write(&mut page, &api.launcher.launches);
+            snapshot.write(&mut page, &api.launcher.launches);
             process::write(&mut page);
             ([(header::CONTENT_TYPE, CONTENT_TYPE)], String::from(page)).into_response()
         }
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 #[derive(Default)]
 struct MetricsSnapshot {
-    figures: CoreMetrics,
+    core: CoreMetrics,
     fetcher: fetcher::FetcherMetrics,
     images: proffer_images::StoreMetrics,
     /// The number of containers, and their total memory usage.
@@ -38,19 +38,19 @@ struct MetricsSnapshot {
 }
 
 impl Api {
-    async fn seen(&self) -> Result<MetricsSnapshot, Status> {
-        let figures = self.inspect(CoreMetrics::of).await?;
+    async fn metrics_snapshot(&self) -> Result<MetricsSnapshot, Status> {
+        let core = self.inspect(CoreMetrics::collect).await?;
         let containers = self.containers().await?;
         let memory = containers.iter().filter_map(|(_, used)| used.mem_total_bytes);
         let launcher = self.launcher.clone();
-        let look = move || {
-            let room = gc::room(launcher.layout.work_dir()).unwrap_or_default();
-            (room, launcher.containerizer.cpu_time().unwrap_or_default())
+        let measure = move || {
+            let disk_space = gc::disk_space(launcher.layout.work_dir()).unwrap_or_default();
+            (disk_space, launcher.containerizer.cpu_time().unwrap_or_default())
         };
         let containers = (containers.len(), memory.sum());
-        let (work_dir, cpu_time) = blocking(look).await?;
+        let (work_dir, cpu_time) = blocking(measure).await?;
         Ok(MetricsSnapshot {
-            figures,
+            core,
             fetcher: self.launcher.fetcher.figures(),
             images: self.launcher.images.figures(),
             containers,
@@ -62,7 +62,7 @@ impl Api {
 
 impl MetricsSnapshot {
     fn write(&self, page: &mut Page, launches: &LaunchMetrics) {
-        let figures = &self.figures;
+        let core = &self.core;
         let version = env!("CARGO_PKG_VERSION");
         page.gauge(
             "proffer_agent_build_info",
@@ -73,12 +73,12 @@ impl MetricsSnapshot {
             "proffer_agent_registered",
             "1 if a master has this agent registered, or else 0",
         )
-        .is(u8::from(figures.is_registered));
+        .is(u8::from(core.is_registered));
         page.gauge(
             "proffer_agent_frameworks",
             "Number of frameworks with tasks on this agent",
         )
-        .is(figures.frameworks);
+        .is(core.frameworks);
         let mut tasks = page.gauge("proffer_agent_tasks", "Number of tasks that have not ended, by state");
         for state in [
             TaskState::TaskStaging,
@@ -86,10 +86,7 @@ impl MetricsSnapshot {
             TaskState::TaskRunning,
             TaskState::TaskKilling,
         ] {
-            tasks.by(
-                [("state", &label(state))],
-                figures.tasks.get(&state).copied().unwrap_or(0),
-            );
+            tasks.by([("state", &label(state))], core.tasks.get(&state).copied().unwrap_or(0));
         }
         let help = "Number of tasks that have ended since the agent was started, by state";
         let mut ended = page.counter("proffer_agent_tasks_ended_total", help);
@@ -102,14 +99,11 @@ impl MetricsSnapshot {
             TaskState::TaskDropped,
             TaskState::TaskGone,
         ] {
-            ended.by(
-                [("state", &label(state))],
-                figures.ended.get(&state).copied().unwrap_or(0),
-            );
+            ended.by([("state", &label(state))], core.ended.get(&state).copied().unwrap_or(0));
         }
         let help = "Number of status updates that no framework has acknowledged yet";
         page.gauge("proffer_agent_status_updates_waiting", help)
-            .is(figures.updates_waiting);
+            .is(core.unacknowledged_updates);
         page.gauge("proffer_agent_containers", "Number of containers")
             .is(self.containers.0);
         self.write_resources(page);
@@ -145,12 +139,12 @@ impl MetricsSnapshot {
             "proffer_agent_fetch_cache_bytes",
             "Size of the downloads that are kept for other tasks",
         )
-        .is(self.fetcher.held.bytes);
+        .is(self.fetcher.cache.bytes);
     }
 
     fn write_resources(&self, page: &mut Page) {
         const MEBIBYTE: f64 = 1_048_576.0;
-        let amount = |name: &str| self.figures.resources.get(name).copied().unwrap_or_default();
+        let amount = |name: &str| self.core.resources.get(name).copied().unwrap_or_default();
         let (cpus, memory, disk) = (amount("cpus"), amount("mem"), amount("disk"));
         page.gauge(
             "proffer_agent_capacity_cpus",

@@ -9,27 +9,27 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
-const REMOVED: &str = "the caller was removed from the cluster";
+const REVOKED: &str = "the caller's principal was removed from the cluster";
 
-type Removal = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Revocation = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs a handler, and aborts it or its response body when `removal` completes.
+/// Runs a handler, and aborts it or its response body when `revocation` completes.
 pub(super) async fn run(
-    answer: impl Future<Output = Response>,
-    removal: impl Future<Output = ()> + Send + 'static,
+    handler: impl Future<Output = Response>,
+    revocation: impl Future<Output = ()> + Send + 'static,
 ) -> Response {
-    let mut removal: Removal = Box::pin(removal);
+    let mut revocation: Revocation = Box::pin(revocation);
     let response = tokio::select! {
-        response = answer => response,
-        () = &mut removal => return (StatusCode::UNAUTHORIZED, REMOVED).into_response(),
+        response = handler => response,
+        () = &mut revocation => return (StatusCode::UNAUTHORIZED, REVOKED).into_response(),
     };
-    response.map(|body| Body::new(RevocableBody { body, removal }))
+    response.map(|body| Body::new(RevocableBody { body, revocation }))
 }
 
 /// A response body that fails on revocation.
 struct RevocableBody {
     body: Body,
-    removal: Removal,
+    revocation: Revocation,
 }
 
 impl HttpBody for RevocableBody {
@@ -40,10 +40,10 @@ impl HttpBody for RevocableBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.removal.as_mut().poll(context).is_ready() {
-            self.removal = Box::pin(std::future::pending());
+        if self.revocation.as_mut().poll(context).is_ready() {
+            self.revocation = Box::pin(std::future::pending());
             self.body = Body::empty();
-            return Poll::Ready(Some(Err(axum::Error::new(io::Error::other(REMOVED)))));
+            return Poll::Ready(Some(Err(axum::Error::new(io::Error::other(REVOKED)))));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }
@@ -69,8 +69,8 @@ mod tests {
         let endless =
             futures_util::stream::iter([Ok::<_, io::Error>(Bytes::from("a"))]).chain(futures_util::stream::pending());
         let (remove, removed) = oneshot::channel::<()>();
-        let answer = async { Response::new(Body::from_stream(endless)) };
-        let response = run(answer, async { drop(removed.await) }).await;
+        let handler = async { Response::new(Body::from_stream(endless)) };
+        let response = run(handler, async { drop(removed.await) }).await;
         let mut pieces = response.into_body().into_data_stream();
         assert_eq!(pieces.next().await.unwrap().unwrap(), "a");
         drop(remove);

@@ -16,22 +16,22 @@ use serde_json::{Map, Value, json};
 use super::authorization::CallerPermissions;
 use super::containers::as_json;
 use super::files::Sandbox;
-use super::health::plain_version;
-use super::{Api, refusal};
+use super::health::numeric_version;
+use super::{Api, error_response};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::monitor::usage::allocation_role;
 
-pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<CallerPermissions>) -> Response {
-    match api.inspect(StateSnapshot::of).await {
-        Ok(seen) => {
-            let mut value = seen.to_json(&api);
+pub(super) async fn page(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Response {
+    match api.inspect(StateSnapshot::collect).await {
+        Ok(snapshot) => {
+            let mut value = snapshot.to_json(&api);
             // This endpoint needs only `list`, but the flags need `operate`.
-            if matches!(permit, CallerPermissions::ScopedToken(_)) {
+            if matches!(permissions, CallerPermissions::ScopedToken(_)) {
                 value["flags"] = json!({});
             }
             Json(value).into_response()
         }
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
@@ -65,8 +65,8 @@ struct Executor {
 }
 
 impl StateSnapshot {
-    fn of(core: &Core) -> Self {
-        let of_framework = core.executors().map(|(name, executor)| {
+    fn collect(core: &Core) -> Self {
+        let custom_executors = core.executors().map(|(name, executor)| {
             let sandbox = Sandbox {
                 framework: name.framework.clone(),
                 executor: name.executor.clone(),
@@ -81,8 +81,8 @@ impl StateSnapshot {
             value.kind = Some(info.r#type().as_str_name());
             value.labels.clone_from(&info.labels);
             value.own_resources.clone_from(&info.resources);
-            let own = |(task, _): &(&TaskName, &Task)| task.framework == name.framework;
-            let tasks = core.tasks().filter(own);
+            let matching = |(task, _): &(&TaskName, &Task)| task.framework == name.framework;
+            let tasks = core.tasks().filter(matching);
             let tasks = tasks.filter(|(_, task)| task.executor.as_ref() == Some(&name.executor));
             tasks.for_each(|(name, task)| value.add(name, task));
             value
@@ -102,7 +102,7 @@ impl StateSnapshot {
         Self {
             agent: core.agent_info(),
             frameworks: core.frameworks().cloned().collect(),
-            executors: of_framework.chain(commands).collect(),
+            executors: custom_executors.chain(commands).collect(),
         }
     }
 
@@ -114,18 +114,18 @@ impl StateSnapshot {
         } = self;
         let allocated = executors.iter().flat_map(Executor::resources);
         let allocated: Vec<v1::Resource> = allocated.cloned().collect();
-        let (unreserved, reserved) = by_role(&agent.resources);
-        let (unreserved_allocated, reserved_allocated) = by_role(&allocated);
-        let summed = |all: &BTreeMap<&str, Vec<&v1::Resource>>| -> Map<String, Value> {
-            let roles = all.iter();
+        let (unreserved, reserved) = split_by_role(&agent.resources);
+        let (unreserved_allocated, reserved_allocated) = split_by_role(&allocated);
+        let sum_by_role = |items: &BTreeMap<&str, Vec<&v1::Resource>>| -> Map<String, Value> {
+            let roles = items.iter();
             roles
                 .map(|(role, list)| ((*role).to_owned(), resources(list.iter().copied())))
                 .collect()
         };
-        let full = |list: &[&v1::Resource]| list.iter().map(|resource| as_json(*resource)).collect::<Vec<_>>();
-        let reserved_full: BTreeMap<_, _> = reserved.iter().map(|(role, list)| (role, full(list))).collect();
+        let full_json = |list: &[&v1::Resource]| list.iter().map(|resource| as_json(*resource)).collect::<Vec<_>>();
+        let reserved_full: BTreeMap<_, _> = reserved.iter().map(|(role, list)| (role, full_json(list))).collect();
         json!({
-            "version": plain_version(),
+            "version": numeric_version(),
             "start_time": api.started,
             "id": agent.id.as_ref().map(|id| &id.value),
             "pid": format!("slave(1)@{}", api.launcher.endpoint.address),
@@ -135,11 +135,11 @@ impl StateSnapshot {
             "domain": agent.domain.as_ref().map(as_json),
             "resources": resources(&agent.resources),
             "unreserved_resources": resources(unreserved.iter().copied()),
-            "unreserved_resources_full": full(&unreserved),
-            "reserved_resources": summed(&reserved),
+            "unreserved_resources_full": full_json(&unreserved),
+            "reserved_resources": sum_by_role(&reserved),
             "reserved_resources_full": reserved_full,
             "unreserved_resources_allocated": resources(unreserved_allocated.iter().copied()),
-            "reserved_resources_allocated": summed(&reserved_allocated),
+            "reserved_resources_allocated": sum_by_role(&reserved_allocated),
             "attributes": attributes(&agent.attributes),
             "flags": flags(api),
             "frameworks": frameworks.iter().map(|framework| self.framework(framework)).collect::<Vec<_>>(),
@@ -267,14 +267,14 @@ fn task(task: &v1::Task) -> Value {
 
 /// Splits resources into the unreserved ones and those of each role.
 #[allow(deprecated, reason = "old-style reservations count too")]
-fn by_role(all: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1::Resource>>) {
+fn split_by_role(items: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1::Resource>>) {
     let (mut unreserved, mut reserved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    for resource in all {
-        let newest = resource
+    for resource in items {
+        let innermost_role = resource
             .reservations
             .last()
             .and_then(|reservation| reservation.role.as_deref());
-        match newest.unwrap_or(resource.role()) {
+        match innermost_role.unwrap_or(resource.role()) {
             "*" => unreserved.push(resource),
             role => reserved.entry(role).or_default().push(resource),
         }
@@ -283,23 +283,23 @@ fn by_role(all: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1:
 }
 
 /// Sums resources by name. `cpus`, `gpus`, `mem` and `disk` are always present.
-fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
+fn resources<'a>(items: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
     let mut scalars: BTreeMap<String, f64> = ["cpus", "gpus", "mem", "disk"]
         .map(|name| (name.to_owned(), 0.0))
         .into();
     let mut ranges: BTreeMap<String, Ranges> = BTreeMap::new();
     let mut sets: BTreeMap<String, Set> = BTreeMap::new();
-    for resource in all {
+    for resource in items {
         let suffix = if resource.revocable.is_some() { "_revocable" } else { "" };
         let name = format!("{}{suffix}", resource.name);
         match resource.r#type() {
             Type::Ranges => {
-                let own = resource.ranges.iter().flat_map(|ranges| ranges.range.clone());
-                ranges.entry(name).or_default().range.extend(own);
+                let matching = resource.ranges.iter().flat_map(|ranges| ranges.range.clone());
+                ranges.entry(name).or_default().range.extend(matching);
             }
             Type::Set => {
-                let own = resource.set.iter().flat_map(|set| set.item.clone());
-                sets.entry(name).or_default().item.extend(own);
+                let matching = resource.set.iter().flat_map(|set| set.item.clone());
+                sets.entry(name).or_default().item.extend(matching);
             }
             _ => *scalars.entry(name).or_default() += resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value),
         }
@@ -315,8 +315,8 @@ fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
     Value::Object(scalars.chain(ranges).chain(sets).collect())
 }
 
-fn attributes(all: &[v1::Attribute]) -> Value {
-    let value = all.iter().map(|attribute| {
+fn attributes(items: &[v1::Attribute]) -> Value {
+    let value = items.iter().map(|attribute| {
         let value = match attribute {
             v1::Attribute {
                 scalar: Some(scalar), ..
@@ -351,14 +351,14 @@ mod tests {
 
     #[test]
     fn resources_look_as_in_mesos() {
-        let all = Resources::parse("cpus:0.1;cpus(db):0.2;ports:[5-9,1-2];disk(db):100;labels:{a,b}")
+        let items = Resources::parse("cpus:0.1;cpus(db):0.2;ports:[5-9,1-2];disk(db):100;labels:{a,b}")
             .unwrap()
             .to_wire();
         let expected = json!({
             "cpus": 0.3, "gpus": 0.0, "mem": 0.0, "disk": 100.0, "ports": "[1-2, 5-9]", "labels": "{a, b}",
         });
-        assert_eq!(resources(&all), expected);
-        let (unreserved, reserved) = by_role(&all);
+        assert_eq!(resources(&items), expected);
+        let (unreserved, reserved) = split_by_role(&items);
         assert_eq!(unreserved.len(), 3);
         assert_eq!(resources(reserved["db"].iter().copied())["cpus"], json!(0.2));
     }

@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::authorization::CallerPermissions;
-use super::{Api, refusal, refused};
-use crate::api::sessions::{Input, Outbound, names};
+use super::{Api, error_response, rejection_response};
+use crate::api::sessions::{Input, OutputStream, split_container_id};
 
 const RECORDIO: &str = "application/recordio";
 /// The size limit of an input record.
@@ -23,7 +23,7 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 
 pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;
 
-pub(super) fn messages(outbound: Outbound) -> Messages {
+pub(super) fn messages(outbound: OutputStream) -> Messages {
     Box::pin(ReceiverStream::new(outbound))
 }
 
@@ -36,13 +36,13 @@ pub(super) fn input_call() -> Call {
 }
 
 /// Returns true if the request body is a stream of calls.
-pub(super) fn is_streamed(headers: &HeaderMap) -> bool {
+pub(super) fn is_streaming_request(headers: &HeaderMap) -> bool {
     let kind = headers.get(header::CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes() == RECORDIO.as_bytes())
 }
 
 /// Returns true if the call's response is a stream.
-pub(super) fn is_output(call: &Call) -> bool {
+pub(super) fn has_streaming_response(call: &Call) -> bool {
     matches!(
         call.r#type(),
         Type::LaunchNestedContainerSession | Type::AttachContainerOutput
@@ -50,14 +50,14 @@ pub(super) fn is_output(call: &Call) -> bool {
 }
 
 /// Responds with a RecordIO stream, encoded as `Message-Accept` or else `Accept` says. The default is JSON.
-pub(super) async fn output_over_http(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
+pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
     let encoding = match encoding_of_messages(headers) {
         Ok(encoding) => encoding,
-        Err(refusal) => return refused(refusal),
+        Err(rejection) => return rejection_response(rejection),
     };
     let outbound = match api.stream(call).await {
         Ok(outbound) => outbound,
-        Err(status) => return refusal(&status),
+        Err(status) => return error_response(&status),
     };
     let frames = ReceiverStream::new(outbound)
         .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
@@ -69,37 +69,40 @@ pub(super) async fn output_over_http(api: &Api, headers: &HeaderMap, call: Call)
 }
 
 fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
-    let inner = headers.get("message-accept");
-    let outer = headers
+    let message_type = headers.get("message-accept");
+    let body_type = headers
         .get(header::ACCEPT)
         .filter(|value| value.as_bytes() != RECORDIO.as_bytes());
-    let accepted = inner.or(outer).cloned();
+    let accepted = message_type.or(body_type).cloned();
     Encoding::of_answer(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
 }
 
 /// Handles ATTACH_CONTAINER_INPUT as a RecordIO stream.
-pub(super) async fn feed_over_http(
+pub(super) async fn handle_http_input(
     api: &Api,
-    permit: &CallerPermissions,
+    permissions: &CallerPermissions,
     headers: &HeaderMap,
     body: Body,
 ) -> HttpResponse {
-    let inner = headers.get("message-content-type").cloned();
-    let inner: HeaderMap = inner.into_iter().map(|value| (header::CONTENT_TYPE, value)).collect();
-    let Ok(encoding) = Encoding::of_body(&inner) else {
+    let message_type = headers.get("message-content-type").cloned();
+    let message_type: HeaderMap = message_type
+        .into_iter()
+        .map(|value| (header::CONTENT_TYPE, value))
+        .collect();
+    let Ok(encoding) = Encoding::of_body(&message_type) else {
         let text = "Message-Content-Type: application/json or application/x-protobuf is accepted";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
     };
-    if let Err(status) = api.authorize(permit, &input_call()).await {
-        return refusal(&status);
+    if let Err(status) = api.authorize(permissions, &input_call()).await {
+        return error_response(&status);
     }
     let calls = records(body.into_data_stream()).map(move |record| {
         let call = encoding.decode::<Call>(record?);
-        call.map_err(|refusal| Status::invalid_argument(refusal.text))
+        call.map_err(|rejection| Status::invalid_argument(rejection.text))
     });
-    match api.feed(permit, Box::pin(calls)).await {
+    match api.open_input(permissions, Box::pin(calls)).await {
         Ok(()) => StatusCode::OK.into_response(),
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
@@ -118,8 +121,8 @@ fn records(body: axum::body::BodyDataStream) -> impl Stream<Item = Result<Bytes,
                 Some(Ok(chunk)) => decoder.push(&chunk),
                 Some(Err(error)) => return Err(Status::cancelled(error.to_string())),
                 None => {
-                    let whole = decoder.finish();
-                    whole.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                    let complete = decoder.finish();
+                    complete.map_err(|error| Status::invalid_argument(error.to_string()))?;
                     return Ok(None);
                 }
             }
@@ -129,20 +132,22 @@ fn records(body: axum::body::BodyDataStream) -> impl Stream<Item = Result<Bytes,
 
 impl Api {
     /// ATTACH_CONTAINER_INPUT: the first call names the container, the others are its input.
-    pub(super) async fn feed(
+    pub(super) async fn open_input(
         &self,
-        permit: &CallerPermissions,
+        permissions: &CallerPermissions,
         mut calls: impl Stream<Item = Result<Call, Status>> + Send + Unpin,
     ) -> Result<(), Status> {
         let mut input: Option<Input> = None;
         while let Some(call) = calls.next().await {
             let call = attach_input(call?)?;
             match (call.r#type(), &mut input) {
-                (attach_container_input::Type::ContainerId, None) => input = Some(self.attach(permit, call).await?),
+                (attach_container_input::Type::ContainerId, None) => {
+                    input = Some(self.attach(permissions, call).await?)
+                }
                 (attach_container_input::Type::ProcessIo, Some(input)) => {
                     let message = call.process_io;
                     let missing = || Status::invalid_argument("attach_container_input.process_io: must be set");
-                    input.take(message.ok_or_else(missing)?).await?;
+                    input.forward(message.ok_or_else(missing)?).await?;
                 }
                 (_, None) => {
                     let text = "attach_container_input.type: must be CONTAINER_ID in the first call";
@@ -157,16 +162,16 @@ impl Api {
         Ok(())
     }
 
-    async fn attach(&self, permit: &CallerPermissions, call: AttachContainerInput) -> Result<Input, Status> {
+    async fn attach(&self, permissions: &CallerPermissions, call: AttachContainerInput) -> Result<Input, Status> {
         let id = call.container_id;
         let id = id.ok_or_else(|| Status::invalid_argument("attach_container_input.container_id: must be set"))?;
-        self.authorize_input(permit, &id).await?;
-        if let Some(container) = self.in_pod(&id) {
-            return self.inputs.feed(&self.launcher.containerizer, &container);
+        self.authorize_input(permissions, &id).await?;
+        if let Some(container) = self.pod_task_container(&id) {
+            return self.inputs.open_input(&self.launcher.containerizer, &container);
         }
-        match names(&id)? {
-            (_, Some(nested)) => self.sessions.find(&nested)?.feed(),
-            (container, None) => self.inputs.feed(&self.launcher.containerizer, &container),
+        match split_container_id(&id)? {
+            (_, Some(nested)) => self.sessions.find(&nested)?.open_input(),
+            (container, None) => self.inputs.open_input(&self.launcher.containerizer, &container),
         }
     }
 }

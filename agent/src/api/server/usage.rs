@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::containers::ContainerSummary;
-use super::{Api, refusal};
+use super::{Api, error_response};
 
 /// Selects the task whose whole history is returned. Otherwise each container has only its latest point.
 #[derive(Debug, Default, serde::Deserialize)]
@@ -16,29 +16,31 @@ pub(super) struct QueryParameters {
 }
 
 impl QueryParameters {
-    fn is_about(&self, listed: &ContainerSummary) -> bool {
-        let is = |wanted: &Option<String>, own: Option<&String>| wanted.is_none() || wanted.as_ref() == own;
-        is(&self.framework_id, Some(&listed.framework)) && is(&self.task_id, listed.task.as_ref())
+    fn matches(&self, summary: &ContainerSummary) -> bool {
+        let field_matches =
+            |selected: &Option<String>, actual: Option<&String>| selected.is_none() || selected.as_ref() == actual;
+        field_matches(&self.framework_id, Some(&summary.framework))
+            && field_matches(&self.task_id, summary.task.as_ref())
     }
 }
 
 pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
     let running = match api.running().await {
         Ok(running) => running,
-        Err(status) => return refusal(&status),
+        Err(status) => return error_response(&status),
     };
     let past = api.meter.past();
-    let wanted = running.iter().filter(|listed| parameters.is_about(listed));
-    let containers = wanted.filter_map(|listed| {
-        let own = past.containers.get(&listed.container)?;
+    let selected = running.iter().filter(|summary| parameters.matches(summary));
+    let containers = selected.filter_map(|summary| {
+        let actual = past.containers.get(&summary.container)?;
         let points = match parameters.task_id {
-            Some(_) => own.clone(),
-            None => own.latest(),
+            Some(_) => actual.clone(),
+            None => actual.latest(),
         };
         Some(json!({
-            "framework_id": listed.framework,
-            "executor_id": listed.executor,
-            "task_id": listed.task,
+            "framework_id": summary.framework,
+            "executor_id": summary.executor,
+            "task_id": summary.task,
             "in_use": points,
         }))
     });

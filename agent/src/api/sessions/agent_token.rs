@@ -10,7 +10,7 @@ use std::path::Path;
 use tonic::Status;
 
 /// The length of a generated token.
-const LENGTH: usize = 64;
+const TOKEN_LENGTH: usize = 64;
 /// A shorter token could be guessed.
 const LENGTH_MIN: usize = 16;
 
@@ -20,30 +20,30 @@ pub(crate) struct AgentToken(String);
 impl AgentToken {
     /// Reads the token file, or creates it.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        let refuse = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
+        let invalid = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         match fs::read_to_string(path) {
             Ok(text) => {
                 let status = fs::metadata(path)?;
                 if status.mode() & 0o077 != 0 {
-                    return refuse("other users can read or change it; `chmod 600` it");
+                    return invalid("the token file is accessible to other users; run `chmod 600` on it");
                 }
                 let token = text.trim();
-                let plain = token.bytes().all(|byte| byte.is_ascii_graphic());
-                if token.len() < LENGTH_MIN || !plain {
-                    return refuse("it must hold 16 or more visible ASCII characters");
+                let is_printable = token.bytes().all(|byte| byte.is_ascii_graphic());
+                if token.len() < LENGTH_MIN || !is_printable {
+                    return invalid("the token file must hold 16 or more visible ASCII characters");
                 }
                 Ok(AgentToken(token.to_owned()))
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::make(path),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::generate(path),
             Err(error) => Err(error),
         }
     }
 
-    fn make(path: &Path) -> io::Result<Self> {
+    fn generate(path: &Path) -> io::Result<Self> {
         let token: String = [uuid::Uuid::new_v4(), uuid::Uuid::new_v4()]
             .map(|part| part.simple().to_string())
             .concat();
-        debug_assert_eq!(token.len(), LENGTH);
+        debug_assert_eq!(token.len(), TOKEN_LENGTH);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         writeln!(file, "{token}")?;
         file.sync_all()?;
@@ -52,7 +52,7 @@ impl AgentToken {
 
     /// Checks that an `authorization` header is `Bearer` and the token.
     pub(crate) fn check(&self, header: Option<&[u8]>) -> Result<(), Status> {
-        let Some(given) = header.and_then(|header| header.strip_prefix(b"Bearer ")) else {
+        let Some(presented) = header.and_then(|header| header.strip_prefix(b"Bearer ")) else {
             return Err(Status::unauthenticated(
                 "authorization: exec and attach need `Bearer` and the agent's token, which is in the file that \
                  the agent's flag `token-file` names",
@@ -62,8 +62,8 @@ impl AgentToken {
         let own = self.0.as_bytes();
         let differs = own
             .iter()
-            .zip(given)
-            .fold(own.len() ^ given.len(), |sum, (a, b)| sum | usize::from(a ^ b));
+            .zip(presented)
+            .fold(own.len() ^ presented.len(), |sum, (a, b)| sum | usize::from(a ^ b));
         match differs {
             0 => Ok(()),
             _ => Err(Status::unauthenticated("authorization: this is not the agent's token")),
@@ -73,7 +73,7 @@ impl AgentToken {
 
 impl std::fmt::Debug for AgentToken {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Secret")
+        formatter.write_str("AgentToken(..)")
     }
 }
 

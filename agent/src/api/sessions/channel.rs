@@ -29,7 +29,7 @@ impl Channel {
                 Ok(Err(error)) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => return Ok(0),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Ok(result) => return result,
-                Err(_not_yet) => {}
+                Err(_would_block) => {}
             }
         }
     }
@@ -40,7 +40,7 @@ impl Channel {
             match ready.try_io(|descriptor| Ok(rustix::io::write(descriptor.get_ref(), bytes)?)) {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Ok(result) => bytes = &bytes[result?..],
-                Err(_not_yet) => {}
+                Err(_would_block) => {}
             }
         }
         Ok(())

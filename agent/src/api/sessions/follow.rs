@@ -8,7 +8,7 @@ use proffer_proto::v1::agent::process_io::data;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::{OUTBOUND_MAX, Outbound, Sender, output, wire};
+use super::{OUTPUT_QUEUE_MAX, OutputStream, Sender, output, wire};
 use crate::container::containerizer::Containerizer;
 use crate::spec::ContainerId;
 use crate::storage::sandbox::files;
@@ -16,88 +16,88 @@ use crate::storage::sandbox::files;
 /// The size limit of a message.
 const CHUNK_BYTES: u64 = 16 << 10;
 /// The minimum and maximum polling intervals.
-const INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
 /// Follows a container's output until it exits or the reader disconnects.
-pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandbox: PathBuf) -> Outbound {
-    let (outbound, stream) = mpsc::channel(OUTBOUND_MAX);
+pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandbox: PathBuf) -> OutputStream {
+    let (outbound, stream) = mpsc::channel(OUTPUT_QUEUE_MAX);
     // Take the offsets before responding, so that no later output is missed.
     let mut files = [(data::Type::Stdout, "stdout"), (data::Type::Stderr, "stderr")]
-        .map(|(kind, name)| Followed::new(kind, name, &sandbox));
+        .map(|(kind, name)| FollowedFile::new(kind, name, &sandbox));
     tokio::spawn(async move {
-        let ended = containerizer.wait(&container);
-        let gone = async {
+        let exited = containerizer.wait(&container);
+        let disconnected = async {
             tokio::select! {
                 () = outbound.closed() => {}
-                () = output::heartbeats(&outbound) => {}
+                () = output::send_heartbeats(&outbound) => {}
             }
         };
-        tokio::pin!(ended, gone);
-        let mut pause = INTERVALS.0;
+        tokio::pin!(exited, disconnected);
+        let mut poll_interval = POLL_INTERVALS.0;
         loop {
-            let over = tokio::select! {
-                _ = &mut ended => true,
-                () = &mut gone => return,
-                () = tokio::time::sleep(pause) => false,
+            let has_exited = tokio::select! {
+                _ = &mut exited => true,
+                () = &mut disconnected => return,
+                () = tokio::time::sleep(poll_interval) => false,
             };
-            let mut wrote = false;
+            let mut forwarded = false;
             for file in &mut files {
-                match file.pass(&sandbox, &outbound).await {
-                    Ok(some) => wrote |= some,
-                    Err(Closed) => return,
+                match file.forward(&sandbox, &outbound).await {
+                    Ok(had_data) => forwarded |= had_data,
+                    Err(ReaderGone) => return,
                 }
             }
-            if over {
+            if has_exited {
                 return;
             }
-            pause = if wrote {
-                INTERVALS.0
+            poll_interval = if forwarded {
+                POLL_INTERVALS.0
             } else {
-                (pause * 2).min(INTERVALS.1)
+                (poll_interval * 2).min(POLL_INTERVALS.1)
             };
         }
     });
     stream
 }
 
-struct Closed;
+struct ReaderGone;
 
-struct Followed {
+struct FollowedFile {
     kind: data::Type,
     name: &'static str,
     offset: u64,
 }
 
-impl Followed {
+impl FollowedFile {
     fn new(kind: data::Type, name: &'static str, sandbox: &Path) -> Self {
-        let offset = files::written(sandbox, name, 0, 0).map_or(0, |part| part.size);
-        Followed { kind, name, offset }
+        let offset = files::written(sandbox, name, 0, 0).map_or(0, |chunk| chunk.size);
+        FollowedFile { kind, name, offset }
     }
 
     /// Forwards new output, and returns true if there was any.
-    async fn pass(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, Closed> {
-        let mut wrote = false;
+    async fn forward(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, ReaderGone> {
+        let mut forwarded = false;
         // An unreadable file, such as a symlink in its place, counts as empty.
-        while let Ok(part) = files::written(sandbox, self.name, self.offset, CHUNK_BYTES) {
-            if part.size < self.offset {
+        while let Ok(chunk) = files::written(sandbox, self.name, self.offset, CHUNK_BYTES) {
+            if chunk.size < self.offset {
                 // The file was truncated or replaced, so start over.
                 self.offset = 0;
                 continue;
             }
-            if let Some(kept_from) = part.kept_from {
+            if let Some(kept_from) = chunk.kept_from {
                 let (bytes, name) = (kept_from - self.offset, self.name);
                 let text = format!("{bytes} bytes of {name} were lost: they were removed before they were read");
                 let _ = outbound.send(Err(Status::data_loss(text))).await;
-                return Err(Closed);
+                return Err(ReaderGone);
             }
-            if part.data.is_empty() {
+            if chunk.data.is_empty() {
                 break;
             }
-            self.offset += part.data.len() as u64;
-            wrote = true;
-            let sent = outbound.send(Ok(wire::data(self.kind, &part.data))).await;
-            sent.map_err(|_| Closed)?;
+            self.offset += chunk.data.len() as u64;
+            forwarded = true;
+            let sent = outbound.send(Ok(wire::data(self.kind, &chunk.data))).await;
+            sent.map_err(|_| ReaderGone)?;
         }
-        Ok(wrote)
+        Ok(forwarded)
     }
 }

@@ -39,12 +39,12 @@ impl Reader {
         }
     }
 
-    async fn ended(&self) {
+    async fn exited(&self) {
         match self {
             Reader::Session(session) => {
                 let _ = session.wait().await;
             }
-            Reader::Task(task) => task.ended().await,
+            Reader::Task(task) => task.exited().await,
         }
     }
 
@@ -55,16 +55,16 @@ impl Reader {
         }
     }
 
-    fn end(&self) {
+    fn close(&self) {
         if let Reader::Task(task) = self {
-            task.end();
+            task.close();
         }
     }
 }
 
 impl Session {
     /// Attaches to the session's input.
-    pub(crate) fn feed(self: Arc<Self>) -> Result<Input, Status> {
+    pub(crate) fn open_input(self: Arc<Self>) -> Result<Input, Status> {
         let channel = Arc::clone(&self.input);
         Input::new(Reader::Session(self), channel)
     }
@@ -73,12 +73,13 @@ impl Session {
 impl Input {
     pub(super) fn new(reader: Reader, channel: Arc<tokio::sync::Mutex<Option<Channel>>>) -> Result<Self, Status> {
         let channel = channel.try_lock_owned();
-        let channel = channel.map_err(|_| Status::aborted("container_id: another client is attached to its input"))?;
+        let channel = channel
+            .map_err(|_| Status::aborted("container_id: another client is attached to the container's input"))?;
         Ok(Input { reader, channel })
     }
 
     /// Forwards one message. Waits while the program does not read, and succeeds if it has closed its input.
-    pub(crate) async fn take(&mut self, message: ProcessIo) -> Result<(), Status> {
+    pub(crate) async fn forward(&mut self, message: ProcessIo) -> Result<(), Status> {
         match message.r#type() {
             process_io::Type::Data => self.data(message.data.unwrap_or_default()).await,
             process_io::Type::Control => self.control(message.control.unwrap_or_default()),
@@ -94,18 +95,18 @@ impl Input {
         let Some(channel) = self.channel.as_ref() else {
             return Ok(());
         };
-        let (bytes, last) = match (bytes.is_empty(), self.reader.is_terminal()) {
+        let (bytes, is_eof) = match (bytes.is_empty(), self.reader.is_terminal()) {
             (false, _) => (&bytes[..], false),
             (true, true) => (END_OF_TRANSMISSION, false),
             (true, false) => (&bytes[..], true),
         };
         let written = tokio::select! {
             written = channel.write_all(bytes) => written,
-            () = self.reader.ended() => Ok(()),
+            () = self.reader.exited() => Ok(()),
         };
-        if last || written.is_err() {
+        if is_eof || written.is_err() {
             *self.channel = None;
-            self.reader.end();
+            self.reader.close();
         }
         Ok(())
     }

@@ -34,18 +34,18 @@ use channel::Channel;
 pub(crate) use follow::follow;
 pub(crate) use input::Input;
 pub(crate) use task_input::TaskInputs;
-pub(crate) use wire::{NestedName, names};
+pub(crate) use wire::{SessionId, split_container_id};
 
 /// The maximum number of running sessions.
 const SESSIONS_MAX: usize = 256;
 /// The number of exited sessions that are kept for WAIT_CONTAINER.
-const ENDED_MAX: usize = 256;
+const EXITED_MAX: usize = 256;
 /// The capacity of an output stream.
-pub(crate) const OUTBOUND_MAX: usize = 4;
+pub(crate) const OUTPUT_QUEUE_MAX: usize = 4;
 
 /// An output stream to a caller. The sender notices when it is dropped. An error ends it.
-pub(crate) type Outbound = mpsc::Receiver<Result<ProcessIo, Status>>;
-/// The other end of [`Outbound`].
+pub(crate) type OutputStream = mpsc::Receiver<Result<ProcessIo, Status>>;
+/// The other end of [`OutputStream`].
 type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
 
 /// The container of an exec or attach.
@@ -60,18 +60,18 @@ pub(crate) struct Target {
 
 impl Target {
     /// Rebuilds the container's spec.
-    pub(crate) fn describe(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
-        let described = launcher.container_spec(SpecRequest {
+    pub(crate) fn container_spec(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
+        let spec_result = launcher.container_spec(SpecRequest {
             executor_resources: self.parts.as_deref(),
             ..SpecRequest::task(&self.container, &self.framework, &self.task)
         });
-        described.map_err(|failure| Status::failed_precondition(failure.message))
+        spec_result.map_err(|failure| Status::failed_precondition(failure.message))
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    held: Mutex<SessionTable>,
+    table: Mutex<SessionTable>,
     /// One permit per running or starting session.
     permits: Arc<Semaphore>,
 }
@@ -79,7 +79,7 @@ pub(crate) struct Sessions {
 impl Default for Sessions {
     fn default() -> Self {
         Self {
-            held: Mutex::default(),
+            table: Mutex::default(),
             permits: Arc::new(Semaphore::new(SESSIONS_MAX)),
         }
     }
@@ -87,9 +87,9 @@ impl Default for Sessions {
 
 #[derive(Debug, Default)]
 struct SessionTable {
-    sessions: HashMap<NestedName, Arc<Session>>,
+    sessions: HashMap<SessionId, Arc<Session>>,
     /// Oldest first.
-    ended: VecDeque<NestedName>,
+    exited: VecDeque<SessionId>,
 }
 
 /// One exec session.
@@ -109,7 +109,7 @@ impl Session {
     /// Sends a signal. `SIGKILL` reaches all its processes.
     pub(crate) fn signal(&self, signal: i32) -> Result<(), Status> {
         let sent = self.program.signal(signal);
-        sent.map_err(|error| Status::internal(format!("failed to send the signal: {error}")))
+        sent.map_err(|error| Status::internal(format!("failed to send the signal to the exec session: {error}")))
     }
 }
 
@@ -119,15 +119,15 @@ impl Sessions {
         self: &Arc<Self>,
         launcher: &Launcher,
         target: Target,
-        name: NestedName,
-        asked: call::LaunchNestedContainerSession,
-    ) -> Result<Outbound, Status> {
-        let streams = wire::streams(asked.container.as_ref())?;
-        let spec = spec(launcher, &target, asked.command.unwrap_or_default())?;
-        if self.held.lock().sessions.contains_key(&name) {
+        name: SessionId,
+        request: call::LaunchNestedContainerSession,
+    ) -> Result<OutputStream, Status> {
+        let streams = wire::streams(request.container.as_ref())?;
+        let spec = spec(launcher, &target, request.command.unwrap_or_default())?;
+        if self.table.lock().sessions.contains_key(&name) {
             return Err(name_in_use());
         }
-        let place = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "the limit of {SESSIONS_MAX} exec sessions is reached; stop one first"
             ))
@@ -135,72 +135,83 @@ impl Sessions {
         let entered = launcher.containerizer.enter(&spec, streams).await;
         let mut program = entered
             .map_err(|error| Status::failed_precondition(format!("failed to {}: {}", error.stage, error.reason)))?;
-        let failed = |error: std::io::Error| Status::internal(format!("failed to open the program's streams: {error}"));
-        let output = program.output.take().map(Channel::new).transpose().map_err(failed)?;
-        let errors = program.errors.take().map(Channel::new).transpose().map_err(failed)?;
-        let input = program.input.take().map(Channel::new).transpose().map_err(failed)?;
+        let open_error =
+            |error: std::io::Error| Status::internal(format!("failed to open the program's streams: {error}"));
+        let output = program
+            .output
+            .take()
+            .map(Channel::new)
+            .transpose()
+            .map_err(open_error)?;
+        let errors = program
+            .errors
+            .take()
+            .map(Channel::new)
+            .transpose()
+            .map_err(open_error)?;
+        let input = program.input.take().map(Channel::new).transpose().map_err(open_error)?;
         let session = Arc::new(Session {
             program,
             terminal: matches!(streams, Streams::Terminal(_)),
             input: Arc::new(tokio::sync::Mutex::new(input)),
         });
         {
-            let mut held = self.held.lock();
-            if held.sessions.contains_key(&name) {
+            let mut table = self.table.lock();
+            if table.sessions.contains_key(&name) {
                 return Err(name_in_use());
             }
-            held.sessions.insert(name.clone(), Arc::clone(&session));
+            table.sessions.insert(name.clone(), Arc::clone(&session));
         }
-        let (outbound, stream) = mpsc::channel(OUTBOUND_MAX);
+        let (outbound, stream) = mpsc::channel(OUTPUT_QUEUE_MAX);
         let sessions = Arc::clone(self);
         tokio::spawn(async move {
             output::pump(&session, output, errors, outbound.clone()).await;
             // Record the exit first: a client that sees the stream end may remove the session or start another.
-            sessions.ended(name);
-            drop((place, outbound));
+            sessions.record_exit(name);
+            drop((permit, outbound));
         });
         Ok(stream)
     }
 
-    pub(crate) fn find(&self, name: &NestedName) -> Result<Arc<Session>, Status> {
-        let found = self.held.lock().sessions.get(name).cloned();
+    pub(crate) fn find(&self, name: &SessionId) -> Result<Arc<Session>, Status> {
+        let found = self.table.lock().sessions.get(name).cloned();
         found.ok_or_else(|| Status::not_found(format!("container_id: no container is named {name}")))
     }
 
     /// Removes an exited session.
-    pub(crate) fn remove(&self, name: &NestedName) -> Result<(), Status> {
-        let mut held = self.held.lock();
-        if !held.sessions.contains_key(name) {
+    pub(crate) fn remove(&self, name: &SessionId) -> Result<(), Status> {
+        let mut table = self.table.lock();
+        if !table.sessions.contains_key(name) {
             return Err(Status::not_found(format!("container_id: no container is named {name}")));
         }
-        if !held.ended.contains(name) {
+        if !table.exited.contains(name) {
             return Err(Status::failed_precondition(format!(
                 "container_id: {name} is still running; kill it first"
             )));
         }
-        held.sessions.remove(name);
-        held.ended.retain(|ended| ended != name);
+        table.sessions.remove(name);
+        table.exited.retain(|exited| exited != name);
         Ok(())
     }
 
-    fn ended(&self, name: NestedName) {
-        let mut held = self.held.lock();
-        held.ended.push_back(name);
-        while held.ended.len() > ENDED_MAX {
-            if let Some(oldest) = held.ended.pop_front() {
-                held.sessions.remove(&oldest);
+    fn record_exit(&self, name: SessionId) {
+        let mut table = self.table.lock();
+        table.exited.push_back(name);
+        while table.exited.len() > EXITED_MAX {
+            if let Some(oldest) = table.exited.pop_front() {
+                table.sessions.remove(&oldest);
             }
         }
     }
 }
 
 fn name_in_use() -> Status {
-    Status::already_exists("container_id: is in use; choose another `value`")
+    Status::already_exists("container_id: the ID is in use by another session; choose another `value`")
 }
 
 /// Returns the container's spec with the session's command.
 fn spec(launcher: &Launcher, target: &Target, command: v1::CommandInfo) -> Result<ContainerSpec, Status> {
-    let mut spec = target.describe(launcher)?;
+    let mut spec = target.container_spec(launcher)?;
     wire::check_command(&command, &target.task)?;
     crate::launch::task_environment::override_variables(&mut spec.environment, &command);
     spec.argv = crate::container::shell::argv_in(&spec, &command).map_err(Status::invalid_argument)?;

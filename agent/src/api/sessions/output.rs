@@ -11,35 +11,35 @@ use super::{Sender, Session, wire};
 /// The size limit of a message.
 const CHUNK_BYTES: usize = 16 << 10;
 /// The heartbeat interval. Heartbeats detect a caller that is gone.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const SIGKILL: i32 = 9;
 
 /// Forwards output until the session exits. Kills the session if the reader disconnects.
 pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Option<Channel>, outbound: Sender) {
-    let gone = async {
+    let disconnected = async {
         tokio::select! {
             () = outbound.closed() => {}
-            () = heartbeats(&outbound) => {}
+            () = send_heartbeats(&outbound) => {}
         }
     };
-    let passed = async {
-        let out = pass(output, data::Type::Stdout, &outbound);
-        let err = pass(errors, data::Type::Stderr, &outbound);
+    let forwarded = async {
+        let out = forward(output, data::Type::Stdout, &outbound);
+        let err = forward(errors, data::Type::Stderr, &outbound);
         tokio::join!(out, err);
         session.wait().await;
     };
     // Pinned here, so that the pipes stay open until the program has exited.
-    tokio::pin!(passed);
+    tokio::pin!(forwarded);
     tokio::select! {
-        () = &mut passed => {}
-        () = gone => {
+        () = &mut forwarded => {}
+        () = disconnected => {
             let _ = session.signal(SIGKILL);
         }
     }
     session.wait().await;
 }
 
-async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &Sender) {
+async fn forward(channel: Option<Channel>, kind: data::Type, outbound: &Sender) {
     let Some(channel) = channel else { return };
     let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(length @ 1..) = channel.read(&mut buffer).await {
@@ -51,10 +51,10 @@ async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &Sender) {
 }
 
 /// Sends heartbeats until the reader disconnects. A full stream needs none.
-pub(super) async fn heartbeats(outbound: &Sender) {
+pub(super) async fn send_heartbeats(outbound: &Sender) {
     loop {
-        tokio::time::sleep(HEARTBEAT).await;
-        if let Err(mpsc::error::TrySendError::Closed(_)) = outbound.try_send(Ok(wire::heartbeat(HEARTBEAT))) {
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        if let Err(mpsc::error::TrySendError::Closed(_)) = outbound.try_send(Ok(wire::heartbeat(HEARTBEAT_INTERVAL))) {
             return;
         }
     }

@@ -22,21 +22,25 @@ pub(crate) struct TaskInputs {
 
 impl TaskInputs {
     /// Attaches to a task's input.
-    pub(crate) fn feed(&self, containerizer: &Containerizer, container: &ContainerId) -> Result<Input, Status> {
-        let gone = |error: crate::container::containerizer::Error| Status::not_found(format!("container_id: {error}"));
-        let console = containerizer.console(container).map_err(gone)?;
+    pub(crate) fn open_input(&self, containerizer: &Containerizer, container: &ContainerId) -> Result<Input, Status> {
+        let not_found =
+            |error: crate::container::containerizer::Error| Status::not_found(format!("container_id: {error}"));
+        let console = containerizer.console(container).map_err(not_found)?;
         let console = console.ok_or_else(|| {
             Status::failed_precondition(
-                "container_id: has no input to attach to; a task has one when `container.tty_info` or `container.stdin` is set",
+                "container_id: the container has no input to attach to; a task has one when \
+                 `container.tty_info` or `container.stdin` is set",
             )
         })?;
-        let failed = |error: io::Error| Status::internal(format!("failed to open the task's input: {error}"));
-        let channel = Channel::new(console.input.try_clone().map_err(failed)?).map_err(failed)?;
+        let open_error = |error: io::Error| Status::internal(format!("failed to open the task's input: {error}"));
+        let channel = Channel::new(console.input.try_clone().map_err(open_error)?).map_err(open_error)?;
         let slot = {
             let mut slots = self.slots.lock();
             slots.retain(|_, slot| slot.strong_count() > 0);
             if slots.contains_key(container) {
-                return Err(Status::aborted("container_id: another client is attached to its input"));
+                return Err(Status::aborted(
+                    "container_id: another client is attached to the container's input",
+                ));
             }
             let slot = Arc::new(Slot::new(Some(channel)));
             slots.insert(container.clone(), Arc::downgrade(&slot));
@@ -62,7 +66,7 @@ pub(super) struct TaskInput {
 }
 
 impl TaskInput {
-    pub(super) async fn ended(&self) {
+    pub(super) async fn exited(&self) {
         let _ = self.containerizer.wait(&self.container).await;
     }
 
@@ -72,7 +76,7 @@ impl TaskInput {
     }
 
     /// Closes the agent's copy of the input, then the supervisor's.
-    pub(super) fn end(&self) {
+    pub(super) fn close(&self) {
         drop(self.console.lock().take());
         if let Err(error) = self.containerizer.close_input(&self.container) {
             tracing::debug!(container_id = %self.container, %error, "failed to close the task's input");

@@ -12,23 +12,23 @@ use crate::launch::task_spec::window;
 use crate::spec::{ContainerId, WindowSize};
 
 /// The default terminal size.
-const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
+const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct NestedName {
+pub(crate) struct SessionId {
     /// The container of the task.
     pub(crate) parent: ContainerId,
     value: String,
 }
 
-impl fmt::Display for NestedName {
+impl fmt::Display for SessionId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} in {}", self.value, self.parent)
     }
 }
 
 /// Splits an ID into the task's container and, if nested, the session.
-pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedName>), Status> {
+pub(crate) fn split_container_id(id: &v1::ContainerId) -> Result<(ContainerId, Option<SessionId>), Status> {
     let name = |field: &str, value: &str| {
         let name = ContainerId(value.to_owned());
         match name.is_valid() {
@@ -43,7 +43,7 @@ pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedN
         Some(parent) => {
             let value = name("container_id.value", &id.value)?;
             let parent = name("container_id.parent.value", &parent.to_string())?;
-            let nested = NestedName {
+            let nested = SessionId {
                 parent: parent.clone(),
                 value: value.0,
             };
@@ -53,23 +53,23 @@ pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedN
 }
 
 pub(super) fn check_command(command: &v1::CommandInfo, task: &v1::TaskInfo) -> Result<(), Status> {
-    let refuse = |field: &str, problem: &str| Err(Status::invalid_argument(format!("command.{field}: {problem}")));
+    let reject = |field: &str, problem: &str| Err(Status::invalid_argument(format!("command.{field}: {problem}")));
     let value = command.value.as_deref().unwrap_or_default();
     if command.shell() && value.is_empty() {
-        return refuse("value", "must be the shell command when `shell` is true");
+        return reject("value", "must be the shell command when `shell` is true");
     }
     if !command.shell() && value.is_empty() && command.arguments.is_empty() {
-        return refuse("value", "must be the program when `shell` is false");
+        return reject("value", "must be the program when `shell` is false");
     }
-    let own = task.command.as_ref().and_then(|command| command.user.as_ref());
-    if command.user.as_ref().is_some_and(|user| Some(user) != own) {
-        return refuse(
+    let task_user = task.command.as_ref().and_then(|command| command.user.as_ref());
+    if command.user.as_ref().is_some_and(|user| Some(user) != task_user) {
+        return reject(
             "user",
             "a program in a container runs as the container's user; leave it unset",
         );
     }
     if !command.uris.is_empty() {
-        return refuse("uris", "not supported for a program in a container; leave it empty");
+        return reject("uris", "not supported for a program in a container; leave it empty");
     }
     Ok(())
 }
@@ -79,18 +79,18 @@ pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, 
     let Some(container) = container else {
         return Ok(Streams::Pipes);
     };
-    let plain = v1::ContainerInfo {
+    let supported = v1::ContainerInfo {
         r#type: container.r#type,
         tty_info: container.tty_info,
         ..v1::ContainerInfo::default()
     };
-    if *container != plain {
+    if *container != supported {
         return Err(Status::invalid_argument(
             "container: only `type` and `tty_info` are accepted here",
         ));
     }
     Ok(match &container.tty_info {
-        Some(info) => Streams::Terminal(info.window_size.as_ref().map_or(WINDOW, window)),
+        Some(info) => Streams::Terminal(info.window_size.as_ref().map_or(DEFAULT_WINDOW, window)),
         None => Streams::Pipes,
     })
 }

@@ -26,18 +26,18 @@ pub(crate) enum JoinError {
 /// Generates a key, has the master certify it, and stores both durably.
 pub(super) async fn join(endpoint: &Endpoint, token: &Token, file: PathBuf) -> Result<Credential, JoinError> {
     let channel = tls::connect(endpoint, &client::settings(token.pin, None)).await;
-    let channel = channel.map_err(|refused| JoinError::Unreachable(refused.reason))?;
+    let channel = channel.map_err(|error| JoinError::Unreachable(error.reason))?;
     let key = MachineKey::generate();
     let request = JoinRequest {
         token: token.to_string(),
         public_key: Some(key.public().to_vec()),
     };
     let mut client = JoiningClient::new(channel);
-    let answer = match tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await {
-        Ok(answer) => answer.map_err(JoinError::Status)?.into_inner(),
+    let response = match tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await {
+        Ok(response) => response.map_err(JoinError::Status)?.into_inner(),
         Err(_) => return Err(JoinError::Unreachable("the master did not respond".to_owned())),
     };
-    let chain = answer.certificates.into_iter().map(Into::into).collect();
+    let chain = response.certificates.into_iter().map(Into::into).collect();
     let credential = Credential::new(key, chain);
     if credential.pin() != Some(token.pin) || credential.machine().is_none() {
         return Err(JoinError::Unreachable(

@@ -46,8 +46,8 @@ pub enum Error {
     #[error("failed to read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     /// The file is not a certificate.
-    #[error("{}; without this file the agent joins again, with a new token", path.display())]
-    Damaged { path: PathBuf, source: NotACredential },
+    #[error("{} is not a valid certificate; delete the file and join again with a new token", path.display())]
+    Corrupt { path: PathBuf, source: NotACredential },
     /// The join token is missing or malformed.
     #[error("--join-token")]
     Token(#[from] CredentialError),
@@ -61,18 +61,18 @@ impl Identity {
     /// expired or its file missing.
     ///
     /// # Errors
-    /// The certificate is unusable, or there is none and the token is.
+    /// Fails if the certificate is unusable, or if there is no certificate and the token is invalid.
     pub(crate) fn open(file: PathBuf, token: Option<&str>, access: Access) -> Result<Self, Error> {
         let credentials = match std::fs::read_to_string(&file) {
             Ok(text) => {
-                let credential = Credential::from_pem(&text).map_err(|source| Error::Damaged {
+                let credential = Credential::from_pem(&text).map_err(|source| Error::Corrupt {
                     path: file.clone(),
                     source,
                 })?;
-                let token = token.and_then(|token| of_other_key(token, &credential));
-                match token.filter(|token| !renewal::is_earlier(&file, token.pin)) {
+                let token = token.and_then(|token| token_for_other_key(token, &credential));
+                match token.filter(|token| !renewal::is_replaced_key(&file, token.pin)) {
                     Some(token) => Credentials::Joining(Box::new(token)),
-                    None => Credentials::of(&credential, &access),
+                    None => Credentials::install(&credential, &access),
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -110,9 +110,9 @@ impl Identity {
         };
         let credential = join::join(endpoint, token, self.file.clone()).await?;
         tracing::info!(file = %self.file.display(), "the agent has joined the cluster, and has a certificate now");
-        self.credentials = Credentials::of(&credential, &self.access);
+        self.credentials = Credentials::install(&credential, &self.access);
         if self.next.take().is_some() {
-            renewal::forget_next(&self.file).await;
+            renewal::remove_next(&self.file).await;
         }
         Ok(())
     }
@@ -123,21 +123,23 @@ impl Identity {
             Credentials::Certified(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),
             Credentials::Certified(pin, settings) => (*pin, settings.clone()),
             Credentials::Unknown => return tls::connect_plaintext(endpoint).await,
-            Credentials::Joining(_) => return Err("the agent has not joined yet".to_owned()),
+            Credentials::Joining(_) => {
+                return Err("the agent has not joined the cluster yet, so it has no certificate".to_owned());
+            }
         };
-        let refused = match tls::connect(endpoint, &settings).await {
+        let connect_error = match tls::connect(endpoint, &settings).await {
             Ok(channel) => return Ok(channel),
-            Err(refused) => refused,
+            Err(connect_error) => connect_error,
         };
-        let next = self.next.as_ref().filter(|_| refused.is_other_cluster);
+        let next = self.next.as_ref().filter(|_| connect_error.is_other_cluster);
         let Some((next, next_pin)) = next.and_then(|next| Some((next, next.pin()?))) else {
-            return Err(refused.reason);
+            return Err(connect_error.reason);
         };
         let connected = tls::connect(endpoint, &client::settings(next_pin, Some(next))).await;
-        let channel = connected.map_err(|refused| refused.reason)?;
+        let channel = connected.map_err(|connect_error| connect_error.reason)?;
         renewal::replace(&self.file, pin, next).await;
         tracing::info!("switched to the certificate under the cluster's new key");
-        self.credentials = Credentials::of(next, &self.access);
+        self.credentials = Credentials::install(next, &self.access);
         self.next = None;
         Ok(channel)
     }
@@ -150,7 +152,7 @@ impl Identity {
         if self.next.as_ref().and_then(Credential::pin) == Some(pin) {
             return;
         }
-        match renewal::ask(channel, pin, &self.file).await {
+        match renewal::request_next(channel, pin, &self.file).await {
             Ok(next) => self.next = Some(next),
             Err(reason) => tracing::warn!(reason, "failed to get a certificate under the cluster's next key"),
         }
@@ -158,14 +160,14 @@ impl Identity {
 }
 
 /// Parses the token if it is an agent's join token for a different key than the certificate's.
-fn of_other_key(token: &str, credential: &Credential) -> Option<Token> {
+fn token_for_other_key(token: &str, credential: &Credential) -> Option<Token> {
     let token = Token::of_setting(token).ok()?;
     (token.kind == Kind::Agent && Some(token.pin) != credential.pin()).then_some(token)
 }
 
 impl Credentials {
-    fn of(credential: &Credential, access: &Access) -> Self {
-        access.certify(credential);
+    fn install(credential: &Credential, access: &Access) -> Self {
+        access.set_certificate(credential);
         let pin = credential.pin().expect("a credential that was read has a pin");
         Credentials::Certified(pin, client::settings(pin, Some(credential)))
     }
@@ -218,6 +220,6 @@ mod tests {
             Credentials::Joining(_)
         ));
         std::fs::write(&file, "something else").unwrap();
-        assert!(matches!(open(None), Err(Error::Damaged { .. })));
+        assert!(matches!(open(None), Err(Error::Corrupt { .. })));
     }
 }

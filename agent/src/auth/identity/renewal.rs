@@ -20,7 +20,7 @@ fn next_file(certificate: &Path) -> PathBuf {
     certificate.with_extension("next")
 }
 
-fn earlier_file(certificate: &Path) -> PathBuf {
+fn replaced_pins_file(certificate: &Path) -> PathBuf {
     certificate.with_extension("earlier")
 }
 
@@ -30,30 +30,30 @@ pub(super) fn read_next(certificate: &Path) -> Option<Credential> {
 }
 
 /// Removes the next certificate. Anyone who had the key that it was requested with may have its key too.
-pub(super) async fn forget_next(certificate: &Path) {
+pub(super) async fn remove_next(certificate: &Path) {
     let _ = tokio::fs::remove_file(next_file(certificate)).await;
 }
 
 /// Returns true if the pin belongs to a replaced key.
-pub(super) fn is_earlier(certificate: &Path, pin: Pin) -> bool {
-    let earlier = fs::read_to_string(earlier_file(certificate)).unwrap_or_default();
+pub(super) fn is_replaced_key(certificate: &Path, pin: Pin) -> bool {
+    let earlier = fs::read_to_string(replaced_pins_file(certificate)).unwrap_or_default();
     earlier.lines().any(|line| line.parse() == Ok(pin))
 }
 
 /// Gets a certificate under the key with this pin. If it cannot be stored, it lasts until the agent stops.
-pub(super) async fn ask(channel: Channel, pin: Pin, certificate: &Path) -> Result<Credential, String> {
+pub(super) async fn request_next(channel: Channel, pin: Pin, certificate: &Path) -> Result<Credential, String> {
     let key = MachineKey::generate();
     let public_key = key.public().to_vec();
     let mut client = KeysClient::new(channel);
-    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.renew(RenewCertificate { public_key })).await;
-    let answer = answer.map_err(|_| "the master did not respond")?;
-    let chain = answer
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.renew(RenewCertificate { public_key })).await;
+    let response = response.map_err(|_| "the master did not respond")?;
+    let chain = response
         .map_err(|status| status.message().to_owned())?
         .into_inner()
         .certificates;
     let credential = Credential::new(key, chain.into_iter().map(Into::into).collect());
     if credential.pin() != Some(pin) || credential.machine().is_none() {
-        return Err("the master's response has no certificate under that key".to_owned());
+        return Err("the master's response has no certificate under the cluster's next key".to_owned());
     }
     let (file, text) = (next_file(certificate), credential.to_pem());
     write(move || write_private(&file, text)).await;
@@ -64,7 +64,7 @@ pub(super) async fn ask(channel: Channel, pin: Pin, certificate: &Path) -> Resul
 pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential) {
     let (certificate, text) = (certificate.to_owned(), next.to_pem());
     write(move || {
-        let file = earlier_file(&certificate);
+        let file = replaced_pins_file(&certificate);
         let pins = fs::read_to_string(&file).unwrap_or_default();
         write_durably(&file, format!("{pins}{earlier}\n"))?;
         write_private(&certificate, text)?;

@@ -26,14 +26,14 @@ pub(super) async fn connect_plaintext(endpoint: &Endpoint) -> Result<Channel, St
 /// Connects over TLS to a master of one cluster. The endpoint's timeout covers only the TCP connection; the handshake
 /// gets extra time.
 pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, ConnectError> {
-    let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_TIMEOUT);
+    let connect_timeout = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_TIMEOUT);
     let connector = Connector::to_masters(settings.clone());
     let dial = move |address| {
         let connector = connector.clone();
-        async move { connector.open_within(&address, reached_within).await.map(TokioIo::new) }
+        async move { connector.open_within(&address, connect_timeout).await.map(TokioIo::new) }
     };
-    let patient = endpoint.clone().connect_timeout(reached_within + HANDSHAKE_TIMEOUT);
-    let connected = channel::open_by(patient, dial).await;
+    let extended_endpoint = endpoint.clone().connect_timeout(connect_timeout + HANDSHAKE_TIMEOUT);
+    let connected = channel::open_by(extended_endpoint, dial).await;
     connected.map_err(|error| {
         let address = endpoint.uri().authority().map_or("", |authority| authority.as_str());
         ConnectError {

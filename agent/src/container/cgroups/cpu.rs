@@ -61,7 +61,7 @@ impl Controller for Cpu {
 
     fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
-            Version::V1 => &[("cpu.stat", |text, usage| throttling(text, usage))],
+            Version::V1 => &[("cpu.stat", |text, usage| parse_throttling(text, usage))],
             // `Unified` already reads this file.
             Version::V2 => &[],
         }
@@ -69,7 +69,7 @@ impl Controller for Cpu {
 }
 
 /// Parses `cpu.stat`. cgroup v1 reports nanoseconds.
-fn throttling(text: &[u8], usage: &mut Usage) {
+fn parse_throttling(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let value = number(value);
         match key {

@@ -14,9 +14,9 @@ use crate::spec::ContainerId;
 /// The systemd unit that delegates a cgroup for containers. Its only process keeps it active.
 pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
 /// The name prefix of the cgroups of exec'd programs, which are removed with their container.
-const ENTERED_PREFIX: &str = "enter-";
+const EXEC_PREFIX: &str = "enter-";
 /// How long a cgroup may stay busy after its last process has exited.
-const REMOVE_WAIT: Duration = Duration::from_secs(5);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
@@ -52,11 +52,11 @@ impl Hierarchy {
             .unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()))
             .map_err(failed("create"))?;
         if version == Version::V2 && !controllers.is_empty() {
-            let mut at = mount.to_path_buf();
-            delegate(&at, controllers)?;
+            let mut ancestor = mount.to_path_buf();
+            delegate(&ancestor, controllers)?;
             for part in Path::new(root) {
-                at.push(part);
-                delegate(&at, controllers)?;
+                ancestor.push(part);
+                delegate(&ancestor, controllers)?;
             }
         }
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -131,7 +131,7 @@ impl Hierarchy {
     }
 
     /// Returns true if the agent's root cgroup has this file.
-    pub fn has_own(&self, file: &str) -> bool {
+    pub fn root_has(&self, file: &str) -> bool {
         rustix::fs::accessat(&self.directory, file, rustix::fs::Access::EXISTS, AtFlags::empty()).is_ok()
     }
 
@@ -151,8 +151,10 @@ impl Hierarchy {
         let mut found = Vec::new();
         for name in list(&self.root)? {
             let nested = list(&self.root.join(&name)).unwrap_or_default();
-            let nested = nested.into_iter().filter(|own| !own.starts_with(ENTERED_PREFIX));
-            found.extend(nested.map(|own| ContainerId(format!("{name}.{own}"))));
+            let nested = nested
+                .into_iter()
+                .filter(|name_or_pid| !name_or_pid.starts_with(EXEC_PREFIX));
+            found.extend(nested.map(|name_or_pid| ContainerId(format!("{name}.{name_or_pid}"))));
             found.push(ContainerId(name));
         }
         Ok(found)
@@ -160,7 +162,7 @@ impl Hierarchy {
 
     /// Removes a container's cgroup and its descendants once their processes have exited. Idempotent.
     pub fn remove(&self, container: &ContainerId) -> Result<(), Error> {
-        remove_tree(&self.root.join(container.cgroup()), Instant::now() + REMOVE_WAIT)
+        remove_tree(&self.root.join(container.cgroup()), Instant::now() + REMOVE_TIMEOUT)
     }
 
     pub fn root(&self) -> &Path {
@@ -221,7 +223,7 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     let enabled = std::fs::read_to_string(&file).map_err(file_error("read".into(), &file))?;
     let missing: Vec<_> = controllers
         .iter()
-        .filter(|name| !enabled.split_whitespace().any(|on| on == **name))
+        .filter(|name| !enabled.split_whitespace().any(|enabled_name| enabled_name == **name))
         .collect();
     if missing.is_empty() {
         return Ok(());
@@ -253,11 +255,11 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
 
 /// Returns false if the cgroup has foreign processes.
 fn move_to_leaf(cgroup: &Path) -> io::Result<bool> {
-    let own = std::process::id().to_string();
+    let name_or_pid = std::process::id().to_string();
     let processes = std::fs::read_to_string(cgroup.join("cgroup.procs"))?;
     let leaf = if cgroup.ends_with(TASKS_UNIT) {
         cgroup.join("idle")
-    } else if processes.lines().all(|pid| pid == own) {
+    } else if processes.lines().all(|pid| pid == name_or_pid) {
         cgroup.join("proffer-agent")
     } else {
         return Ok(false);

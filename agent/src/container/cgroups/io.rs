@@ -71,19 +71,19 @@ impl Controller for Io {
         match self.hierarchy.version {
             Version::V1 => &[
                 ("blkio.throttle.io_service_bytes", |text, usage| {
-                    (usage.io_read_bytes, usage.io_written_bytes) = sums(text);
+                    (usage.io_read_bytes, usage.io_written_bytes) = sum_reads_and_writes(text);
                 }),
                 ("blkio.throttle.io_serviced", |text, usage| {
-                    (usage.io_reads, usage.io_writes) = sums(text);
+                    (usage.io_reads, usage.io_writes) = sum_reads_and_writes(text);
                 }),
             ],
-            Version::V2 => &[("io.stat", io_stat)],
+            Version::V2 => &[("io.stat", parse_io_stat)],
         }
     }
 }
 
 /// Sums lines such as `8:0 Read 4096`.
-fn sums(text: &[u8]) -> (Option<u64>, Option<u64>) {
+fn sum_reads_and_writes(text: &[u8]) -> (Option<u64>, Option<u64>) {
     let (mut read, mut written) = (0, 0);
     for (_device, rest) in lines(text) {
         let number = |name: &[u8]| rest.strip_prefix(name).and_then(proffer_shim::record::number);
@@ -94,7 +94,7 @@ fn sums(text: &[u8]) -> (Option<u64>, Option<u64>) {
 }
 
 /// Sums lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6`.
-fn io_stat(text: &[u8], usage: &mut Usage) {
+fn parse_io_stat(text: &[u8], usage: &mut Usage) {
     let mut totals = [0; 4];
     for (_device, rest) in lines(text) {
         for field in rest.split(|byte| *byte == b' ') {
@@ -121,9 +121,9 @@ mod tests {
     #[test]
     fn devices_are_added_up() {
         let text = b"8:0 Read 4096\n8:0 Write 512\n8:0 Sync 4608\n8:16 Read 4\nTotal 9\n";
-        assert_eq!(sums(text), (Some(4100), Some(512)));
+        assert_eq!(sum_reads_and_writes(text), (Some(4100), Some(512)));
         let mut usage = Usage::default();
-        io_stat(
+        parse_io_stat(
             b"8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6\n8:16 rbytes=10 wbytes=20\n8:32\n",
             &mut usage,
         );

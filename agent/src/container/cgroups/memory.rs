@@ -33,7 +33,7 @@ impl Memory {
 
     /// Returns true if the kernel has swap accounting.
     pub fn limits_swap(&self) -> bool {
-        self.hierarchy.has_own(match self.hierarchy.version {
+        self.hierarchy.root_has(match self.hierarchy.version {
             Version::V1 => MEMORY_AND_SWAP,
             Version::V2 => SWAP,
         })
@@ -51,28 +51,28 @@ impl Memory {
         };
         // Without a limit, the v2 file contains `max`.
         let read = |file: &str| Ok::<_, Error>(number(self.hierarchy.read(container, file)?.as_bytes()));
-        let now = read(limit)?.unwrap_or(u64::MAX);
-        let Some(wanted) = limit_bytes(resources).filter(|wanted| *wanted < now) else {
+        let current = read(limit)?.unwrap_or(u64::MAX);
+        let Some(requested) = limit_bytes(resources).filter(|requested| *requested < current) else {
             return self.apply(container, resources).map(|()| UpdateOutcome::Complete);
         };
         self.set_soft_limit(container, resources)?;
-        let mut possible = wanted;
+        let mut achievable = requested;
         if self.hierarchy.version == Version::V2 {
-            let beyond = with_margin(read(used)?.unwrap_or(0)).saturating_sub(wanted);
-            if beyond > 0 {
+            let excess = with_margin(read(used)?.unwrap_or(0)).saturating_sub(requested);
+            if excess > 0 {
                 // Reclaims page cache (Linux 5.19). A partial reclaim returns an error.
-                let _ = self.hierarchy.write(container, "memory.reclaim", &beyond.to_string());
+                let _ = self.hierarchy.write(container, "memory.reclaim", &excess.to_string());
             }
-            possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
+            achievable = requested.max(with_margin(read(used)?.unwrap_or(0)));
         }
-        match self.set(container, Some(possible.min(now))) {
+        match self.set(container, Some(achievable.min(current))) {
             Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {
-                possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
+                achievable = requested.max(with_margin(read(used)?.unwrap_or(0)));
                 // This fails if usage has grown again; the caller retries.
-                let _ = self.set(container, Some(possible.min(now)));
+                let _ = self.set(container, Some(achievable.min(current)));
                 Ok(UpdateOutcome::Partial)
             }
-            Ok(()) if possible > wanted => Ok(UpdateOutcome::Partial),
+            Ok(()) if achievable > requested => Ok(UpdateOutcome::Partial),
             result => result.map(|()| UpdateOutcome::Complete),
         }
     }
@@ -115,7 +115,7 @@ impl Memory {
                 write(MEMORY_AND_SWAP)?;
                 write(MEMORY)
             }
-            refused => refused,
+            failure => failure,
         }
     }
 }
@@ -153,7 +153,7 @@ impl Controller for Memory {
                 ("memory.limit_in_bytes", |text, usage| {
                     usage.memory_limit_bytes = number(text)
                 }),
-                ("memory.stat", stat),
+                ("memory.stat", parse_stat),
             ],
             Version::V2 => &[
                 ("memory.current", |text, usage| usage.memory_bytes = number(text)),
@@ -162,14 +162,14 @@ impl Controller for Memory {
                 ("memory.swap.current", |text, usage| {
                     usage.memory_swap_bytes = number(text)
                 }),
-                ("memory.stat", stat),
+                ("memory.stat", parse_stat),
             ],
         }
     }
 }
 
-/// Parses `memory.stat` of either version.
-fn stat(text: &[u8], usage: &mut Usage) {
+/// Parses `memory.parse_stat` of either version.
+fn parse_stat(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let field = match key {
             b"anon" | b"rss" => &mut usage.memory_anon_bytes,
@@ -203,7 +203,7 @@ mod tests {
     const MEBIBYTE: u64 = 1 << 20;
 
     /// Changes the limit of a fake v2 cgroup made of plain files.
-    fn change(used: u64, limit: &str, wanted: Limit) -> (UpdateOutcome, u64) {
+    fn change(used: u64, limit: &str, requested: Limit) -> (UpdateOutcome, u64) {
         let mount = tempfile::tempdir().unwrap();
         let container = ContainerId("c".into());
         let files = mount.path().join("root/c");
@@ -217,28 +217,28 @@ mod tests {
         let memory = Memory::new(Arc::new(hierarchy));
         let resources = Resources {
             memory_bytes: 128 * MEBIBYTE,
-            memory_limit: wanted,
+            memory_limit: requested,
             ..Resources::default()
         };
         let change = memory.change(&container, &resources).unwrap();
-        let now = std::fs::read_to_string(files.join("memory.max")).unwrap();
-        (change, number(now.as_bytes()).unwrap())
+        let current = std::fs::read_to_string(files.join("memory.max")).unwrap();
+        (change, number(current.as_bytes()).unwrap())
     }
 
     #[test]
     fn a_limit_is_never_lowered_below_what_is_used() {
         let limit = (192 * MEBIBYTE).to_string();
-        let wanted = Limit::At(128 * MEBIBYTE);
+        let requested = Limit::At(128 * MEBIBYTE);
         assert_eq!(
-            change(20 * MEBIBYTE, &limit, wanted),
+            change(20 * MEBIBYTE, &limit, requested),
             (UpdateOutcome::Complete, 128 * MEBIBYTE)
         );
-        let (changed, now) = change(140 * MEBIBYTE, &limit, wanted);
+        let (changed, current) = change(140 * MEBIBYTE, &limit, requested);
         assert_eq!(changed, UpdateOutcome::Partial);
-        assert!((150 * MEBIBYTE..192 * MEBIBYTE).contains(&now), "{now}");
+        assert!((150 * MEBIBYTE..192 * MEBIBYTE).contains(&current), "{current}");
         // The margin never raises the limit.
         assert_eq!(
-            change(190 * MEBIBYTE, &limit, wanted),
+            change(190 * MEBIBYTE, &limit, requested),
             (UpdateOutcome::Partial, 192 * MEBIBYTE)
         );
         let raised = Limit::At(256 * MEBIBYTE);
@@ -246,6 +246,6 @@ mod tests {
             change(190 * MEBIBYTE, &limit, raised),
             (UpdateOutcome::Complete, 256 * MEBIBYTE)
         );
-        assert_eq!(change(190 * MEBIBYTE, "max      ", wanted).0, UpdateOutcome::Partial);
+        assert_eq!(change(190 * MEBIBYTE, "max      ", requested).0, UpdateOutcome::Partial);
     }
 }

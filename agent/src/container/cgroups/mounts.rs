@@ -42,7 +42,7 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
             continue;
         };
         let (mut before, mut after) = (before.split(' ').skip(3), after.split(' '));
-        let (Some(root), Some(point)) = (before.next(), before.next()) else {
+        let (Some(root), Some(mount_point)) = (before.next(), before.next()) else {
             continue;
         };
         let (Some(kind), Some(options)) = (after.next(), after.nth(1)) else {
@@ -51,16 +51,16 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
         if root != "/" {
             continue;
         }
-        let point = PathBuf::from(point.replace("\\040", " "));
+        let mount_point = PathBuf::from(mount_point.replace("\\040", " "));
         match kind {
-            "cgroup2" if mounted.v2.is_none() => mounted.v2 = Some(point),
+            "cgroup2" if mounted.v2.is_none() => mounted.v2 = Some(mount_point),
             "cgroup" => {
                 for name in options
                     .split(',')
                     .filter(|name| matches!(*name, "cpu" | "memory" | "pids" | "blkio"))
                 {
                     if mounted.v1(name).is_none() {
-                        mounted.v1.push((name.to_owned(), point.clone()));
+                        mounted.v1.push((name.to_owned(), mount_point.clone()));
                     }
                 }
             }
@@ -86,10 +86,10 @@ pub struct Cgroups {
 }
 
 impl Cgroups {
-    /// Opens the `wanted` controllers (`cpu`, `memory`, `pids`, `io`) under `root`. Fails if the host lacks one.
-    pub fn open(mounted: &Mounted, root: &str, wanted: &[&'static str]) -> Result<Self, Error> {
+    /// Opens the `requested` controllers (`cpu`, `memory`, `pids`, `io`) under `root`. Fails if the host lacks one.
+    pub fn open(mounted: &Mounted, root: &str, requested: &[&'static str]) -> Result<Self, Error> {
         let mut all: Vec<Arc<Hierarchy>> = Vec::new();
-        let from_v2: Vec<_> = wanted
+        let from_v2: Vec<_> = requested
             .iter()
             .copied()
             .filter(|name| mounted.v1(name).is_none())
@@ -104,7 +104,7 @@ impl Cgroups {
         all.extend(unified.clone());
         let mut by_mount: Vec<(&Path, Arc<Hierarchy>)> = Vec::new();
         let mut controller = |name: &'static str| -> Result<Option<Arc<Hierarchy>>, Error> {
-            if !wanted.contains(&name) {
+            if !requested.contains(&name) {
                 return Ok(None);
             }
             let Some(mount) = mounted.v1(name) else {
@@ -126,7 +126,11 @@ impl Cgroups {
         let io = controller("io")?.map(|hierarchy| Arc::new(Io::new(hierarchy)));
         let mut stat_files = Vec::new();
         if let Some(hierarchy) = &unified {
-            stat_files.extend(Unified::stat_files().iter().map(|gauge| (hierarchy.clone(), *gauge)));
+            stat_files.extend(
+                Unified::stat_files()
+                    .iter()
+                    .map(|stat_file| (hierarchy.clone(), *stat_file)),
+            );
         }
         let controllers: [Option<&dyn Controller>; 4] = [
             cpu.as_deref().map(|controller| controller as _),
@@ -135,8 +139,8 @@ impl Cgroups {
             io.as_deref().map(|controller| controller as _),
         ];
         for controller in controllers.into_iter().flatten() {
-            let own = controller.stat_files().iter();
-            stat_files.extend(own.map(|gauge| (controller.hierarchy().clone(), *gauge)));
+            let files = controller.stat_files().iter();
+            stat_files.extend(files.map(|stat_file| (controller.hierarchy().clone(), *stat_file)));
         }
         let unified = unified.map(|hierarchy| Arc::new(Unified::new(hierarchy)));
         let _favor_dynmods = favor_dynmods(&all);
@@ -222,7 +226,7 @@ fn favor_dynmods(hierarchies: &[Arc<Hierarchy>]) -> Option<FavorDynMods> {
         return None;
     }
     match FavorDynMods::new() {
-        Ok(moves) => Some(moves),
+        Ok(guard) => Some(guard),
         Err(error) => {
             tracing::info!(%error, "the kernel lacks favordynmods: a launch after an idle period takes a few milliseconds longer");
             None
@@ -230,11 +234,14 @@ fn favor_dynmods(hierarchies: &[Arc<Hierarchy>]) -> Option<FavorDynMods> {
     }
 }
 
-fn check_available(mount: &Path, wanted: &[&'static str]) -> Result<(), Error> {
+fn check_available(mount: &Path, requested: &[&'static str]) -> Result<(), Error> {
     let file = mount.join("cgroup.controllers");
     let available = std::fs::read_to_string(&file).unwrap_or_default();
-    for name in wanted {
-        if !available.split_whitespace().any(|have| have == *name) {
+    for name in requested {
+        if !available
+            .split_whitespace()
+            .any(|available_name| available_name == *name)
+        {
             let reason = format!(
                 "the controller is missing in {} and has no version 1 hierarchy",
                 file.display()

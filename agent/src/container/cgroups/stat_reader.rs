@@ -47,10 +47,10 @@ impl StatReader {
 
     /// Adds a container's statistics to `usage`. Those that this kernel lacks are omitted.
     pub(super) fn read(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        let kept = self.open.lock().get(container).cloned();
-        let files = match kept {
+        let cached = self.open.lock().get(container).cloned();
+        let files = match cached {
             Some(files) => files,
-            None => self.keep(container, self.open_files(container)?),
+            None => self.cache(container, self.open_files(container)?),
         };
         let mut buffer = [0; TEXT_BYTES_MAX];
         for (file, parse) in files.iter() {
@@ -103,16 +103,16 @@ impl StatReader {
         Ok(files)
     }
 
-    fn keep(&self, container: &ContainerId, files: Vec<OpenStatFile>) -> Arc<Vec<OpenStatFile>> {
+    fn cache(&self, container: &ContainerId, files: Vec<OpenStatFile>) -> Arc<Vec<OpenStatFile>> {
         let (count, files) = (files.len(), Arc::new(files));
         let fits = self
             .open_budget
             .fetch_update(Relaxed, Relaxed, |open_budget| open_budget.checked_sub(count));
         if fits.is_ok()
-            && let Some(before) = self.open.lock().insert(container.clone(), Arc::clone(&files))
+            && let Some(replaced) = self.open.lock().insert(container.clone(), Arc::clone(&files))
         {
             // Another thread opened them concurrently.
-            self.open_budget.fetch_add(before.len(), Relaxed);
+            self.open_budget.fetch_add(replaced.len(), Relaxed);
         }
         files
     }
@@ -121,7 +121,7 @@ impl StatReader {
 /// Splits each line at its first space.
 pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     text.split(|byte| *byte == b'\n').filter_map(|line| {
-        let blank = line.iter().position(|byte| *byte == b' ')?;
-        Some((&line[..blank], &line[blank + 1..]))
+        let space = line.iter().position(|byte| *byte == b' ')?;
+        Some((&line[..space], &line[space + 1..]))
     })
 }

@@ -42,8 +42,8 @@ struct Output(Mutex<Vec<u8>>);
 impl Output {
     fn push(&self, bytes: &[u8]) {
         let mut kept = self.0.lock();
-        let room = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
-        kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        let available = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
+        kept.extend_from_slice(&bytes[..bytes.len().min(available)]);
     }
 
     fn into_text(self) -> String {

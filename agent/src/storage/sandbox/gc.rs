@@ -48,7 +48,7 @@ pub(crate) struct DiskSpace {
 }
 
 /// Returns the size and free space of a directory's file system.
-pub(crate) fn room(directory: &Path) -> std::io::Result<DiskSpace> {
+pub(crate) fn disk_space(directory: &Path) -> std::io::Result<DiskSpace> {
     let status = rustix::fs::statvfs(directory)?;
     Ok(DiskSpace {
         size_bytes: status.f_blocks * status.f_frsize,

@@ -67,8 +67,8 @@ pub(super) fn limit(mount: BorrowedFd<'_>, device: u32, bytes: u64) -> io::Resul
 /// Reserves the space beyond the limit, in the file system with this root and device name.
 pub(super) fn reserve_surplus(root: impl AsFd, device: &Path, bytes: u64) -> io::Result<()> {
     let status = rustix::fs::fstatvfs(root)?;
-    let room = (status.f_blocks * status.f_frsize).saturating_sub(ROOT_BYTES);
-    let kept = room
+    let available = (status.f_blocks * status.f_frsize).saturating_sub(ROOT_BYTES);
+    let kept = available
         .checked_sub(bytes.next_multiple_of(BLOCK_BYTES))
         .ok_or_else(|| io::Error::other("the limit exceeds the size of the sandbox's file system"))?;
     let control = Path::new("/sys/fs/ext4").join(device).join("reserved_clusters");
