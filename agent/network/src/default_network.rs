@@ -174,7 +174,7 @@ impl DefaultNetwork {
         if let Some(link) = self
             .sockets()
             .ok()
-            .and_then(|sockets| Link::of(&sockets.links, address))
+            .and_then(|sockets| Link::find(&sockets.links, address))
         {
             self.state.lock().links.insert(address, link);
         }
@@ -280,7 +280,7 @@ impl DefaultNetwork {
     }
 
     fn write_exemptions(&self, state: &State) -> io::Result<()> {
-        let Some(table) = state.table.as_ref().filter(|table| table.is_router) else {
+        let Some(table) = state.table.as_ref().filter(|table| table.forwards_containers_only) else {
             return Ok(());
         };
         let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
@@ -302,7 +302,7 @@ impl DefaultNetwork {
         let mut stale_links = std::mem::take(&mut state.stale_links).into_iter().flatten();
         stale_links.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
-        if table.is_router {
+        if table.forwards_containers_only {
             let tables = nat_table::tables(&sockets.rules)?;
             if tables
                 .iter()

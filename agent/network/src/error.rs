@@ -4,11 +4,11 @@ use std::io;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no network {name:?} on this agent; available networks: {}", .there.join(", "))]
+    #[error("no network {name:?} on this agent; available networks: {}", .available.join(", "))]
     Unknown {
         name: String,
         /// The available networks.
-        there: Vec<String>,
+        available: Vec<String>,
     },
     /// The request is invalid for this network.
     #[error("network {network}: {problem}")]

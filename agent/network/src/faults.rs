@@ -2,19 +2,19 @@
 
 proffer_faults::failpoints! {
     /// An attachment was recorded, either before it is set up or with the plugins' result.
-    NOTED = "network-noted";
+    RECORDED = "network-noted";
     /// The link to the default network exists, but no host port is forwarded yet.
     LINKED = "network-linked";
     /// A plugin is running.
     PLUGIN_STARTED = "network-plugin-started";
     /// A plugin has finished ADD or DEL, and the result is not recorded yet.
-    PLUGIN_ENDED = "network-plugin-ended";
+    PLUGIN_FINISHED = "network-plugin-ended";
     /// All networks are connected, and the caller has not been informed.
     JOINED = "network-joined";
     /// A terminated container is still connected to all its networks.
-    LEAVING = "network-leaving";
+    DISCONNECTING = "network-leaving";
     /// A network is disconnected, but is still in the record.
-    LEFT = "network-left";
+    DISCONNECTED = "network-left";
     /// All networks are disconnected and the files are removed, but the record remains.
     FILES_REMOVED = "network-files-removed";
 }

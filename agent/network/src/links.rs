@@ -32,8 +32,8 @@ const MTU: u16 = 4;
 const LINK_INFO: u16 = 18;
 const FAMILY_SPECIFIC: u16 = 26;
 const NAMESPACE: u16 = 28;
-const SENDING_QUEUES: u16 = 31;
-const RECEIVING_QUEUES: u16 = 32;
+const TX_QUEUES: u16 = 31;
+const RX_QUEUES: u16 = 32;
 const INFO_KIND: u16 = 1;
 const INFO_DATA: u16 = 2;
 const VETH_PEER: u16 = 1;
@@ -54,7 +54,7 @@ const FAMILY_IPV4: u8 = 2;
 const FAMILY_IPV6: u8 = 10;
 /// Routing tables: the main table, and one for policy routing inside a container.
 const TABLE_MAIN: u8 = 254;
-const TABLE_OWN: u8 = 77;
+const TABLE_POLICY: u8 = 77;
 const SCOPE_UNIVERSE: u8 = 0;
 const SCOPE_LINK: u8 = 253;
 /// The largest MTU of a veth pair.
@@ -67,12 +67,12 @@ pub(crate) fn open() -> io::Result<Socket> {
 }
 
 /// Returns the name of a container's host-side link.
-pub(crate) fn name_of(address: Ipv4Addr) -> String {
+pub(crate) fn host_link_name(address: Ipv4Addr) -> String {
     format!("{NAME_PREFIX}{:08x}", address.to_bits())
 }
 
 pub(crate) fn loopback_up(socket: &Socket) -> io::Result<()> {
-    socket.request(vec![up(1)])
+    socket.request(vec![set_up(1)])
 }
 
 /// Creates a veth pair between the host and `interface` in the container, with addresses and routes on both sides. The
@@ -85,36 +85,36 @@ pub(crate) fn connect(
     address: Ipv4Addr,
     mtu: Option<u32>,
 ) -> io::Result<Option<Link>> {
-    let name = name_of(address);
-    match host.request(vec![pair(&name, namespace, interface, address, mtu)]) {
+    let name = host_link_name(address);
+    match host.request(vec![create_veth_pair(&name, namespace, interface, address, mtu)]) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
-        made => made?,
+        result => result?,
     }
-    let outside = rustix::net::netdevice::name_to_index(host.as_fd(), &name)?;
-    let inside = rustix::net::netdevice::name_to_index(container.as_fd(), interface)?;
+    let host_index = rustix::net::netdevice::name_to_index(host.as_fd(), &name)?;
+    let container_index = rustix::net::netdevice::name_to_index(container.as_fd(), interface)?;
     host.request(vec![
-        settings(outside),
-        up(outside),
-        own_address(outside, HOST_ADDRESS),
-        route(outside, TABLE_MAIN, Some(address), None),
+        settings(host_index),
+        set_up(host_index),
+        add_address(host_index, HOST_ADDRESS),
+        add_route(host_index, TABLE_MAIN, Some(address), None),
     ])?;
     container.request(vec![
-        up(inside),
-        own_address(inside, address),
-        route(inside, TABLE_MAIN, Some(HOST_ADDRESS), None),
+        set_up(container_index),
+        add_address(container_index, address),
+        add_route(container_index, TABLE_MAIN, Some(HOST_ADDRESS), None),
     ])?;
-    match container.request(vec![route(inside, TABLE_MAIN, None, Some(HOST_ADDRESS))]) {
+    match container.request(vec![add_route(container_index, TABLE_MAIN, None, Some(HOST_ADDRESS))]) {
         // Another network has the default route. Use policy routing, so that replies from this address leave through
         // this link.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => container.request(vec![
-            route(inside, TABLE_OWN, None, Some(HOST_ADDRESS)),
-            from(address, TABLE_OWN),
+            add_route(container_index, TABLE_POLICY, None, Some(HOST_ADDRESS)),
+            add_source_rule(address, TABLE_POLICY),
         ])?,
-        made => made?,
+        result => result?,
     }
     Ok(Some(Link {
         address,
-        index: outside,
+        index: host_index,
     }))
 }
 
@@ -127,22 +127,22 @@ pub(crate) struct Link {
 
 impl Link {
     /// Looks up the link that currently belongs to this address.
-    pub(crate) fn of(socket: &Socket, address: Ipv4Addr) -> Option<Self> {
-        let index = rustix::net::netdevice::name_to_index(socket.as_fd(), &name_of(address)).ok()?;
+    pub(crate) fn find(socket: &Socket, address: Ipv4Addr) -> Option<Self> {
+        let index = rustix::net::netdevice::name_to_index(socket.as_fd(), &host_link_name(address)).ok()?;
         Some(Link { address, index })
     }
 
     /// Removes the link if it still exists.
     pub(crate) fn remove(self, socket: &Socket) -> io::Result<()> {
-        let is_there = || Link::of(socket, self.address).is_some_and(|link| link.index == self.index);
-        if !is_there() {
+        let exists = || Link::find(socket, self.address).is_some_and(|link| link.index == self.index);
+        if !exists() {
             return Ok(());
         }
         let delete = Message::new(DELETE_LINK, ACKNOWLEDGE, &link_header(self.index, 0));
         // The kernel may be removing it concurrently.
         socket
             .request(vec![delete])
-            .or_else(|error| if is_there() { Err(error) } else { Ok(()) })
+            .or_else(|error| if exists() { Err(error) } else { Ok(()) })
     }
 }
 
@@ -172,13 +172,19 @@ pub(crate) fn interface(socket: &Socket, index: u32) -> io::Result<Option<Interf
     }))
 }
 
-fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr, mtu: Option<u32>) -> Message {
+fn create_veth_pair(
+    name: &str,
+    namespace: BorrowedFd<'_>,
+    interface: &str,
+    address: Ipv4Addr,
+    mtu: Option<u32>,
+) -> Message {
     let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
     let configure = |end: Message| {
         // By default the kernel creates a queue for each CPU, and then removes all but one.
         let one = 1u32.to_ne_bytes();
-        let end = end.with(SENDING_QUEUES, &one).with(RECEIVING_QUEUES, &one);
+        let end = end.with(TX_QUEUES, &one).with(RX_QUEUES, &one);
         match mtu {
             Some(mtu) => end.with(MTU, &mtu.min(MTU_MAX).to_ne_bytes()),
             None => end,
@@ -217,7 +223,7 @@ fn settings(index: u32) -> Message {
     })
 }
 
-fn up(index: u32) -> Message {
+fn set_up(index: u32) -> Message {
     Message::new(SET_LINK, ACKNOWLEDGE, &link_header(index, UP))
 }
 
@@ -231,7 +237,7 @@ fn link_header(index: u32, flags: u32) -> [u8; 16] {
 }
 
 /// `struct ifaddrmsg`
-fn own_address(index: u32, address: Ipv4Addr) -> Message {
+fn add_address(index: u32, address: Ipv4Addr) -> Message {
     const LOCAL: u16 = 2;
     let mut header = [FAMILY_IPV4, 32, 0, SCOPE_UNIVERSE, 0, 0, 0, 0];
     header[4..].copy_from_slice(&index.to_ne_bytes());
@@ -240,19 +246,32 @@ fn own_address(index: u32, address: Ipv4Addr) -> Message {
         .with(ADDRESS, &address.octets())
 }
 
-/// Builds a host route to `to`, or a default route through the gateway `over`.
-fn route(index: u32, table: u8, to: Option<Ipv4Addr>, over: Option<Ipv4Addr>) -> Message {
-    const BY_BOOT: u8 = 3;
+/// Builds a host route to `to`, or a default route through the gateway `gateway`.
+fn add_route(index: u32, table: u8, to: Option<Ipv4Addr>, gateway: Option<Ipv4Addr>) -> Message {
+    const PROTOCOL_BOOT: u8 = 3;
     const UNICAST: u8 = 1;
     let bits = if to.is_some() { 32 } else { 0 };
-    let (scope, flags) = match over {
+    let (scope, flags) = match gateway {
         Some(_) => (SCOPE_UNIVERSE, ON_LINK),
         None => (SCOPE_LINK, 0),
     };
-    let mut header = [FAMILY_IPV4, bits, 0, 0, table, BY_BOOT, scope, UNICAST, 0, 0, 0, 0];
+    let mut header = [
+        FAMILY_IPV4,
+        bits,
+        0,
+        0,
+        table,
+        PROTOCOL_BOOT,
+        scope,
+        UNICAST,
+        0,
+        0,
+        0,
+        0,
+    ];
     header[8..].copy_from_slice(&flags.to_ne_bytes());
     let mut message = Message::new(NEW_ROUTE, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header);
-    for (kind, address) in [(DESTINATION, to), (GATEWAY, over)] {
+    for (kind, address) in [(DESTINATION, to), (GATEWAY, gateway)] {
         if let Some(address) = address {
             message = message.with(kind, &address.octets());
         }
@@ -261,7 +280,7 @@ fn route(index: u32, table: u8, to: Option<Ipv4Addr>, over: Option<Ipv4Addr>) ->
 }
 
 /// Builds a policy rule that routes packets from an address by another table: `struct fib_rule_hdr`.
-fn from(address: Ipv4Addr, table: u8) -> Message {
+fn add_source_rule(address: Ipv4Addr, table: u8) -> Message {
     const NEW_RULE: u16 = 32;
     const SOURCE: u16 = 2;
     const TO_TABLE: u8 = 1;

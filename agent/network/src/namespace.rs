@@ -35,20 +35,20 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace after `pause`, on a throwaway thread, because `unshare` moves the calling thread. Unparking
+    /// Creates a namespace after `delay`, on a throwaway thread, because `unshare` moves the calling thread. Unparking
     /// the thread skips the pause.
-    fn spawn_creation(pause: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
+    fn spawn_creation(delay: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
         thread::Builder::new()
             .name("network".into())
             .stack_size(128 << 10)
             .spawn(move || {
-                thread::park_timeout(pause);
+                thread::park_timeout(delay);
                 #[allow(
                     deprecated,
                     reason = "its successor is unsafe for flags that share descriptors, which this one is not"
                 )]
                 rustix::thread::unshare(UnshareFlags::NEWNET)?;
-                let made = Namespace {
+                let namespace = Namespace {
                     file: File::open("/proc/thread-self/ns/net")?,
                     links: links::open()?,
                 };
@@ -63,8 +63,8 @@ impl Namespace {
                         }
                     })?;
                 }
-                links::loopback_up(&made.links)?;
-                Ok(made)
+                links::loopback_up(&namespace.links)?;
+                Ok(namespace)
             })
     }
 
@@ -107,7 +107,7 @@ impl NamespacePool {
             Spare::NeverRequested | Spare::Taken => Namespace::spawn_creation(Duration::ZERO)?,
         };
         creation.thread().unpark();
-        let made = creation
+        let namespace = creation
             .join()
             .map_err(|_| io::Error::other("the network namespace thread panicked"))??;
         let now = Instant::now();
@@ -115,7 +115,7 @@ impl NamespacePool {
         if last.is_some_and(|last| now.duration_since(last) < REFILL_DELAY) {
             self.refill_after(Duration::ZERO);
         }
-        Ok(made)
+        Ok(namespace)
     }
 
     /// Schedules the creation of a spare if the last one was taken. Called when a container has started.
@@ -123,10 +123,10 @@ impl NamespacePool {
         self.refill_after(REFILL_DELAY);
     }
 
-    fn refill_after(&self, pause: Duration) {
+    fn refill_after(&self, delay: Duration) {
         let mut next = self.next.lock();
         if matches!(*next, Spare::Taken) {
-            *next = Namespace::spawn_creation(pause).map_or(Spare::Taken, Spare::Creating);
+            *next = Namespace::spawn_creation(delay).map_or(Spare::Taken, Spare::Creating);
         }
     }
 }

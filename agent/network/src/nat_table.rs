@@ -70,13 +70,13 @@ pub(crate) struct Table {
     /// The subnet of the containers.
     pub(crate) subnet: Subnet,
     /// The DNS server to which queries for [`HOST_ADDRESS`] are redirected.
-    pub(crate) names: Option<SocketAddrV4>,
+    pub(crate) dns_server: Option<SocketAddrV4>,
     /// The operator configured that server.
-    pub(crate) are_names_explicit: bool,
+    pub(crate) is_dns_explicit: bool,
     /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
     /// Forward only container traffic, because the host did not forward packets before.
-    pub(crate) is_router: bool,
+    pub(crate) forwards_containers_only: bool,
 }
 
 /// A chain with its hook and its commented rules. Rules are compared by their comments, also across versions, so a
@@ -90,7 +90,7 @@ struct Chain<'a> {
 }
 
 /// A rule read from the kernel.
-struct FoundRule {
+struct KernelRule {
     chain: String,
     comment: Vec<u8>,
     /// 0 without a counter.
@@ -108,86 +108,86 @@ impl Table {
             Accept, ClampSegmentSize, Count, Drop, Established, ForwardBy, ForwardTo, Forwarded, From, FromDestination,
             InputInterface, LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, To,
         };
-        let ours = NAME_PREFIX;
+        let prefix = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
         let host = Subnet::new(HOST_ADDRESS, 32).expect("an address is a subnet");
-        let rule = |purpose: &str, rule: Vec<_>| (purpose.to_owned(), rule);
-        let lead = || {
+        let rule = |description: &str, rule: Vec<_>| (description.to_owned(), rule);
+        let port_forward_rule = || {
             rule(
                 "host ports lead to containers",
                 vec![LocalDestination, ForwardBy(PORTS)],
             )
         };
-        let (mut queries, mut arriving, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut queries, mut prerouting, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
         // All agents of a host share the DNS address of containers. An explicit setting takes priority over the others'
         // default.
-        let (whose, queries_priority) = match self.are_names_explicit {
+        let (origin, queries_priority) = match self.is_dns_explicit {
             true => ("--container-dns", -102),
             false => ("the host's server", -101),
         };
-        if let Some(names) = self.names {
+        if let Some(dns_server) = self.dns_server {
             for protocol in [UDP, TCP] {
                 let to = vec![
-                    InputInterface(ours, true),
+                    InputInterface(prefix, true),
                     To(host, true),
                     Expression::Protocol(protocol),
                     Port(53),
-                    ForwardTo(names),
+                    ForwardTo(dns_server),
                 ];
-                queries.push((format!("containers ask {names} for names ({whose})"), to));
-                let server = Subnet::new(*names.ip(), 32).expect("an address is a subnet");
+                queries.push((format!("containers ask {dns_server} for names ({origin})"), to));
+                let server = Subnet::new(*dns_server.ip(), 32).expect("an address is a subnet");
                 let query = vec![
-                    InputInterface(ours, true),
+                    InputInterface(prefix, true),
                     To(server, true),
                     Expression::Protocol(protocol),
-                    Port(names.port()),
+                    Port(dns_server.port()),
                     FromDestination,
                 ];
                 to_host.push((
-                    format!("queries to {names} come from the host, as its access rules may demand"),
+                    format!("queries to {dns_server} come from the host, as its access rules may demand"),
                     query,
                 ));
             }
         }
         if let Some(agent) = self.agent {
             let to = vec![
-                InputInterface(ours, true),
+                InputInterface(prefix, true),
                 To(host, true),
                 Expression::Protocol(TCP),
                 Port(agent.port()),
                 ForwardTo(agent),
             ];
-            arriving.push((format!("executors reach the agent at {agent}"), to));
+            prerouting.push((format!("executors reach the agent at {agent}"), to));
         }
-        arriving.push(lead());
-        let mut between = vec![
+        prerouting.push(port_forward_rule());
+        let mut forward_rules = vec![
             rule(
                 "segments from containers fit the route",
-                vec![OutputInterface(ours, true), ClampSegmentSize],
+                vec![OutputInterface(prefix, true), ClampSegmentSize],
             ),
             rule(
                 "segments to containers fit the route",
-                vec![InputInterface(ours, true), ClampSegmentSize],
+                vec![InputInterface(prefix, true), ClampSegmentSize],
             ),
             rule("answers pass", vec![Established, Accept]),
             rule(
                 "what came to a host port passes",
-                vec![OutputInterface(ours, true), Forwarded, Accept],
+                vec![OutputInterface(prefix, true), Forwarded, Accept],
             ),
             rule(
                 "nothing else reaches a container",
-                vec![OutputInterface(ours, true), Drop],
+                vec![OutputInterface(prefix, true), Drop],
             ),
         ];
-        if self.is_router {
-            let others = vec![
-                InputInterface(ours, false),
-                OutputInterface(ours, false),
+        if self.forwards_containers_only {
+            let foreign = vec![
+                InputInterface(prefix, false),
+                OutputInterface(prefix, false),
                 NeitherIn(CNI),
                 Count,
                 Drop,
             ];
-            between.insert(0, rule(CONTAINERS_ONLY_RULE, others));
+            forward_rules.insert(0, rule(CONTAINERS_ONLY_RULE, foreign));
         }
         let chain = |name, kind, hook, priority, rules| Chain {
             name,
@@ -199,9 +199,9 @@ impl Table {
         let (subnet, inside, outside) = (self.subnet, To(self.subnet, true), To(self.subnet, false));
         vec![
             chain("queries", "nat", 0, queries_priority, queries),
-            chain("arriving", "nat", 0, -100, arriving),
+            chain("arriving", "nat", 0, -100, prerouting),
             chain("to-host", "nat", 1, 100, to_host),
-            chain("from-host", "nat", 3, -100, vec![lead()]),
+            chain("from-host", "nat", 3, -100, vec![port_forward_rule()]),
             chain(
                 "leaving",
                 "nat",
@@ -222,7 +222,7 @@ impl Table {
                     ),
                 ],
             ),
-            chain("between", "filter", 2, 0, between),
+            chain("between", "filter", 2, 0, forward_rules),
             chain(
                 "early",
                 "filter",
@@ -230,18 +230,18 @@ impl Table {
                 -300,
                 vec![rule(
                     "the host's 127.0.0.1 is its own",
-                    vec![InputInterface(ours, true), To(loopback, true), Drop],
+                    vec![InputInterface(prefix, true), To(loopback, true), Drop],
                 )],
             ),
         ]
     }
 
     /// Creates or replaces the table, with these forwards.
-    pub(crate) fn make(&self, socket: &Socket, forwards: &Forwards) -> io::Result<()> {
+    pub(crate) fn create(&self, socket: &Socket, forwards: &Forwards) -> io::Result<()> {
         let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
         // Deleting fails for a missing table, so create it first.
         let mut batch = vec![table(NEW_TABLE), table(DELETE_TABLE), table(NEW_TABLE), self.map()];
-        if self.is_router {
+        if self.forwards_containers_only {
             let (ipv4_address, id) = (7, 2);
             batch.push(self.set(CNI, &[(4, ipv4_address), (SET_KEY_BYTES, 4), (10, id)]));
         }
@@ -256,7 +256,7 @@ impl Table {
                     })
                     .with_text(7, chain.kind),
             );
-            for (purpose, rule) in &chain.rules {
+            for (description, rule) in &chain.rules {
                 batch.push(
                     message(NEW_RULE, CREATE | APPEND)
                         .with_text(TABLE, &self.name)
@@ -264,7 +264,7 @@ impl Table {
                         .with_nested(RULE_EXPRESSIONS, |message| {
                             rule.iter().fold(message, |message, expression| expression.put(message))
                         })
-                        .with(RULE_DATA, &comment(purpose)),
+                        .with(RULE_DATA, &comment(description)),
                 );
             }
         }
@@ -274,8 +274,8 @@ impl Table {
             batch.push(self.elements(NEW_ELEMENTS, CREATE, first));
         }
         transact(socket, batch)?;
-        rest.chunks(ELEMENTS_MAX).try_for_each(|some| {
-            let elements = self.elements(NEW_ELEMENTS, CREATE, some);
+        rest.chunks(ELEMENTS_MAX).try_for_each(|chunk| {
+            let elements = self.elements(NEW_ELEMENTS, CREATE, chunk);
             transact(socket, vec![elements])
         })
     }
@@ -286,12 +286,12 @@ impl Table {
     }
 
     /// Removes and adds forwards atomically.
-    pub(crate) fn change(&self, socket: &Socket, without: &Forwards, with: &Forwards) -> io::Result<()> {
-        let changes = [(DELETE_ELEMENTS, 0, without), (NEW_ELEMENTS, CREATE, with)];
+    pub(crate) fn change(&self, socket: &Socket, removed: &Forwards, with: &Forwards) -> io::Result<()> {
+        let changes = [(DELETE_ELEMENTS, 0, removed), (NEW_ELEMENTS, CREATE, with)];
         let mut batch = Vec::new();
         for (kind, flags, forwards) in changes {
             let all: Vec<_> = forwards.iter().collect();
-            batch.extend(all.chunks(ELEMENTS_MAX).map(|some| self.elements(kind, flags, some)));
+            batch.extend(all.chunks(ELEMENTS_MAX).map(|chunk| self.elements(kind, flags, chunk)));
         }
         match batch.is_empty() {
             true => Ok(()),
@@ -313,7 +313,7 @@ impl Table {
         };
         let additions = addresses
             .chunks(ELEMENTS_MAX)
-            .map(|some| set(NEW_ELEMENTS, CREATE).with_nested(SET_ELEMENTS, |list| some.iter().fold(list, element)));
+            .map(|chunk| set(NEW_ELEMENTS, CREATE).with_nested(SET_ELEMENTS, |list| chunk.iter().fold(list, element)));
         transact(socket, [set(DELETE_ELEMENTS, 0)].into_iter().chain(additions).collect())
     }
 
@@ -324,7 +324,7 @@ impl Table {
         Ok(rule.map(|rule| rule.packets))
     }
 
-    fn rules(&self, socket: &Socket) -> io::Result<Vec<FoundRule>> {
+    fn rules(&self, socket: &Socket) -> io::Result<Vec<KernelRule>> {
         let rules = match socket.list(&message(GET_RULE, 0).with_text(TABLE, &self.name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             rules => rules?,
@@ -339,20 +339,20 @@ impl Table {
         let chains = self.chains();
         let chains = chains.iter().flat_map(|chain| {
             let rules = chain.rules.iter();
-            rules.map(|(purpose, _)| (chain.name.to_owned(), comment(purpose)))
+            rules.map(|(description, _)| (chain.name.to_owned(), comment(description)))
         });
-        let mut wanted: Vec<_> = chains.collect();
+        let mut expected: Vec<_> = chains.collect();
         found.sort_unstable();
-        wanted.sort_unstable();
-        Ok(found == wanted)
+        expected.sort_unstable();
+        Ok(found == expected)
     }
 
     /// Reads the forwards from the kernel. Returns `None` if the table is missing.
     pub(crate) fn forwards(&self, socket: &Socket) -> io::Result<Option<Forwards>> {
-        let asked = message(GET_ELEMENTS, 0)
+        let request = message(GET_ELEMENTS, 0)
             .with_text(TABLE, &self.name)
             .with_text(SET_NAME, PORTS);
-        let parts = match socket.list(&asked) {
+        let parts = match socket.list(&request) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             parts => parts?,
         };
@@ -429,12 +429,12 @@ fn message(kind: u16, flags: u16) -> Message {
 /// Sends the messages as one atomic transaction.
 fn transact(socket: &Socket, mut messages: Vec<Message>) -> io::Result<()> {
     let [high, low] = SUBSYSTEM.to_be_bytes();
-    let edge = |kind| Message::new(kind, 0, &[0, 0, high, low]);
+    let batch_marker = |kind| Message::new(kind, 0, &[0, 0, high, low]);
     if let Some(last) = messages.last_mut() {
         last.add_flags(ACKNOWLEDGE);
     }
-    messages.insert(0, edge(BATCH_BEGIN));
-    messages.push(edge(BATCH_END));
+    messages.insert(0, batch_marker(BATCH_BEGIN));
+    messages.push(batch_marker(BATCH_END));
     socket.request(messages)
 }
 
@@ -457,13 +457,13 @@ fn read_element(element: &[u8]) -> Option<(HostPort, SocketAddrV4)> {
 }
 
 /// Returns `None` for a rule of another table.
-fn read_rule(rule: &[u8], table: &str) -> Option<FoundRule> {
+fn read_rule(rule: &[u8], table: &str) -> Option<KernelRule> {
     let rule = rule.get(FIXED_BYTES..)?;
-    let found = FoundRule {
+    let found = KernelRule {
         chain: text(attribute(rule, &[RULE_CHAIN]))?,
         comment: attribute(rule, &[RULE_DATA]).unwrap_or_default().to_vec(),
         packets: attribute(rule, &[RULE_EXPRESSIONS])
-            .and_then(expression::counted)
+            .and_then(expression::packet_count)
             .unwrap_or(0),
     };
     (text(attribute(rule, &[TABLE]))? == table).then_some(found)

@@ -33,7 +33,7 @@ const SEND_BYTES: usize = 212_992;
 /// A safety net; the kernel normally responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of attempts for a dump that is interrupted by changes.
-const READS_MAX: u32 = 20;
+const DUMP_ATTEMPTS_MAX: u32 = 20;
 
 /// A netlink socket. It stays in the network namespace in which it was created.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Socket {
         let last = last.unwrap_or(0);
         send(&self.file, &bytes, SendFlags::empty())?;
         let mut buffer = vec![0; RECEIVE_BYTES];
-        let mut refused: Option<io::Error> = None;
+        let mut first_error: Option<io::Error> = None;
         loop {
             let response = self.receive(&mut buffer)?;
             for response in Responses(response) {
@@ -84,12 +84,12 @@ impl Socket {
                     continue;
                 }
                 if let Some(error) = error_of(response.payload) {
-                    refused.get_or_insert(error);
+                    first_error.get_or_insert(error);
                 }
                 // If a whole batch is rejected, only its first message may get a response.
-                let is_over = index == last || (index == 0 && refused.is_some());
-                if is_over {
-                    return refused.map_or(Ok(()), Err);
+                let is_last = index == last || (index == 0 && first_error.is_some());
+                if is_last {
+                    return first_error.map_or(Ok(()), Err);
                 }
             }
         }
@@ -108,7 +108,7 @@ impl Socket {
 
     fn query(&self, message: &Message, flags: u16) -> io::Result<Vec<Vec<u8>>> {
         let mut next = self.next.lock();
-        for _ in 0..READS_MAX {
+        for _ in 0..DUMP_ATTEMPTS_MAX {
             let sequence = *next;
             *next = next.wrapping_add(1);
             let mut message = message.clone();
@@ -126,17 +126,17 @@ impl Socket {
     /// Returns `None` if the dump was interrupted by a change.
     fn read_list(&self, sequence: u32) -> io::Result<Option<Vec<Vec<u8>>>> {
         let mut buffer = vec![0; RECEIVE_BYTES];
-        let (mut list, mut is_whole) = (Vec::new(), true);
+        let (mut list, mut is_consistent) = (Vec::new(), true);
         loop {
             let response = self.receive(&mut buffer)?;
             for response in Responses(response).filter(|response| response.sequence == sequence) {
-                is_whole &= response.flags & DUMP_INTERRUPTED == 0;
+                is_consistent &= response.flags & DUMP_INTERRUPTED == 0;
                 match response.kind {
                     DONE | ERROR => {
                         return match error_of(response.payload) {
                             Some(error) if error.raw_os_error() == Some(Errno::INTR.raw_os_error()) => Ok(None),
                             Some(error) => Err(error),
-                            None => Ok(is_whole.then_some(list)),
+                            None => Ok(is_consistent.then_some(list)),
                         };
                     }
                     _ => list.push(response.payload.to_vec()),
@@ -183,15 +183,22 @@ impl<'a> Iterator for Responses<'a> {
 
     fn next(&mut self) -> Option<Response<'a>> {
         let (header, _) = self.0.split_at_checked(HEADER_BYTES)?;
-        let word = |at: usize| u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
-        let half = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
-        let length = word(0) as usize;
+        let read_u32 = |offset: usize| {
+            u32::from_ne_bytes([
+                header[offset],
+                header[offset + 1],
+                header[offset + 2],
+                header[offset + 3],
+            ])
+        };
+        let read_u16 = |offset: usize| u16::from_ne_bytes([header[offset], header[offset + 1]]);
+        let length = read_u32(0) as usize;
         let payload = self.0.get(HEADER_BYTES..length.min(self.0.len()))?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some(Response {
-            kind: half(4),
-            flags: half(6),
-            sequence: word(8),
+            kind: read_u16(4),
+            flags: read_u16(6),
+            sequence: read_u32(8),
             payload,
         })
     }

@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use self::disconnect::Sweep;
+use self::disconnect::DisconnectBatch;
 use crate::cni::{self, AttachTarget, Chain, CniResult, Configuration, DnsConfig};
 use crate::default_network::{ConntrackState, DEFAULT, DefaultNetwork, DefaultNetworkConfig};
 use crate::dns::{self, Resolver};
@@ -154,7 +154,7 @@ struct Inner {
     records: Records,
     default: DefaultNetwork,
     namespace_pool: NamespacePool,
-    sweep: Sweep,
+    sweep: DisconnectBatch,
     containers: Mutex<HashMap<String, ContainerEntry>>,
     /// Signalled when a container is connected or removed.
     changed: Condvar,
@@ -169,7 +169,7 @@ struct ContainerEntry {
     /// A disconnect is in progress or must be retried.
     is_disconnecting: bool,
     /// The container waits for a batched disconnect.
-    awaits_sweep: bool,
+    is_batched: bool,
 }
 
 impl Networks {
@@ -191,7 +191,7 @@ impl Networks {
             records: Records::new(settings.records.clone()),
             default: DefaultNetwork::new(config),
             namespace_pool: NamespacePool::default(),
-            sweep: Sweep::default(),
+            sweep: DisconnectBatch::default(),
             containers: Mutex::default(),
             changed: Condvar::new(),
             settings,
@@ -214,7 +214,7 @@ impl Networks {
     /// The setup failed, and was rolled back.
     pub fn connect(&self, container: &str, request: &Request) -> Result<Network, Error> {
         let inner = &self.0;
-        if let Some(network) = inner.begin(container, request)? {
+        if let Some(network) = inner.register(container, request)? {
             return Ok(network);
         }
         let connected = inner.connect(container, request);
@@ -273,7 +273,7 @@ impl Networks {
 
     /// Recovers the state of the previous agent process. Call it before any other method. Returns the networks of the
     /// containers that still run.
-    pub fn recover(&self, runs: impl Fn(&str) -> bool) -> io::Result<Vec<(String, Network)>> {
+    pub fn recover(&self, is_container_running: impl Fn(&str) -> bool) -> io::Result<Vec<(String, Network)>> {
         let inner = &self.0;
         cni::report_invalid(&inner.settings.cni_configurations);
         let records = inner.records.read_all()?;
@@ -281,10 +281,10 @@ impl Networks {
         if networks.any(|network| network.plugins.is_some()) {
             cni::kill_orphans(&inner.settings.records);
         }
-        let (mut running, mut ended) = (Vec::new(), Vec::new());
+        let (mut running, mut terminated) = (Vec::new(), Vec::new());
         for record in records {
             let container = record.container.clone();
-            let is_running = runs(&container);
+            let is_running = is_container_running(&container);
             for network in record.networks.iter().filter(|network| network.plugins.is_none()) {
                 for address in ipv4(network) {
                     inner.default.restore(address, &network.ports);
@@ -293,20 +293,20 @@ impl Networks {
                     }
                 }
             }
-            let of_plugins = record.networks.iter().filter(|network| network.plugins.is_some());
-            if is_running && of_plugins.clone().next().is_some() {
-                inner.default.exempt(&container, of_plugins.flat_map(ipv4))?;
+            let cni_attachments = record.networks.iter().filter(|network| network.plugins.is_some());
+            if is_running && cni_attachments.clone().next().is_some() {
+                inner.default.exempt(&container, cni_attachments.flat_map(ipv4))?;
             }
             let entry = ContainerEntry {
                 record,
                 namespace: None,
                 is_ready: true,
                 is_disconnecting: false,
-                awaits_sweep: false,
+                is_batched: false,
             };
             match is_running {
                 true => running.push((container.clone(), inner.network(&entry))),
-                false => ended.push(container.clone()),
+                false => terminated.push(container.clone()),
             }
             inner.containers.lock().insert(container, entry);
         }
@@ -314,39 +314,40 @@ impl Networks {
         if let Err(error) = inner.default.recover() {
             tracing::warn!(%error, "failed to recover the default network");
         }
-        ended.iter().for_each(|container| self.disconnect(container));
+        terminated.iter().for_each(|container| self.disconnect(container));
         Ok(running)
     }
 
     /// Repairs external changes to the default network, and retries failed disconnects.
     pub fn reconcile(&self) {
-        let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
+        let (mut addresses, mut pending_disconnects) = (HashMap::new(), Vec::new());
         for (container, entry) in self.0.containers.lock().iter() {
             match entry.is_disconnecting {
-                true if entry.awaits_sweep => {}
-                true => owed.push(entry.record.clone()),
+                true if entry.is_batched => {}
+                true => pending_disconnects.push(entry.record.clone()),
                 false => {
-                    let own = entry.record.networks.iter().filter(|network| network.plugins.is_none());
-                    addresses.extend(own.flat_map(ipv4).map(|address| (address, container.clone())));
+                    let assigned = entry.record.networks.iter().filter(|network| network.plugins.is_none());
+                    addresses.extend(assigned.flat_map(ipv4).map(|address| (address, container.clone())));
                 }
             }
         }
         if let Err(error) = self.0.default.reconcile(&addresses) {
             tracing::warn!(%error, "failed to reconcile the default network");
         }
-        owed.iter()
+        pending_disconnects
+            .iter()
             .for_each(|record| self.0.leave(record, ConntrackState::Tracked));
     }
 
     /// Returns the owner of an address.
     pub fn origin(&self, address: IpAddr) -> Origin {
         let containers = self.0.containers.lock();
-        let has = |network: &Attachment| network.addresses.iter().any(|own| own.address == address);
+        let has_address = |network: &Attachment| network.addresses.iter().any(|assigned| assigned.address == address);
         let mut networks = containers.values().flat_map(|entry| {
             let container = &entry.record.container;
             entry.record.networks.iter().map(move |network| (container, network))
         });
-        match networks.find(|(_, network)| has(network)) {
+        match networks.find(|(_, network)| has_address(network)) {
             Some((container, network)) if network.plugins.is_none() => Origin::Container(container.clone()),
             Some(_) => Origin::Somebody,
             None => match address {
@@ -359,15 +360,15 @@ impl Networks {
     /// Removes the agent's network setup from the host. All containers must have terminated.
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
-        let until = Instant::now() + DISCONNECT_TIMEOUT;
+        let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.0.containers.lock();
         while !containers.is_empty() {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 // The next agent on this host finishes the cleanup.
                 return Ok(());
             }
-            self.0.changed.wait_for(&mut containers, left);
+            self.0.changed.wait_for(&mut containers, remaining);
         }
         drop(containers);
         self.0.default.leave()?;
@@ -377,7 +378,7 @@ impl Networks {
 
 /// A requested network with its configuration.
 struct ResolvedNetwork {
-    wanted: NetworkRequest,
+    requested: NetworkRequest,
     /// `None` for the default network.
     configuration: Option<Configuration>,
 }
@@ -407,7 +408,7 @@ impl Inner {
     }
 
     /// Registers the container. If it is already registered, waits until it is connected and returns its network.
-    fn begin(&self, container: &str, request: &Request) -> Result<Option<Network>, Error> {
+    fn register(&self, container: &str, request: &Request) -> Result<Option<Network>, Error> {
         let mut containers = self.containers.lock();
         while let Some(entry) = containers.get(container) {
             if entry.is_disconnecting {
@@ -428,15 +429,15 @@ impl Inner {
             namespace: None,
             is_ready: false,
             is_disconnecting: false,
-            awaits_sweep: false,
+            is_batched: false,
         };
         containers.insert(container.to_owned(), entry);
         Ok(None)
     }
 
-    fn choose(&self, request: &Request) -> Result<Vec<ResolvedNetwork>, Error> {
-        let choose = |wanted: &NetworkRequest| {
-            let configuration = match wanted.name.as_str() {
+    fn resolve(&self, request: &Request) -> Result<Vec<ResolvedNetwork>, Error> {
+        let resolve = |requested: &NetworkRequest| {
+            let configuration = match requested.name.as_str() {
                 DEFAULT => None,
                 name => match cni::find(&self.settings.cni_configurations, name) {
                     None if name == MARATHON_NETWORK => None,
@@ -444,24 +445,24 @@ impl Inner {
                         cni::report_invalid(&self.settings.cni_configurations);
                         return Err(Error::Unknown {
                             name: name.to_owned(),
-                            there: self.names(true),
+                            available: self.names(true),
                         });
                     }
                     found => found,
                 },
             };
-            if configuration.is_none() && !wanted.addresses.is_empty() {
+            if configuration.is_none() && !requested.addresses.is_empty() {
                 return Err(Error::Refused {
                     network: DEFAULT.into(),
                     problem: "addresses are assigned automatically and cannot be requested".into(),
                 });
             }
             if let Some(configuration) = &configuration
-                && !wanted.ports.is_empty()
+                && !requested.ports.is_empty()
                 && !configuration.maps_ports()
             {
                 return Err(Error::Refused {
-                    network: wanted.name.clone(),
+                    network: requested.name.clone(),
                     problem:
                         "none of its plugins has the capability `portMappings`; publish no port, or add the plugin \
                               `portmap` with that capability"
@@ -469,53 +470,53 @@ impl Inner {
                 });
             }
             Ok(ResolvedNetwork {
-                wanted: wanted.clone(),
+                requested: requested.clone(),
                 configuration,
             })
         };
-        let chosen = request.networks.iter().map(choose).collect::<Result<Vec<_>, _>>()?;
-        if chosen.iter().any(|chosen| chosen.configuration.is_none())
+        let resolved = request.networks.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
+        if resolved.iter().any(|resolved| resolved.configuration.is_none())
             && !self.default.was_inspected_recently()
             && let Some(obstacle) = self.obstacle()
         {
             return Err(Error::failed(DEFAULT, format!("unavailable on this agent: {obstacle}")));
         }
-        Ok(chosen)
+        Ok(resolved)
     }
 
     /// Waits until terminated containers have released the requested host ports. CNI plugins cannot forward a port to
     /// two containers.
-    fn wait_for_ports(&self, chosen: &[ResolvedNetwork]) -> Result<(), Error> {
-        let ports = chosen.iter().flat_map(|chosen| &chosen.wanted.ports);
+    fn wait_for_ports(&self, resolved: &[ResolvedNetwork]) -> Result<(), Error> {
+        let ports = resolved.iter().flat_map(|resolved| &resolved.requested.ports);
         let ports: Vec<_> = ports.map(|port| port.host_port()).collect();
         let is_taken = |entry: &ContainerEntry| {
-            let of_plugins = entry.record.networks.iter().filter(|network| network.plugins.is_some());
-            let mut own = of_plugins.flat_map(|network| &network.ports);
-            entry.is_disconnecting && own.any(|port| ports.contains(&port.host_port()))
+            let cni_attachments = entry.record.networks.iter().filter(|network| network.plugins.is_some());
+            let mut assigned = cni_attachments.flat_map(|network| &network.ports);
+            entry.is_disconnecting && assigned.any(|port| ports.contains(&port.host_port()))
         };
-        let until = Instant::now() + DISCONNECT_TIMEOUT;
+        let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.containers.lock();
         while let Some(entry) = containers.values().find(|entry| is_taken(entry)) {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 let name = entry.record.networks.first().map_or(DEFAULT, |network| &network.name);
                 let problem = "timed out waiting for the plugins to release a host port of a terminated container";
                 return Err(Error::failed(name, problem));
             }
-            self.changed.wait_for(&mut containers, left);
+            self.changed.wait_for(&mut containers, remaining);
         }
         Ok(())
     }
 
     fn connect(&self, container: &str, request: &Request) -> Result<Namespace, Error> {
-        let chosen = self.choose(request)?;
-        self.wait_for_ports(&chosen)?;
+        let resolved = self.resolve(request)?;
+        self.wait_for_ports(&resolved)?;
         let namespace = self
             .namespace_pool
             .take()
             .map_err(system("create a network namespace"))?;
         let directory = self.directory(container);
-        let is_kept = request.is_kept || chosen.iter().any(|chosen| chosen.configuration.is_some());
+        let is_kept = request.is_kept || resolved.iter().any(|resolved| resolved.configuration.is_some());
         if let Some(entry) = self.containers.lock().get_mut(container) {
             entry.record.is_kept = is_kept;
         }
@@ -533,10 +534,17 @@ impl Inner {
             false => namespace.path(),
         };
         let mut names: Option<DnsConfig> = None;
-        for (index, ResolvedNetwork { wanted, configuration }) in chosen.into_iter().enumerate() {
+        for (
+            index,
+            ResolvedNetwork {
+                requested,
+                configuration,
+            },
+        ) in resolved.into_iter().enumerate()
+        {
             let interface = format!("eth{index}");
             match configuration {
-                None => self.connect_default(container, &interface, &wanted, &namespace)?,
+                None => self.connect_default(container, &interface, &requested, &namespace)?,
                 Some(configuration) => {
                     let target = AttachTarget {
                         records: &self.settings.records,
@@ -544,8 +552,8 @@ impl Inner {
                         namespace: Some(&path),
                         interface: &interface,
                     };
-                    let own = self.connect_by_plugins(&target, &wanted, &configuration)?;
-                    names = names.or_else(|| Some(own).filter(|own| !own.servers.is_empty()));
+                    let assigned = self.connect_cni(&target, &requested, &configuration)?;
+                    names = names.or_else(|| Some(assigned).filter(|assigned| !assigned.servers.is_empty()));
                 }
             }
         }
@@ -558,7 +566,7 @@ impl Inner {
         let is_default = networks.iter().any(|network| network.plugins.is_none());
         let names = names.unwrap_or_else(|| self.resolver.names(is_default));
         let addresses = networks.iter().flat_map(|network| &network.addresses);
-        let addresses: Vec<IpAddr> = addresses.map(|own| own.address).collect();
+        let addresses: Vec<IpAddr> = addresses.map(|assigned| assigned.address).collect();
         dns::write(&directory, &request.hostname, &addresses, &names).map_err(failed)?;
         faults::JOINED.pass();
         Ok(namespace)
@@ -568,7 +576,7 @@ impl Inner {
         let record = &entry.record;
         let joined = record.networks.iter().map(|network| Joined {
             name: network.name.clone(),
-            addresses: network.addresses.iter().map(|own| own.address).collect(),
+            addresses: network.addresses.iter().map(|assigned| assigned.address).collect(),
             ports: network.ports.clone(),
         });
         let open = entry.namespace.as_ref().filter(|_| !record.is_kept);
@@ -584,7 +592,7 @@ impl Inner {
         &self,
         container: &str,
         interface: &str,
-        wanted: &NetworkRequest,
+        requested: &NetworkRequest,
         namespace: &Namespace,
     ) -> Result<(), Error> {
         let mut others = Vec::new();
@@ -598,16 +606,16 @@ impl Inner {
                 Err(error) => return Some(Err(error)),
             };
             let attachment = Attachment {
-                name: wanted.name.clone(),
+                name: requested.name.clone(),
                 interface: interface.to_owned(),
-                ports: wanted.ports.clone(),
+                ports: requested.ports.clone(),
                 addresses: vec![IpAddr::from(address).into()],
                 plugins: None,
             };
             if let Err(error) = self.record_attachment(container, attachment) {
                 return Some(Err(error));
             }
-            match self.default.connect(namespace, interface, address, &wanted.ports) {
+            match self.default.connect(namespace, interface, address, &requested.ports) {
                 Ok(None) => {
                     others.push(address);
                     self.containers
@@ -628,30 +636,30 @@ impl Inner {
         })
     }
 
-    fn connect_by_plugins(
+    fn connect_cni(
         &self,
         target: &AttachTarget<'_>,
-        wanted: &NetworkRequest,
+        requested: &NetworkRequest,
         configuration: &Configuration,
     ) -> Result<DnsConfig, Error> {
         let failed = |problem: String| Error::failed(&configuration.name, problem);
         let chain = Chain::open(configuration, &self.settings.cni_plugins, None).map_err(failed)?;
-        let runtime = runtime(wanted, &self.resolver.names(false));
+        let runtime = runtime(requested, &self.resolver.names(false));
         let mut attachment = Attachment {
-            name: wanted.name.clone(),
+            name: requested.name.clone(),
             interface: target.interface.to_owned(),
-            ports: wanted.ports.clone(),
+            ports: requested.ports.clone(),
             addresses: Vec::new(),
             plugins: Some(Plugins {
                 configuration: configuration.text.clone(),
                 version: chain.version.clone(),
                 runtime: runtime.clone(),
-                arguments: wanted.arguments.clone(),
+                arguments: requested.arguments.clone(),
                 result: None,
             }),
         };
         self.record_attachment(target.container, attachment.clone())?;
-        let result = chain.add(target, &runtime, &wanted.arguments).map_err(failed)?;
+        let result = chain.add(target, &runtime, &requested.arguments).map_err(failed)?;
         let outcome = CniResult::read(&result);
         attachment.addresses = outcome.addresses.into_iter().map(Into::into).collect();
         if let Some(plugins) = &mut attachment.plugins {
@@ -662,10 +670,15 @@ impl Inner {
             .get_mut(target.container)
             .and_then(|entry| entry.record.networks.pop());
         self.record_attachment(target.container, attachment.clone())?;
-        let is_given = |wanted: &IpAddr| attachment.addresses.iter().any(|own| own.address == *wanted);
-        if let Some(missing) = wanted.addresses.iter().find(|wanted| !is_given(wanted)) {
+        let is_assigned = |requested: &IpAddr| {
+            attachment
+                .addresses
+                .iter()
+                .any(|assigned| assigned.address == *requested)
+        };
+        if let Some(missing) = requested.addresses.iter().find(|requested| !is_assigned(requested)) {
             return Err(Error::Refused {
-                network: wanted.name.clone(),
+                network: requested.name.clone(),
                 problem: format!(
                     "its plugins did not assign the address {missing}; request no address, or give a plugin \
                      the capability `ips`"
@@ -688,7 +701,7 @@ impl Inner {
         drop(containers);
         let written = self.records.write(&record);
         written.map_err(system(format!("write the network record of {container}")))?;
-        faults::NOTED.pass();
+        faults::RECORDED.pass();
         Ok(())
     }
 }
@@ -698,20 +711,20 @@ fn disconnected_error(container: &str) -> Error {
 }
 
 /// Builds the `runtimeConfig` values, which plugins receive if they declare the capability.
-fn runtime(wanted: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
+fn runtime(requested: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
-    if !wanted.ports.is_empty() {
+    if !requested.ports.is_empty() {
         let port = |port: &PortMapping| {
             json!({
                 "hostPort": port.host, "containerPort": port.container, "protocol": port.protocol.to_string(),
             })
         };
-        runtime.insert("portMappings".into(), wanted.ports.iter().map(port).collect());
+        runtime.insert("portMappings".into(), requested.ports.iter().map(port).collect());
     }
-    if !wanted.addresses.is_empty() {
+    if !requested.addresses.is_empty() {
         runtime.insert(
             "ips".into(),
-            wanted.addresses.iter().map(|address| address.to_string()).collect(),
+            requested.addresses.iter().map(|address| address.to_string()).collect(),
         );
     }
     if !names.servers.is_empty() {
@@ -725,7 +738,7 @@ fn runtime(wanted: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
 }
 
 fn ipv4(network: &Attachment) -> impl Iterator<Item = Ipv4Addr> {
-    network.addresses.iter().filter_map(|own| match own.address {
+    network.addresses.iter().filter_map(|assigned| match assigned.address {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
     })

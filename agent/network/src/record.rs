@@ -82,7 +82,7 @@ impl Records {
     pub(crate) fn write(&self, record: &Record) -> io::Result<()> {
         let path = self.path(&record.container);
         let new = path.with_extension("new");
-        let outlives = record.networks.iter().any(|network| network.plugins.is_some());
+        let needs_sync = record.networks.iter().any(|network| network.plugins.is_some());
         let mut file = match File::create(&new) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 crate::create_private(&self.0)?;
@@ -91,11 +91,11 @@ impl Records {
             file => file?,
         };
         file.write_all(&serde_json::to_vec(record)?)?;
-        if outlives {
+        if needs_sync {
             file.sync_data()?;
         }
         std::fs::rename(&new, &path)?;
-        match outlives {
+        match needs_sync {
             true => File::open(&self.0)?.sync_all(),
             false => Ok(()),
         }

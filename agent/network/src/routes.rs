@@ -49,11 +49,11 @@ impl Routes {
             let routes = routes.iter().filter(|route| matches(route));
             routes.flat_map(|route| route.interfaces.iter().copied()).collect()
         };
-        let of_default = interfaces(Route::is_default);
+        let default_interfaces = interfaces(Route::is_default);
         let mut uplinks = Vec::new();
         for index in interfaces(|route| route.kind == UNICAST && route.destination.bits() < 32) {
             let interface = links::interface(socket, index)?;
-            uplinks.extend(interface.filter(|interface| !interface.is_bridge || of_default.contains(&index)));
+            uplinks.extend(interface.filter(|interface| !interface.is_bridge || default_interfaces.contains(&index)));
         }
         Ok(Routes { routes, uplinks })
     }
@@ -83,7 +83,7 @@ impl Routes {
 
     /// The smallest MTU of the default routes, or else of the uplinks.
     pub(crate) fn mtu(&self) -> Option<u32> {
-        let of_route = |route: &Route| {
+        let route_mtu = |route: &Route| {
             let used = self
                 .uplinks
                 .iter()
@@ -91,8 +91,8 @@ impl Routes {
             used.map(|link| link.mtu).chain(route.mtu).min()
         };
         let default = self.routes.iter().filter(|route| route.is_default());
-        let of_uplinks = || self.uplinks.iter().map(|link| link.mtu).min();
-        default.filter_map(of_route).min().or_else(of_uplinks)
+        let uplink_mtu = || self.uplinks.iter().map(|link| link.mtu).min();
+        default.filter_map(route_mtu).min().or_else(uplink_mtu)
     }
 }
 

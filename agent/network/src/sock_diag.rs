@@ -14,16 +14,16 @@ const INET_DIAG_CGROUP_ID: u16 = 21;
 /// `struct inet_diag_msg`
 const RESPONSE_BYTES: usize = 72;
 
-/// Returns the id of the cgroup in which a socket was created. `own` is the socket's local address, and `other` its peer.
-pub fn socket_cgroup(own: SocketAddr, other: SocketAddr) -> io::Result<u64> {
-    let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request(own, other));
+/// Returns the id of the cgroup in which a socket was created. `local` is the socket's local address, and `peer` its peer.
+pub fn socket_cgroup(local: SocketAddr, peer: SocketAddr) -> io::Result<u64> {
+    let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request(local, peer));
     parse(&Socket::open(Some(SOCK_DIAG))?.get(&message)?)
 }
 
 /// `struct inet_diag_req_v2`
-fn request(own: SocketAddr, other: SocketAddr) -> Vec<u8> {
+fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let family = if own.is_ipv4() {
+    let family = if local.is_ipv4() {
         AddressFamily::INET
     } else {
         AddressFamily::INET6
@@ -31,10 +31,10 @@ fn request(own: SocketAddr, other: SocketAddr) -> Vec<u8> {
     bytes.extend([family.as_raw() as u8, IPPROTO_TCP, 0, 0]);
     // Match any TCP state.
     bytes.extend(u32::MAX.to_ne_bytes());
-    for address in [own, other] {
+    for address in [local, peer] {
         bytes.extend(address.port().to_be_bytes());
     }
-    for address in [own, other] {
+    for address in [local, peer] {
         let mut field = [0; 16];
         match address.ip() {
             IpAddr::V4(ip) => field[..4].copy_from_slice(&ip.octets()),
@@ -42,8 +42,8 @@ fn request(own: SocketAddr, other: SocketAddr) -> Vec<u8> {
         }
         bytes.extend(field);
     }
-    let interface = match own {
-        SocketAddr::V6(own) => own.scope_id(),
+    let interface = match local {
+        SocketAddr::V6(local) => local.scope_id(),
         SocketAddr::V4(_) => 0,
     };
     bytes.extend(interface.to_ne_bytes());
@@ -77,10 +77,10 @@ mod tests {
                 proffer_skip::skip!("no {address}");
                 continue;
             };
-            let other = listener.local_addr().unwrap();
-            let stream = TcpStream::connect(other).unwrap();
-            let own = stream.local_addr().unwrap();
-            match socket_cgroup(own, other) {
+            let peer = listener.local_addr().unwrap();
+            let stream = TcpStream::connect(peer).unwrap();
+            let local = stream.local_addr().unwrap();
+            match socket_cgroup(local, peer) {
                 Ok(id) => assert_ne!(id, 0),
                 Err(error) => {
                     proffer_skip::skip!("the kernel does not tell: {error}");
@@ -88,8 +88,8 @@ mod tests {
                 }
             }
             drop(listener);
-            let nobody = SocketAddr::new(own.ip(), 1);
-            let error = socket_cgroup(nobody, own).unwrap_err();
+            let nobody = SocketAddr::new(local.ip(), 1);
+            let error = socket_cgroup(nobody, local).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
         }
     }

@@ -57,13 +57,12 @@ impl FromStr for Subnet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let accepted =
-            || "expected an IPv4 subnet with room for at least 2 containers, such as 10.77.0.0/16".to_owned();
-        let (address, bits) = text.trim().split_once('/').ok_or_else(accepted)?;
+        let invalid = || "expected an IPv4 subnet with room for at least 2 containers, such as 10.77.0.0/16".to_owned();
+        let (address, bits) = text.trim().split_once('/').ok_or_else(invalid)?;
         let (address, bits) = (address.parse().ok(), bits.parse().ok());
         let subnet = address.zip(bits).and_then(|(address, bits)| Subnet::new(address, bits));
         let is_usable = |subnet: &Subnet| (1..=30).contains(&subnet.bits) && !subnet.address.is_loopback();
-        subnet.filter(is_usable).ok_or_else(accepted)
+        subnet.filter(is_usable).ok_or_else(invalid)
     }
 }
 
@@ -71,7 +70,7 @@ impl FromStr for Subnet {
 #[derive(Debug)]
 pub(crate) struct AddressPool {
     subnet: Subnet,
-    taken: HashSet<Ipv4Addr>,
+    allocated: HashSet<Ipv4Addr>,
     /// The offset at which the next search starts.
     next: u32,
 }
@@ -81,7 +80,7 @@ impl AddressPool {
     pub(crate) fn new(subnet: Subnet, start: u32) -> Self {
         AddressPool {
             subnet,
-            taken: HashSet::new(),
+            allocated: HashSet::new(),
             next: start % subnet.size(),
         }
     }
@@ -92,7 +91,7 @@ impl AddressPool {
         for _ in 0..size {
             let address = Ipv4Addr::from_bits(self.subnet.address.to_bits() + 1 + self.next);
             self.next = (self.next + 1) % size;
-            if self.taken.insert(address) {
+            if self.allocated.insert(address) {
                 return Some(address);
             }
         }
@@ -101,11 +100,11 @@ impl AddressPool {
 
     /// Marks an address as allocated.
     pub(crate) fn keep(&mut self, address: Ipv4Addr) {
-        self.taken.insert(address);
+        self.allocated.insert(address);
     }
 
     pub(crate) fn release(&mut self, address: Ipv4Addr) {
-        self.taken.remove(&address);
+        self.allocated.remove(&address);
     }
 }
 

@@ -161,7 +161,7 @@ impl<'a> Chain<'a> {
             (orphans::VARIABLE, target.records.into()),
         ];
         let response = plugin::run(program, &environment, &Value::Object(input), self.timeout);
-        faults::PLUGIN_ENDED.pass();
+        faults::PLUGIN_FINISHED.pass();
         response.map_err(|problem| format!("{kind}: {problem}"))
     }
 }

@@ -32,7 +32,11 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         match &state.table {
             None => self.set_up(sockets, &mut state, false),
-            Some(current) if self.table(current.is_router).is_intact(&sockets.rules)? && is_forwarding()? => Ok(()),
+            Some(current)
+                if self.table(current.forwards_containers_only).is_intact(&sockets.rules)? && is_forwarding()? =>
+            {
+                Ok(())
+            }
             Some(_) => self.repair(sockets, &mut state),
         }
     }
@@ -65,24 +69,27 @@ impl DefaultNetwork {
     }
 
     /// Returns the desired table. It is recomputed, because the host's DNS server may have changed.
-    fn table(&self, is_router: bool) -> Table {
+    fn table(&self, forwards_containers_only: bool) -> Table {
         Table {
             name: self.config.table.clone(),
             subnet: self.config.subnet,
-            names: self.config.resolver.primary(),
-            are_names_explicit: self.config.resolver.is_explicit(),
+            dns_server: self.config.resolver.primary(),
+            is_dns_explicit: self.config.resolver.is_explicit(),
             agent: self.config.agent.filter(|agent| !agent.ip().is_unspecified()),
-            is_router,
+            forwards_containers_only,
         }
     }
 
     fn set_up(&self, sockets: &Sockets, state: &mut State, is_marked: bool) -> io::Result<()> {
         let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.rules)?.is_some();
-        let is_router = was_off && !self.config.forwards_for_others;
-        self.mark_forwarding(is_router)?;
-        self.apply(sockets, state, self.table(is_router))?;
+        let forwards_containers_only = was_off && !self.config.forwards_for_others;
+        self.mark_forwarding(forwards_containers_only)?;
+        self.apply(sockets, state, self.table(forwards_containers_only))?;
         if enable_forwarding()? {
-            tracing::info!(for_containers_only = is_router, "enabled net.ipv4.ip_forward");
+            tracing::info!(
+                for_containers_only = forwards_containers_only,
+                "enabled net.ipv4.ip_forward"
+            );
         }
         Ok(())
     }
@@ -91,7 +98,7 @@ impl DefaultNetwork {
         let Some(current) = state.table.clone() else {
             return Ok(());
         };
-        let table = self.table(current.is_router);
+        let table = self.table(current.forwards_containers_only);
         let is_outdated = table != current;
         if self.apply(sockets, state, table)? && !is_outdated {
             tracing::warn!(
@@ -120,7 +127,7 @@ impl DefaultNetwork {
                 !stale_ports.is_empty() || !added.is_empty()
             }
             _ => {
-                table.make(&sockets.rules, &state.forwards)?;
+                table.create(&sockets.rules, &state.forwards)?;
                 true
             }
         };
@@ -162,7 +169,7 @@ fn enable_forwarding() -> io::Result<bool> {
 fn report_lost_links(sockets: &Sockets, state: &mut State, containers: &HashMap<Ipv4Addr, String>) {
     let previous = std::mem::take(&mut state.missing_link_counts);
     for (address, container) in containers {
-        if Link::of(&sockets.links, *address).is_none() {
+        if Link::find(&sockets.links, *address).is_none() {
             let count = previous.get(container).map_or(1, |count| count.saturating_add(1));
             if count == 2 {
                 tracing::warn!(container_id = container, %address, "container lost its network: its veth link was removed externally");

@@ -94,7 +94,7 @@ fn matches(conditions: &[String], packet: &Packet) -> Match {
         if option != "!" {
             let value = words.next_if(|word| *word != "!" && !word.starts_with('-'));
             let result = condition(option, value.unwrap_or_default(), packet);
-            all = all.min(Match::of(result).inverted_if(is_inverted));
+            all = all.min(Match::from_option(result).inverted_if(is_inverted));
         }
         is_inverted = option == "!";
     }

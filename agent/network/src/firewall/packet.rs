@@ -50,7 +50,7 @@ impl Traffic<'_> {
         let address = Ipv4Addr::from_bits(self.subnet.address().to_bits() + 1);
         let container = Endpoint {
             interface: Some(Interface {
-                name: links::name_of(address),
+                name: links::host_link_name(address),
                 index: u32::MAX,
                 ..Interface::default()
             }),

@@ -18,7 +18,7 @@ pub(super) enum Match {
 }
 
 impl Match {
-    pub(super) fn of(holds: Option<bool>) -> Self {
+    pub(super) fn from_option(holds: Option<bool>) -> Self {
         holds.map_or(Match::Maybe, |holds| if holds { Match::Yes } else { Match::No })
     }
 

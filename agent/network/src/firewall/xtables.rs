@@ -20,7 +20,7 @@ pub(super) fn target(name: &str) -> Verdict {
 /// Matches if the connection has one of these states.
 fn has_state(packet: &Packet, states: u16) -> Match {
     let packet_states = packet.state() | if packet.is_dnat { STATE_DNAT } else { 0 };
-    Match::of(Some(packet_states & states != 0))
+    Match::from_option(Some(packet_states & states != 0))
 }
 
 /// Evaluates a match from its binary form.
@@ -50,14 +50,14 @@ fn conntrack(info: &[u8], packet: &Packet) -> Option<Match> {
     const ALIAS: u16 = 1 << 13;
     let (flags, inverted, states) = (read_u16(info, 146)?, read_u16(info, 148)?, read_u16(info, 150)?);
     let state = has_state(packet, states).inverted_if(inverted & BY_STATE != 0);
-    let others = Match::of((flags & !(BY_STATE | ALIAS) == 0).then_some(true));
+    let others = Match::from_option((flags & !(BY_STATE | ALIAS) == 0).then_some(true));
     (flags & BY_STATE != 0).then_some(state.min(others))
 }
 
 /// `struct xt_tcp`
 fn tcp(info: &[u8], packet: &Packet) -> Option<Match> {
     let [option, flags, _, inverted] = *info.get(8..)?.first_chunk()?;
-    let others = Match::of((option == 0 && flags == 0).then_some(true));
+    let others = Match::from_option((option == 0 && flags == 0).then_some(true));
     Some(ports(info, inverted, packet)?.min(others))
 }
 
@@ -66,7 +66,7 @@ fn ports(info: &[u8], inverted: u8, packet: &Packet) -> Option<Match> {
     let side = |offset, bit: u8, port: Option<u16>| {
         let range = read_u16(info, offset)?..=read_u16(info, offset + 2)?;
         let is_any = (range == (0..=u16::MAX)).then_some(true);
-        Some(Match::of(is_any.or(port.map(|port| range.contains(&port)))).inverted_if(inverted & bit != 0))
+        Some(Match::from_option(is_any.or(port.map(|port| range.contains(&port)))).inverted_if(inverted & bit != 0))
     };
     Some(side(0, 1, packet.from.port)?.min(side(4, 2, packet.to.port)?))
 }
@@ -83,5 +83,5 @@ fn multiport(info: &[u8], packet: &Packet) -> Option<Match> {
         let last = index + usize::from(info[32 + index] != 0);
         (read_u16(info, 2 + 2 * index)..=read_u16(info, 2 + 2 * last)).contains(&Some(port))
     });
-    Some(Match::of(Some(is_listed)).inverted_if(info[47] != 0))
+    Some(Match::from_option(Some(is_listed)).inverted_if(info[47] != 0))
 }

@@ -64,23 +64,23 @@ impl Expression<'_> {
             Expression::LocalDestination => {
                 // `RTN_LOCAL` is the type of the destination's address.
                 let (result_type, of_destination, local) = (3u32, 2u32, 2u32);
-                let rule = one(rule, "fib", |fib| {
-                    word(word(word(fib, 1, FIRST), 2, result_type), 3, of_destination)
+                let rule = append_expression(rule, "fib", |fib| {
+                    with_u32(with_u32(with_u32(fib, 1, FIRST), 2, result_type), 3, of_destination)
                 });
                 compare(rule, true, &local.to_ne_bytes())
             }
-            Expression::From(subnet, is_in) => in_subnet(rule, 12, subnet, is_in),
-            Expression::To(subnet, is_in) => in_subnet(rule, 16, subnet, is_in),
-            Expression::InputInterface(prefix, begins) => compare(meta(rule, 6), begins, prefix.as_bytes()),
-            Expression::OutputInterface(prefix, begins) => compare(meta(rule, 7), begins, prefix.as_bytes()),
+            Expression::From(subnet, is_match) => in_subnet(rule, 12, subnet, is_match),
+            Expression::To(subnet, is_match) => in_subnet(rule, 16, subnet, is_match),
+            Expression::InputInterface(prefix, is_match) => compare(meta(rule, 6), is_match, prefix.as_bytes()),
+            Expression::OutputInterface(prefix, is_match) => compare(meta(rule, 7), is_match, prefix.as_bytes()),
             Expression::Protocol(protocol) => compare(meta(rule, 16), true, &[protocol]),
             Expression::Port(port) => compare(destination_port(rule, FIRST), true, &port.to_be_bytes()),
             Expression::Established => connection(rule, 0, 2 | 4),
             Expression::Forwarded => connection(rule, 2, 1 << 5),
             Expression::ForwardBy(map) => {
                 let rule = destination_port(meta(rule, 16), SECOND);
-                let rule = one(rule, "lookup", |lookup| {
-                    word(word(lookup.with_text(1, map), 2, FIRST), 3, FIRST)
+                let rule = append_expression(rule, "lookup", |lookup| {
+                    with_u32(with_u32(lookup.with_text(1, map), 2, FIRST), 3, FIRST)
                 });
                 forward(rule)
             }
@@ -88,19 +88,19 @@ impl Expression<'_> {
                 let rule = immediate(rule, FIRST, &to.ip().octets());
                 forward(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
-            Expression::Masquerade => one(rule, "masq", |masquerade| masquerade),
-            Expression::FromDestination => one(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
+            Expression::Masquerade => append_expression(rule, "masq", |masquerade| masquerade),
+            Expression::FromDestination => append_expression(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
                 let (source, ipv4) = (0, 2);
-                word(word(word(nat, 1, source), 2, ipv4), 3, FIRST)
+                with_u32(with_u32(with_u32(nat, 1, source), 2, ipv4), 3, FIRST)
             }),
             Expression::NeitherIn(set) => [12, 16].into_iter().fold(rule, |rule, offset| {
                 let inverted = 1;
-                one(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
-                    word(word(lookup.with_text(1, set), 2, FIRST), 5, inverted)
+                append_expression(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
+                    with_u32(with_u32(lookup.with_text(1, set), 2, FIRST), 5, inverted)
                 })
             }),
             Expression::ClampSegmentSize => clamp_segment_size(rule),
-            Expression::Count => one(rule, "counter", |counter| counter),
+            Expression::Count => append_expression(rule, "counter", |counter| counter),
             Expression::Accept => verdict(rule, 1),
             Expression::Drop => verdict(rule, 0),
         }
@@ -108,7 +108,7 @@ impl Expression<'_> {
 }
 
 /// Returns the packet count of a rule's counter.
-pub(super) fn counted(expressions: &[u8]) -> Option<u64> {
+pub(super) fn packet_count(expressions: &[u8]) -> Option<u64> {
     let mut expressions = Attributes(expressions).map(|(_, expression)| expression);
     let counter = expressions.find(|expression| attribute(expression, &[NAME]) == Some(b"counter\0"))?;
     attribute(counter, &[DATA, 2])?
@@ -122,39 +122,49 @@ fn clamp_segment_size(rule: Message) -> Message {
     let (flags, syn, route_segment_size, to_network_order, option, of_tcp) = (13, 2, 3, 1, 2, 1);
     let rule = payload(compare(meta(rule, 16), true, &[TCP]), FIRST, 2, flags, 1);
     let rule = compare(mask(rule, [syn, 0, 0, 0]), false, &[0]);
-    let rule = one(rule, "rt", |route| word(word(route, 1, FIRST), 2, route_segment_size));
-    let rule = one(rule, "byteorder", |swap| {
-        word(
-            word(word(word(word(swap, 1, FIRST), 2, FIRST), 3, to_network_order), 4, 2),
+    let rule = append_expression(rule, "rt", |route| {
+        with_u32(with_u32(route, 1, FIRST), 2, route_segment_size)
+    });
+    let rule = append_expression(rule, "byteorder", |swap| {
+        with_u32(
+            with_u32(
+                with_u32(with_u32(with_u32(swap, 1, FIRST), 2, FIRST), 3, to_network_order),
+                4,
+                2,
+            ),
             5,
             2,
         )
     });
-    one(rule, "exthdr", |header| {
-        word(
-            word(word(word(header.with(2, &[option]), 3, 2), 4, 2), 6, of_tcp),
+    append_expression(rule, "exthdr", |header| {
+        with_u32(
+            with_u32(with_u32(with_u32(header.with(2, &[option]), 3, 2), 4, 2), 6, of_tcp),
             7,
             FIRST,
         )
     })
 }
 
-fn one(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Message {
+fn append_expression(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Message {
     rule.with_nested(ELEMENT, |element| element.with_text(NAME, name).with_nested(DATA, fill))
 }
 
 /// Appends a `u32` attribute in network byte order.
-fn word(message: Message, kind: u16, number: u32) -> Message {
+fn with_u32(message: Message, kind: u16, number: u32) -> Message {
     message.with(kind, &number.to_be_bytes())
 }
 
 fn meta(rule: Message, key: u32) -> Message {
-    one(rule, "meta", |meta| word(word(meta, 1, FIRST), 2, key))
+    append_expression(rule, "meta", |meta| with_u32(with_u32(meta, 1, FIRST), 2, key))
 }
 
 fn payload(rule: Message, register: u32, base: u32, offset: u32, length: u32) -> Message {
-    one(rule, "payload", |payload| {
-        word(word(word(word(payload, 1, register), 2, base), 3, offset), 4, length)
+    append_expression(rule, "payload", |payload| {
+        with_u32(
+            with_u32(with_u32(with_u32(payload, 1, register), 2, base), 3, offset),
+            4,
+            length,
+        )
     })
 }
 
@@ -164,49 +174,55 @@ fn destination_port(rule: Message, register: u32) -> Message {
 
 fn compare(rule: Message, is_equal: bool, value: &[u8]) -> Message {
     let differs = u32::from(!is_equal);
-    one(rule, "cmp", |compare| {
-        word(word(compare, 1, FIRST), 2, differs).with_nested(3, |data| data.with(VALUE, value))
+    append_expression(rule, "cmp", |compare| {
+        with_u32(with_u32(compare, 1, FIRST), 2, differs).with_nested(3, |data| data.with(VALUE, value))
     })
 }
 
 /// Masks the first register.
 fn mask(rule: Message, mask: [u8; 4]) -> Message {
-    one(rule, "bitwise", |bitwise| {
-        word(word(word(bitwise, 1, FIRST), 2, FIRST), 3, 4)
+    append_expression(rule, "bitwise", |bitwise| {
+        with_u32(with_u32(with_u32(bitwise, 1, FIRST), 2, FIRST), 3, 4)
             .with_nested(4, |data| data.with(VALUE, &mask))
             .with_nested(5, |data| data.with(VALUE, &[0; 4]))
     })
 }
 
-fn in_subnet(rule: Message, offset: u32, subnet: Subnet, is_in: bool) -> Message {
+fn in_subnet(rule: Message, offset: u32, subnet: Subnet, is_match: bool) -> Message {
     let rule = mask(payload(rule, FIRST, 1, offset, 4), subnet.mask().octets());
-    compare(rule, is_in, &subnet.address().octets())
+    compare(rule, is_match, &subnet.address().octets())
 }
 
 /// Matches if a conntrack field has one of these bits.
 fn connection(rule: Message, key: u32, bits: u32) -> Message {
-    let rule = one(rule, "ct", |connection| word(word(connection, 1, FIRST), 2, key));
+    let rule = append_expression(rule, "ct", |connection| {
+        with_u32(with_u32(connection, 1, FIRST), 2, key)
+    });
     compare(mask(rule, bits.to_ne_bytes()), false, &[0; 4])
 }
 
 fn immediate(rule: Message, register: u32, value: &[u8]) -> Message {
-    one(rule, "immediate", |immediate| {
-        word(immediate, 1, register).with_nested(2, |data| data.with(VALUE, value))
+    append_expression(rule, "immediate", |immediate| {
+        with_u32(immediate, 1, register).with_nested(2, |data| data.with(VALUE, value))
     })
 }
 
 /// DNAT to the address in the first register and the port in the second.
 fn forward(rule: Message) -> Message {
     let (destination, ipv4) = (1, 2);
-    one(rule, "nat", |nat| {
-        word(word(word(word(nat, 1, destination), 2, ipv4), 3, FIRST), 5, SECOND)
+    append_expression(rule, "nat", |nat| {
+        with_u32(
+            with_u32(with_u32(with_u32(nat, 1, destination), 2, ipv4), 3, FIRST),
+            5,
+            SECOND,
+        )
     })
 }
 
 fn verdict(rule: Message, code: u32) -> Message {
-    one(rule, "immediate", |immediate| {
-        word(immediate, 1, VERDICT).with_nested(2, |data| {
-            data.with_nested(DATA_VERDICT, |verdict| word(verdict, 1, code))
+    append_expression(rule, "immediate", |immediate| {
+        with_u32(immediate, 1, VERDICT).with_nested(2, |data| {
+            data.with_nested(DATA_VERDICT, |verdict| with_u32(verdict, 1, code))
         })
     })
 }

@@ -20,9 +20,9 @@ use crate::{faults, namespace};
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Sweep {
+pub(super) struct DisconnectBatch {
     /// A thread is waiting to run the next batch.
-    is_due: AtomicBool,
+    is_scheduled: AtomicBool,
     /// Held while a batch runs.
     running: Mutex<()>,
 }
@@ -38,19 +38,19 @@ impl Networks {
     /// A cheaper, batched [`disconnect`](Self::disconnect). Host ports of the default network are freed immediately,
     /// and the rest within a second.
     pub fn disconnect_soon(&self, container: &str) {
-        let Some((record, awaits_sweep)) = self.0.begin_disconnect(container, true) else {
+        let Some((record, is_batched)) = self.0.begin_disconnect(container, true) else {
             return;
         };
-        if !awaits_sweep {
+        if !is_batched {
             return self.disconnect_unbatched(record);
         }
         // The batch retries and logs a failure.
         let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
-        if !self.0.sweep.is_due.swap(true, Ordering::SeqCst) {
+        if !self.0.sweep.is_scheduled.swap(true, Ordering::SeqCst) {
             let this = self.clone();
             thread::spawn(move || {
                 thread::sleep(BATCH_WINDOW);
-                this.0.sweep.is_due.store(false, Ordering::SeqCst);
+                this.0.sweep.is_scheduled.store(false, Ordering::SeqCst);
                 this.0.sweep();
             });
         }
@@ -81,31 +81,31 @@ impl Inner {
         let mut containers = self.containers.lock();
         let entry = containers.get_mut(container).filter(|entry| !entry.is_disconnecting)?;
         entry.is_disconnecting = true;
-        entry.awaits_sweep = may_wait && !has_plugins(&entry.record);
+        entry.is_batched = may_wait && !has_plugins(&entry.record);
         entry.namespace = None;
-        Some((entry.record.clone(), entry.awaits_sweep))
+        Some((entry.record.clone(), entry.is_batched))
     }
 
     /// Disconnects all containers of the batch.
     pub(super) fn sweep(&self) {
-        let _alone = self.sweep.running.lock();
+        let _guard = self.sweep.running.lock();
         let containers = self.containers.lock();
-        let waiting = containers.values().filter(|entry| entry.awaits_sweep);
+        let waiting = containers.values().filter(|entry| entry.is_batched);
         let records: Vec<Record> = waiting.map(|entry| entry.record.clone()).collect();
         drop(containers);
         let all: Vec<Ipv4Addr> = records.iter().flat_map(addresses).collect();
-        let unled = all
+        let forwards_removed = all
             .iter()
             .try_for_each(|address| self.default.remove_forwards(*address));
-        let connections = match unled.and_then(|()| self.default.flush_conntrack(&all)) {
+        let connections = match forwards_removed.and_then(|()| self.default.flush_conntrack(&all)) {
             Ok(()) => ConntrackState::Flushed,
             // Each container retries on its own, and logs its failure.
             Err(_) => ConntrackState::Tracked,
         };
         for record in records {
             self.leave(&record, connections);
-            if let Some(owed) = self.containers.lock().get_mut(&record.container) {
-                owed.awaits_sweep = false;
+            if let Some(entry) = self.containers.lock().get_mut(&record.container) {
+                entry.is_batched = false;
             }
         }
     }
@@ -114,15 +114,15 @@ impl Inner {
     pub(super) fn leave(&self, record: &Record, connections: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;
-        faults::LEAVING.pass();
+        faults::DISCONNECTING.pass();
         for network in record.networks.iter().rev() {
-            let left = match &network.plugins {
-                Some(plugins) => self.disconnect_by_plugins(container, network, plugins),
+            let disconnected = match &network.plugins {
+                Some(plugins) => self.disconnect_cni(container, network, plugins),
                 None => ipv4(network)
                     .try_for_each(|address| self.default.disconnect(address, connections))
                     .map_err(|error| error.to_string()),
             };
-            if let Err(problem) = left {
+            if let Err(problem) = disconnected {
                 tracing::warn!(
                     container_id = container,
                     network = network.name,
@@ -131,7 +131,7 @@ impl Inner {
                 );
                 is_done = false;
             }
-            faults::LEFT.pass();
+            faults::DISCONNECTED.pass();
         }
         if !is_done {
             return;
@@ -145,7 +145,7 @@ impl Inner {
         self.changed.notify_all();
     }
 
-    fn disconnect_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
+    fn disconnect_cni(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
         self.default
             .revoke_exemption(container)
             .map_err(|error| error.to_string())?;
@@ -170,13 +170,13 @@ impl Inner {
 
     /// Removes directories of containers without a record, which were never connected.
     pub(super) fn remove_orphaned_directories(&self) {
-        let known = self.containers.lock();
+        let containers = self.containers.lock();
         let entries = std::fs::read_dir(&self.settings.runtime)
             .into_iter()
             .flatten()
             .flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        for name in names.filter(|name| !known.contains_key(name)) {
+        for name in names.filter(|name| !containers.contains_key(name)) {
             let removed = namespace::release(&self.namespace_path(&name)).and_then(|()| self.remove_files(&name));
             if let Err(error) = removed {
                 tracing::warn!(container_id = name, %error, "failed to remove the network files of a container");

@@ -91,7 +91,7 @@ impl Evaluation<'_> {
             "range" => {
                 let (first, last) = (data.value(3)?, data.value(4)?);
                 let value = self.known(data.number(1)?, first.len())?;
-                Some(Match::of(Some((first..=last).contains(&&value[..]))).inverted_if(data.number(2)? != 0))
+                Some(Match::from_option(Some((first..=last).contains(&&value[..]))).inverted_if(data.number(2)? != 0))
             }
             "lookup" => self.look_up(data),
             "immediate" => self.assign(data.number(1)?, attribute(data.0, &[2])?),
@@ -170,7 +170,9 @@ impl Evaluation<'_> {
         ];
         let predicate = predicate.get(operator as usize)?;
         let actual = self.known(register, value.len());
-        Some(Match::of(actual.map(|actual| predicate(actual[..].cmp(value)))))
+        Some(Match::from_option(
+            actual.map(|actual| predicate(actual[..].cmp(value))),
+        ))
     }
 
     fn look_up(&mut self, data: Expression<'_>) -> Option<Match> {
@@ -187,7 +189,9 @@ impl Evaluation<'_> {
         };
         match (found, destination) {
             (Some(element), Some(destination)) => self.assign(destination, &element),
-            (found, _) => Some(Match::of(Some(found.is_some())).inverted_if(data.number(5).unwrap_or(0) & 1 != 0)),
+            (found, _) => {
+                Some(Match::from_option(Some(found.is_some())).inverted_if(data.number(5).unwrap_or(0) & 1 != 0))
+            }
         }
     }
 }
