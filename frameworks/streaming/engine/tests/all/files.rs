@@ -325,7 +325,7 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
         thread::spawn(move || copy(&input, "", &output, &handle))
     };
     let deadline = Instant::now() + Duration::from_secs(60);
-    for (name, why) in [("a", "there is no file"), ("b", "failed to create")] {
+    for (name, why) in [("a", "no file matches"), ("b", "failed to create")] {
         let told = |(place, trouble): &(String, Option<String>)| {
             place == name && trouble.as_ref().is_some_and(|trouble| trouble.contains(why))
         };

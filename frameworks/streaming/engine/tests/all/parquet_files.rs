@@ -221,6 +221,6 @@ fn a_damaged_page_ends_a_bounded_job_and_is_never_reported_as_resolved() {
     let error = Local::new("read", 1)
         .run(move || plan.graph().unwrap(), &handle)
         .unwrap_err();
-    assert!(error.to_string().contains("t.parquet: the file is damaged"), "{error}");
+    assert!(error.to_string().contains("t.parquet: the file is corrupt"), "{error}");
     assert!(handle.troubles().iter().all(|(_, trouble)| trouble.is_some()));
 }

@@ -294,9 +294,9 @@ impl Sink for FileSink {
             return Ok(None);
         }
         self.rolled.iter_mut().try_for_each(StagedFile::close)?;
-        let is_complete = self.rolled.iter().map(|staged| (true, staged));
+        let complete = self.rolled.iter().map(|staged| (true, staged));
         let open_files = self.open_files.values().map(|staged| (false, staged));
-        let handle = write_handle(self.attempt, is_complete.chain(open_files))?;
+        let handle = write_handle(self.attempt, complete.chain(open_files))?;
         self.rolled.clear();
         Ok(Some(handle))
     }

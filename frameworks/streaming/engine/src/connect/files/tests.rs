@@ -249,12 +249,12 @@ fn what_is_not_there_yet_is_told_and_not_taken_for_the_end() {
     let path = format!("{}/*", inner.display());
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], BTreeMap::new());
     let told = reader.read().unwrap_err().to_string();
-    assert_eq!(told, format!("there is no directory {} yet", inner.display()));
+    assert_eq!(told, format!("directory {} does not exist yet", inner.display()));
     fs::create_dir(&inner).unwrap();
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], BTreeMap::new());
     assert_eq!(
         reader.read().unwrap_err().to_string(),
-        format!("there is no file {path} yet")
+        format!("no file matches {path} yet")
     );
     append(&inner.join("a"), line(7).trim_end());
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], BTreeMap::new());
@@ -675,7 +675,7 @@ fn a_followed_file_that_is_not_there_is_told_and_no_error() {
     let path = dir.path().join("a.log");
     let mut reader = Reader::new(&[("path", path.to_str().unwrap())], BTreeMap::new());
     assert!(reader.read().unwrap().is_empty());
-    let missing = format!("there is no file {} yet", path.display());
+    let missing = format!("no file matches {} yet", path.display());
     assert_eq!(reader.source.missing(), Some(missing));
     append(&path, &line(1));
     read_until(&mut reader, &[1]);

@@ -97,15 +97,15 @@ mod tests {
     use super::*;
 
     /// Reads a partition with the append times `log`, in chunks of `part`, and counts the requests.
-    fn read(log: &[i64], found_offset: usize, part: usize, create_time: impl Fn(i64) -> i64) -> (Vec<i64>, usize) {
+    fn read(log: &[i64], start: usize, part: usize, create_time: impl Fn(i64) -> i64) -> (Vec<i64>, usize) {
         let questions = Cell::new(0);
         let find = async |timestamp: i64| {
             questions.set(questions.get() + 1);
             let found = log.iter().position(|time| *time >= timestamp);
             Ok::<_, Infallible>(found.map(|offset| (offset as i64, log[offset])))
         };
-        let records: Vec<OffsetTime> = (found_offset..)
-            .zip(&log[found_offset..])
+        let records: Vec<OffsetTime> = (start..)
+            .zip(&log[start..])
             .map(|(offset, time)| (offset as i64, create_time(*time)))
             .collect();
         let (mut last_known, mut times) = (None, Vec::new());
@@ -123,12 +123,12 @@ mod tests {
     proptest! {
         #[test]
         fn records_get_the_times_at_which_they_were_appended(
-            steps in prop::collection::vec(0..5_i64, 1..40), found_offset: prop::sample::Index, part in 1..9_usize, create_time in -2_000..2_000_i64
+            steps in prop::collection::vec(0..5_i64, 1..40), start: prop::sample::Index, part in 1..9_usize, create_time in -2_000..2_000_i64
         ) {
             let mut now = 1_000;
             let log: Vec<i64> = steps.iter().map(|step| { now += step * 100; now }).collect();
-            let found_offset = found_offset.index(log.len());
-            prop_assert_eq!(read(&log, found_offset, part, |time| time + create_time).0, &log[found_offset..]);
+            let start = start.index(log.len());
+            prop_assert_eq!(read(&log, start, part, |time| time + create_time).0, &log[start..]);
         }
     }
 

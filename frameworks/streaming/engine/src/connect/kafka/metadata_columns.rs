@@ -89,32 +89,32 @@ fn headers(record: &ConsumerRecord) -> String {
 
 /// Maps each column to the record's value or to its metadata.
 #[derive(Debug, Clone)]
-pub(super) struct Layout {
+pub(super) struct ColumnLayout {
     schema: SchemaRef,
     /// `None` for the columns that come from the value, in order.
     metadata_columns: Vec<Option<MetadataColumn>>,
 }
 
-impl Layout {
-    /// Separates a source's metadata columns from its value columns, which are returned. `values_delete` is true if the
+impl ColumnLayout {
+    /// Separates a source's metadata columns from its value columns, which are returned. `format_has_deletes` is true if the
     /// value format itself marks deletions.
-    pub(super) fn new(columns: &Columns, values_delete: bool) -> Result<(Layout, Columns), OptionError> {
+    pub(super) fn new(columns: &Columns, format_has_deletes: bool) -> Result<(ColumnLayout, Columns), OptionError> {
         let metadata_column = |name: &str| {
             metadata_column(name)
-                .filter(|metadata_column| !values_delete || *metadata_column != MetadataColumn::Deletes)
+                .filter(|metadata_column| !format_has_deletes || *metadata_column != MetadataColumn::Deletes)
         };
         let declared = columns.declared().fields().iter();
         for field in declared.clone() {
-            check(field)?;
+            check_field(field)?;
         }
         let values: Vec<_> = declared
             .filter(|field| metadata_column(field.name()).is_none())
             .cloned()
             .collect();
         let wanted = columns.wanted().fields().iter();
-        let place = |name: &str| values.iter().position(|field| field.name() == name);
-        let used: Vec<usize> = wanted.clone().filter_map(|field| place(field.name())).collect();
-        let layout = Layout {
+        let value_index = |name: &str| values.iter().position(|field| field.name() == name);
+        let used: Vec<usize> = wanted.clone().filter_map(|field| value_index(field.name())).collect();
+        let layout = ColumnLayout {
             schema: Arc::clone(columns.wanted()),
             metadata_columns: wanted.map(|field| metadata_column(field.name())).collect(),
         };
@@ -122,41 +122,41 @@ impl Layout {
     }
 
     /// Returns true if no metadata column is used.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn has_no_metadata(&self) -> bool {
         self.metadata_columns.iter().all(Option::is_none)
     }
 
-    fn place(&self, metadata_column: MetadataColumn) -> Option<usize> {
+    fn index_of(&self, metadata_column: MetadataColumn) -> Option<usize> {
         self.metadata_columns
             .iter()
-            .position(|known| *known == Some(metadata_column))
+            .position(|column| *column == Some(metadata_column))
     }
 
     /// Returns true if the record is a tombstone that the table uses as a deletion.
-    pub(super) fn deletes(&self, record: &ConsumerRecord) -> bool {
-        record.is_tombstone() && self.place(MetadataColumn::Deletes).is_some() && self.check(record).is_ok()
+    pub(super) fn is_deletion(&self, record: &ConsumerRecord) -> bool {
+        record.is_tombstone() && self.index_of(MetadataColumn::Deletes).is_some() && self.check(record).is_ok()
     }
 
     /// Returns true if `kafka_timestamp` is used.
-    pub(super) fn has_times(&self) -> bool {
-        self.place(MetadataColumn::Timestamp).is_some()
+    pub(super) fn uses_timestamps(&self) -> bool {
+        self.index_of(MetadataColumn::Timestamp).is_some()
     }
 
     /// Checks that a record's metadata fits the column types.
     pub(super) fn check(&self, record: &ConsumerRecord) -> Result<(), DecodeError> {
-        let needed = |place: usize| !self.schema.field(place).is_nullable();
-        if record.timestamp == NO_TIMESTAMP && self.place(MetadataColumn::Timestamp).is_some_and(needed) {
+        let is_required = |index: usize| !self.schema.field(index).is_nullable();
+        if record.timestamp == NO_TIMESTAMP && self.index_of(MetadataColumn::Timestamp).is_some_and(is_required) {
             return Err(DecodeError::new(
                 "kafka_timestamp: no value, but the column is NOT NULL",
             ));
         }
-        let Some(place) = self.place(MetadataColumn::Key) else {
+        let Some(index) = self.index_of(MetadataColumn::Key) else {
             return Ok(());
         };
         match &record.key {
-            Some(_) if *self.schema.field(place).data_type() == DataType::Binary => Ok(()),
+            Some(_) if *self.schema.field(index).data_type() == DataType::Binary => Ok(()),
             Some(key) if std::str::from_utf8(key).is_err() => Err(DecodeError::new("kafka_key: not UTF-8")),
-            None if needed(place) => Err(DecodeError::new("kafka_key: no value, but the column is NOT NULL")),
+            None if is_required(index) => Err(DecodeError::new("kafka_key: no value, but the column is NOT NULL")),
             _ => Ok(()),
         }
     }
@@ -167,10 +167,10 @@ impl Layout {
         let values = fields
             .filter(|(_, metadata_column)| metadata_column.is_none())
             .map(|(field, _)| {
-                let nothing = new_null_array(field.data_type(), records.len());
-                let zeros = || nothing.to_data().into_builder().nulls(None).build().map(make_array);
+                let nulls = new_null_array(field.data_type(), records.len());
+                let zeros = || nulls.to_data().into_builder().nulls(None).build().map(make_array);
                 match field.is_nullable() {
-                    true => nothing,
+                    true => nulls,
                     false => zeros().expect("a NULL array has valid zeroed values"),
                 }
             });
@@ -178,7 +178,7 @@ impl Layout {
     }
 
     /// Combines decoded values with the metadata of their records.
-    pub(super) fn join(&self, values: &RecordBatch, records: &[ConsumerRecord]) -> RecordBatch {
+    pub(super) fn with_metadata(&self, values: &RecordBatch, records: &[ConsumerRecord]) -> RecordBatch {
         self.build_batch(values.columns(), records)
     }
 
@@ -200,7 +200,7 @@ impl Layout {
     }
 }
 
-fn check(field: &Field) -> Result<(), OptionError> {
+fn check_field(field: &Field) -> Result<(), OptionError> {
     match metadata_column(field.name()) {
         Some(MetadataColumn::Key) if *field.data_type() == DataType::Binary => Ok(()),
         Some(metadata_column) if metadata_column.data_type() != *field.data_type() => {

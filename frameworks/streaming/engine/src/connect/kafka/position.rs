@@ -40,7 +40,7 @@ impl Position {
     }
 
     /// Returns false if the topic was recreated since these offsets were stored.
-    pub(super) fn is_of(&self, topic: &TopicId) -> bool {
+    pub(super) fn belongs_to(&self, topic: &TopicId) -> bool {
         self.topic == *topic || self.topic == [0; 16] || *topic == [0; 16]
     }
 

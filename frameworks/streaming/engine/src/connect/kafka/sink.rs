@@ -116,14 +116,14 @@ impl Key {
                 format!("comma-separated column names out of {}", names.join(", ")),
             )
         };
-        let place = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
-        let places = names.split(',').map(place).collect::<Result<Vec<_>, _>>()?;
-        if let [place] = places[..] {
-            return Ok(Key::Text(place));
+        let index = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
+        let indices = names.split(',').map(index).collect::<Result<Vec<_>, _>>()?;
+        if let [index] = indices[..] {
+            return Ok(Key::Text(index));
         }
-        let schema = Arc::new(schema.project(&places).map_err(|_| expected())?);
+        let schema = Arc::new(schema.project(&indices).map_err(|_| expected())?);
         let encoding = Encoding::parse(&schema, &mut Options::default())?;
-        Ok(Key::Object(places, encoding))
+        Ok(Key::Object(indices, encoding))
     }
 }
 
@@ -169,10 +169,10 @@ impl KeyEncoder {
 /// Splits the buffer into records that share one allocation.
 fn split(records: &Records) -> impl Iterator<Item = Bytes> {
     let bytes = Bytes::copy_from_slice(records.bytes());
-    let mut begin = 0;
+    let mut start = 0;
     records.iter().map(move |record| {
-        let record = begin..begin + record.len();
-        begin = record.end + 1;
+        let record = start..start + record.len();
+        start = record.end + 1;
         bytes.slice(record)
     })
 }
@@ -244,7 +244,7 @@ impl Sink for KafkaSink {
             COMMIT_POLL_TIMEOUT
         };
         self.writer.commit(&prepared, timeout)?;
-        self.prepared_since.retain(|(waiting, _)| *waiting != prepared);
+        self.prepared_since.retain(|(pending, _)| *pending != prepared);
         self.restored
             .iter_mut()
             .for_each(|restored| restored.push(prepared.clone()));

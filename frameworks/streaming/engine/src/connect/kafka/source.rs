@@ -8,7 +8,7 @@ use krafka::ConsumerRecord;
 use regex::Regex;
 
 use super::cluster::{Cluster, duration};
-use super::metadata_columns::Layout;
+use super::metadata_columns::ColumnLayout;
 use super::position::Position;
 use super::reader::{Next, QueueHandle, ReaderHandle, Settings, Start, Topics, parse_split};
 use crate::connect::{
@@ -22,13 +22,13 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     settings: Settings,
-    layout: Layout,
+    layout: ColumnLayout,
     decoding: Decoding,
 }
 
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let (layout, values) = Layout::new(columns, options.is("format", "debezium"))?;
+        let (layout, values) = ColumnLayout::new(columns, options.is("format", "debezium"))?;
         let expected = "a number of bytes, at least 65536";
         let buffer_bytes = options.parsed("buffer_bytes", expected)?.unwrap_or(BUFFER_BYTES);
         if buffer_bytes < 1 << 16 {
@@ -39,7 +39,7 @@ impl SourceConfig {
             cluster: Cluster::parse(options)?,
             topics: topics(options)?,
             start: start(options)?,
-            ends: options.choice("end", &[("latest", true)])?.unwrap_or(false),
+            bounded: options.choice("end", &[("latest", true)])?.unwrap_or(false),
             committed_only: options.choice("isolation", &isolation)?.unwrap_or(true),
             discovery_interval: duration("look_ms", options)?.unwrap_or(DISCOVERY_INTERVAL),
             buffer_bytes,
@@ -47,7 +47,7 @@ impl SourceConfig {
                 .choice("lost", &[("fail", false), ("skip", true)])?
                 .unwrap_or(false),
             group: options.text("group"),
-            has_times: layout.has_times(),
+            uses_timestamps: layout.uses_timestamps(),
         };
         Ok(SourceConfig {
             settings,
@@ -60,10 +60,10 @@ impl SourceConfig {
     pub(in crate::connect) fn open(self, context: &SourceContext) -> Result<KafkaSource, ConnectError> {
         let reader = ReaderHandle::start(self.settings.clone(), context.waker.clone())?;
         Ok(KafkaSource {
-            begun_with: reader.splits(),
+            initial_splits: reader.splits(),
             reader,
             config: self,
-            resumed: None,
+            restored_splits: None,
         })
     }
 }
@@ -110,28 +110,34 @@ pub(in crate::connect) struct KafkaSource {
     config: SourceConfig,
     reader: ReaderHandle,
     /// The partitions that existed when this worker started.
-    begun_with: BTreeSet<String>,
+    initial_splits: BTreeSet<String>,
     /// This worker's partitions with restored positions; `None` for a new job.
-    resumed: Option<BTreeSet<String>>,
+    restored_splits: Option<BTreeSet<String>>,
 }
 
 impl Source for KafkaSource {
     fn begun(&mut self, splits: &[&str]) {
         let topics = &self.config.settings.topics;
-        let ours = |split: &&&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
-        self.resumed = Some(splits.iter().filter(ours).map(|split| (**split).to_owned()).collect());
+        let is_subscribed = |split: &&&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
+        self.restored_splits = Some(
+            splits
+                .iter()
+                .filter(is_subscribed)
+                .map(|split| (**split).to_owned())
+                .collect(),
+        );
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
-        let mut splits = match self.config.settings.ends {
-            true => self.begun_with.clone(),
+        let mut splits = match self.config.settings.bounded {
+            true => self.initial_splits.clone(),
             false => self.reader.splits(),
         };
         // Keep restored partitions, so that opening one that no longer exists reports an error.
-        splits.extend(self.resumed.iter().flatten().cloned());
+        splits.extend(self.restored_splits.iter().flatten().cloned());
         Ok(Discovered {
             splits: splits.into_iter().collect(),
-            complete: self.config.settings.ends,
+            complete: self.config.settings.bounded,
         })
     }
 
@@ -146,9 +152,9 @@ impl Source for KafkaSource {
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let position = position.map(Position::from_bytes).transpose()?;
         // A partition that was created after the job started is read from its beginning.
-        let old = self.resumed.as_ref().unwrap_or(&self.begun_with);
+        let existing = self.restored_splits.as_ref().unwrap_or(&self.initial_splits);
         let start = match self.config.settings.start {
-            Start::Latest if !old.contains(split) => Start::Earliest,
+            Start::Latest if !existing.contains(split) => Start::Earliest,
             start => start,
         };
         Ok(Box::new(KafkaSplit {
@@ -159,7 +165,7 @@ impl Source for KafkaSource {
             has_changes: self.config.decoding.has_changes(),
             records: Vec::new().into_iter(),
             position,
-            drains: false,
+            is_draining: false,
         }))
     }
 }
@@ -169,7 +175,7 @@ impl Source for KafkaSource {
 struct KafkaSplit {
     queue: QueueHandle,
     split: String,
-    layout: Layout,
+    layout: ColumnLayout,
     batcher: Batcher,
     /// True if the value format marks deletions, and also reads the keys of tombstones.
     has_changes: bool,
@@ -177,13 +183,13 @@ struct KafkaSplit {
     /// The position after the last returned record; `None` until the start offset is known.
     position: Option<Position>,
     /// True if the job is draining.
-    drains: bool,
+    is_draining: bool,
 }
 
 impl Split for KafkaSplit {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         let mut decoded = ReadResult::default();
-        let (mut kept, mut deletions) = (Vec::new(), Vec::new());
+        let (mut row_records, mut deletions) = (Vec::new(), Vec::new());
         let mut progress = Progress::More;
         let mut count = 0;
         while count < rows_max {
@@ -191,7 +197,7 @@ impl Split for KafkaSplit {
                 match self.refill() {
                     Ok(Progress::More) => continue,
                     // Records before the end offset may still be in flight.
-                    Ok(Progress::Waiting) if self.drains => {}
+                    Ok(Progress::Waiting) if self.is_draining => {}
                     Ok(other) => progress = other,
                     Err(error) if count == 0 => return Err(error),
                     Err(_) => progress = Progress::Waiting,
@@ -202,25 +208,25 @@ impl Split for KafkaSplit {
             if let Some(position) = &mut self.position {
                 position.next = record.offset + 1;
             }
-            if self.layout.deletes(&record) {
-                self.flush_rows(&mut decoded, &mut kept, intake);
+            if self.layout.is_deletion(&record) {
+                self.flush_rows(&mut decoded, &mut row_records, result);
                 deletions.push(record);
                 continue;
             }
             if !deletions.is_empty() {
-                intake.batches.push(self.layout.deletions(&deletions));
+                result.batches.push(self.layout.deletions(&deletions));
                 deletions.clear();
             }
-            if self.record(&record, &mut decoded) && !self.layout.is_plain() {
-                kept.push(record);
+            if self.record(&record, &mut decoded) && !self.layout.has_no_metadata() {
+                row_records.push(record);
             }
         }
-        self.flush_rows(&mut decoded, &mut kept, intake);
+        self.flush_rows(&mut decoded, &mut row_records, result);
         if !deletions.is_empty() {
-            intake.batches.push(self.layout.deletions(&deletions));
+            result.batches.push(self.layout.deletions(&deletions));
         }
-        intake.bytes += decoded.bytes;
-        intake.rejected.append(&mut decoded.rejected);
+        result.bytes += decoded.bytes;
+        result.rejected.append(&mut decoded.rejected);
         Ok(progress)
     }
 
@@ -234,7 +240,7 @@ impl Split for KafkaSplit {
     }
 
     fn drain(&mut self) {
-        self.drains = true;
+        self.is_draining = true;
         self.queue.drain();
     }
 
@@ -251,43 +257,45 @@ impl Split for KafkaSplit {
 
 impl KafkaSplit {
     /// Flushes the decoded rows, combined with their metadata columns.
-    fn flush_rows(&mut self, decoded: &mut ReadResult, kept: &mut Vec<ConsumerRecord>, intake: &mut ReadResult) {
+    fn flush_rows(&mut self, decoded: &mut ReadResult, row_records: &mut Vec<ConsumerRecord>, result: &mut ReadResult) {
         self.batcher.finish(decoded);
-        if self.layout.is_plain() {
-            return intake.batches.append(&mut decoded.batches);
+        if self.layout.has_no_metadata() {
+            return result.batches.append(&mut decoded.batches);
         }
-        let mut left = &kept[..];
+        let mut remaining = &row_records[..];
         for batch in decoded.batches.drain(..) {
-            let (these, rest) = left.split_at(batch.num_rows());
-            intake.batches.push(self.layout.join(&batch, these));
-            left = rest;
+            let (batch_records, rest) = remaining.split_at(batch.num_rows());
+            result.batches.push(self.layout.with_metadata(&batch, batch_records));
+            remaining = rest;
         }
-        kept.clear();
+        row_records.clear();
     }
 
     /// Decodes a record. Returns true if it produced a row.
     fn record(&mut self, record: &ConsumerRecord, decoded: &mut ReadResult) -> bool {
-        let place = || format!("{} offset {}", self.split, record.offset);
+        let location = || format!("{} offset {}", self.split, record.offset);
         let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
         let value = record.value.as_deref();
         decoded.bytes += (key_bytes + value.map_or(0, <[u8]>::len)) as u64;
-        let known = |batcher: &Batcher, decoded: &ReadResult| (batcher.rows(), decoded.batches.len());
-        let before = known(&self.batcher, decoded);
+        let row_counts = |batcher: &Batcher, decoded: &ReadResult| (batcher.rows(), decoded.batches.len());
+        let before = row_counts(&self.batcher, decoded);
         match (self.layout.check(record), value) {
-            (Ok(()), Some(value)) => self.batcher.record(value, place, decoded),
+            (Ok(()), Some(value)) => self.batcher.record(value, location, decoded),
             (checked, None) if self.has_changes => {
                 if let (Ok(()), Some(key)) = (checked, &record.key) {
                     self.batcher.tombstone(key, decoded);
                 }
             }
             (checked, _) => {
-                let decode_error = checked.err().unwrap_or_else(|| DecodeError::new("no value"));
+                let decode_error = checked
+                    .err()
+                    .unwrap_or_else(|| DecodeError::new("the record has no value"));
                 decoded
                     .rejected
-                    .push(Rejected::new(&decode_error, place(), value.unwrap_or_default()));
+                    .push(Rejected::new(&decode_error, location(), value.unwrap_or_default()));
             }
         }
-        known(&self.batcher, decoded) != before
+        row_counts(&self.batcher, decoded) != before
     }
 
     fn refill(&mut self) -> Result<Progress, ConnectError> {
@@ -297,7 +305,7 @@ impl KafkaSplit {
                 self.position = Some(chunk.position);
                 Ok(Progress::More)
             }
-            Next::Nothing(position) => {
+            Next::Empty(position) => {
                 self.position = position.or(self.position);
                 Ok(match position.is_some_and(|position| position.is_at_end()) {
                     true => Progress::End,

@@ -34,24 +34,24 @@ struct ApiVersions {
     newest: i16,
 }
 
-const FIND: ApiVersions = ApiVersions {
+const FIND_COORDINATOR: ApiVersions = ApiVersions {
     api: ApiKey::FindCoordinator,
     oldest: 1,
     newest: 2,
 };
-const BEGIN: ApiVersions = ApiVersions {
+const INIT_PRODUCER_ID: ApiVersions = ApiVersions {
     api: ApiKey::InitProducerId,
     oldest: 0,
     newest: 4,
 };
-const END: ApiVersions = ApiVersions {
+const END_TXN: ApiVersions = ApiVersions {
     api: ApiKey::EndTxn,
     oldest: 0,
     newest: 4,
 };
 /// From this version on, each transaction has its own epoch (KIP-890). A transaction must be ended with the protocol
 /// that started it.
-const END_WITH_EPOCH: ApiVersions = ApiVersions {
+const END_TXN_WITH_EPOCH: ApiVersions = ApiVersions {
     api: ApiKey::EndTxn,
     oldest: 5,
     newest: 5,
@@ -132,24 +132,28 @@ pub(super) async fn commit(
 ) -> krafka::Result<CommitOutcome> {
     let id = prepared.name.id();
     let request = EndTxnRequest::commit(&*id, prepared.producer, prepared.epoch);
-    let call = if prepared.own_epoch { END_WITH_EPOCH } else { END };
-    let lost = Cell::new(false);
+    let versions = if prepared.own_epoch {
+        END_TXN_WITH_EPOCH
+    } else {
+        END_TXN
+    };
+    let no_response = Cell::new(false);
     let end = async || {
-        let response: krafka::Result<EndTxnResponse> = send_to_coordinator(kafka, &id, call, &request).await;
-        lost.set(lost.get() || response.is_err());
+        let response: krafka::Result<EndTxnResponse> = send_to_coordinator(kafka, &id, versions, &request).await;
+        no_response.set(no_response.get() || response.is_err());
         check_code(response?.error_code)
     };
     let ended = with_retries(end).await;
-    *unanswered = lost.get();
+    *unanswered = no_response.get();
     match ended {
         Ok(()) => Ok(CommitOutcome::Committed),
-        Err(error) if is_lost(&error) => Ok(CommitOutcome::Aborted(error.to_string())),
+        Err(error) if is_transaction_gone(&error) => Ok(CommitOutcome::Aborted(error.to_string())),
         Err(error) => Err(error),
     }
 }
 
 /// Returns true if the error means that the transaction no longer exists.
-fn is_lost(error: &KrafkaError) -> bool {
+fn is_transaction_gone(error: &KrafkaError) -> bool {
     let code = match error {
         KrafkaError::Fenced { .. } => return true,
         KrafkaError::Broker { code, .. } => code,
@@ -170,15 +174,15 @@ pub(super) async fn fence(kafka: &Kafka, name: &TransactionalId, timeout: Durati
     let id = name.id();
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     let request = InitProducerIdRequest::transactional(&id, timeout_ms);
-    let begin = async || {
-        let response: InitProducerIdResponse = send_to_coordinator(kafka, &id, BEGIN, &request).await?;
+    let init_producer = async || {
+        let response: InitProducerIdResponse = send_to_coordinator(kafka, &id, INIT_PRODUCER_ID, &request).await?;
         match response.error_code {
             // The abort is in progress, and the producer's epoch is already fenced.
             ErrorCode::ConcurrentTransactions => Ok(true),
             code => check_code(code).map(|()| response.producer_epoch > 0),
         }
     };
-    with_retries(begin).await
+    with_retries(init_producer).await
 }
 
 fn check_code(code: ErrorCode) -> krafka::Result<()> {
@@ -193,13 +197,13 @@ fn check_code(code: ErrorCode) -> krafka::Result<()> {
 
 /// Repeats a request while its error is retriable.
 pub(super) async fn with_retries<T>(attempt: impl AsyncFn() -> krafka::Result<T>) -> krafka::Result<T> {
-    let until = Instant::now() + RETRY_TIMEOUT;
-    let mut after = BACKOFF;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut backoff = BACKOFF;
     loop {
         match attempt().await {
-            Err(error) if error.is_retriable() && Instant::now() + after < until => {
-                tokio::time::sleep(after).await;
-                after = (after * 2).min(BACKOFF_MAX);
+            Err(error) if error.is_retriable() && Instant::now() + backoff < deadline => {
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
             result => return result,
         }
@@ -210,52 +214,54 @@ pub(super) async fn with_retries<T>(attempt: impl AsyncFn() -> krafka::Result<T>
 async fn send_to_coordinator<Q: VersionedEncode, A: VersionedDecode>(
     kafka: &Kafka,
     id: &str,
-    call: ApiVersions,
+    versions: ApiVersions,
     request: &Q,
 ) -> krafka::Result<A> {
     let metadata = kafka_metadata(kafka);
     let find = FindCoordinatorRequest::for_transaction(id);
-    let mut found: krafka::Result<FindCoordinatorResponse> = Err(KrafkaError::broker(
+    let mut coordinator: krafka::Result<FindCoordinatorResponse> = Err(KrafkaError::broker(
         ErrorCode::CoordinatorNotAvailable,
-        "no broker is known",
+        "the cluster metadata lists no broker",
     ));
     for broker in metadata.brokers() {
-        found = send(kafka, broker.id(), broker.address(), FIND, &find).await;
-        if found.is_ok() {
+        coordinator = send(kafka, broker.id(), broker.address(), FIND_COORDINATOR, &find).await;
+        if coordinator.is_ok() {
             break;
         }
     }
-    if found.is_err() {
+    if coordinator.is_err() {
         // The brokers may have other addresses now. The caller retries either way.
         let _ = metadata.force_refresh(Some(&[])).await;
     }
-    let found = found?;
-    check_code(found.error_code)?;
-    let address = match found.host.contains(':') && !found.host.starts_with('[') {
-        true => format!("[{}]:{}", found.host, found.port),
-        false => format!("{}:{}", found.host, found.port),
+    let coordinator = coordinator?;
+    check_code(coordinator.error_code)?;
+    let address = match coordinator.host.contains(':') && !coordinator.host.starts_with('[') {
+        true => format!("[{}]:{}", coordinator.host, coordinator.port),
+        false => format!("{}:{}", coordinator.host, coordinator.port),
     };
-    send(kafka, found.node_id, &address, call, request).await
+    send(kafka, coordinator.node_id, &address, versions, request).await
 }
 
 async fn send<Q: VersionedEncode, A: VersionedDecode>(
     kafka: &Kafka,
     broker: i32,
     address: &str,
-    call: ApiVersions,
+    versions: ApiVersions,
     request: &Q,
 ) -> krafka::Result<A> {
     let connection = kafka_pool(kafka).get_connection_by_id(broker, address).await?;
     let version = connection
-        .negotiate_api_version(call.api, call.newest, call.oldest)
+        .negotiate_api_version(versions.api, versions.newest, versions.oldest)
         .ok_or_else(|| {
             KrafkaError::illegal_state(format!(
                 "broker {address} supports no compatible version of {:?}",
-                call.api
+                versions.api
             ))
         })?;
     let mut response = connection
-        .send_request(call.api, version, |buffer| request.encode_versioned(version, buffer))
+        .send_request(versions.api, version, |buffer| {
+            request.encode_versioned(version, buffer)
+        })
         .await?;
     A::decode_versioned(version, &mut response)
 }

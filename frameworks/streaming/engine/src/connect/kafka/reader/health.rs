@@ -72,29 +72,29 @@ impl Reader {
     /// The library has a total timeout, not an idle timeout. Without this, a large response could never pass a slow
     /// link.
     pub(super) async fn adapt_timeout(&mut self, fetch_time: Duration) {
-        let present = self.connection.request_timeout;
+        let current = self.connection.request_timeout;
         if fetch_time >= REQUEST_TIMEOUT / 2 {
             self.slow_fetch_at = Instant::now();
         }
-        let wanted = match () {
-            () if fetch_time >= present => (present * 2).min(REQUEST_TIMEOUT_MAX),
+        let new_timeout = match () {
+            () if fetch_time >= current => (current * 2).min(REQUEST_TIMEOUT_MAX),
             () if self.slow_fetch_at.elapsed() >= RESET_AFTER => REQUEST_TIMEOUT,
-            () => present,
+            () => current,
         };
-        if wanted == present {
+        if new_timeout == current {
             return;
         }
         self.slow_fetch_at = Instant::now();
-        let Ok(connection) = Connection::open(&self.settings, wanted).await else {
+        let Ok(connection) = Connection::open(&self.settings, new_timeout).await else {
             return;
         };
-        tracing::info!(timeout = ?wanted, "changed the Kafka request timeout");
+        tracing::info!(timeout = ?new_timeout, "changed the Kafka request timeout");
         std::mem::replace(&mut self.connection, connection).close().await;
         self.assigned.clear();
         let state = &mut *self.shared.state();
         for (split, queue) in &mut state.queues {
             queue.paused = false;
-            if queue.position.is_some() && !state.open_requests.iter().any(|opening| opening.split == *split) {
+            if queue.position.is_some() && !state.open_requests.iter().any(|request| request.split == *split) {
                 state.open_requests.push(OpenRequest {
                     split: split.clone(),
                     end: queue.position.and_then(|position| position.end),

@@ -33,9 +33,9 @@ use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
 /// The brokers' fetch wait time. It also bounds the delay of requests from the worker.
-const WAIT: Duration = Duration::from_millis(50);
+const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// The fetch wait time while a queue is full, and may soon have space.
-const WAIT_FULL: Duration = Duration::from_millis(5);
+const FETCH_WAIT_WHEN_FULL: Duration = Duration::from_millis(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const GROUP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for starting a source.
@@ -76,7 +76,7 @@ pub(super) struct Settings {
     pub(super) topics: Topics,
     pub(super) start: Start,
     /// True for a bounded source: each partition ends at its end offset from when it was opened.
-    pub(super) ends: bool,
+    pub(super) bounded: bool,
     pub(super) committed_only: bool,
     pub(super) discovery_interval: Duration,
     pub(super) buffer_bytes: usize,
@@ -85,7 +85,7 @@ pub(super) struct Settings {
     /// The consumer group to which offsets are committed.
     pub(super) group: Option<String>,
     /// True if record timestamps are used.
-    pub(super) has_times: bool,
+    pub(super) uses_timestamps: bool,
 }
 
 /// The worker's handle to the consumer thread. Dropping it stops the thread.
@@ -110,18 +110,18 @@ impl ReaderHandle {
             waker,
             brokers: settings.cluster.brokers().to_owned(),
         });
-        let feed = ReaderHandle {
+        let handle = ReaderHandle {
             shared: Arc::clone(&shared),
         };
-        let (tell, begun) = mpsc::channel();
+        let (started_sender, started) = mpsc::channel();
         let read = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match runtime {
                 Ok(runtime) => {
-                    runtime.block_on(read(settings, shared, &tell));
+                    runtime.block_on(read(settings, shared, &started_sender));
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(tell.send(Err(ConnectError::lost(
+                Err(error) => drop(started_sender.send(Err(ConnectError::lost(
                     "failed to start the Kafka consumer runtime",
                     error,
                 )))),
@@ -130,11 +130,12 @@ impl ReaderHandle {
         thread::Builder::new()
             .name("kafka-reader".to_owned())
             .spawn(read)
-            .map_err(|error| ConnectError::again("failed to start the Kafka consumer thread", error))?;
-        let begun = begun.recv_timeout(START_TIMEOUT);
-        let silent = |error| ConnectError::again(format!("Kafka at {} is not responding", feed.shared.brokers), error);
-        begun.map_err(silent)??;
-        Ok(feed)
+            .map_err(|error| ConnectError::rewound("failed to start the Kafka consumer thread", error))?;
+        let started = started.recv_timeout(START_TIMEOUT);
+        let not_responding =
+            |error| ConnectError::rewound(format!("Kafka at {} is not responding", handle.shared.brokers), error);
+        started.map_err(not_responding)??;
+        Ok(handle)
     }
 
     /// All partitions discovered so far.
@@ -145,8 +146,8 @@ impl ReaderHandle {
     /// Requests a final partition discovery. Returns true once it has completed.
     pub(super) fn is_final_discovery_done(&self) -> bool {
         let state = &mut *self.shared.state();
-        if state.final_discovery == FinalDiscovery::Later {
-            state.final_discovery = FinalDiscovery::Wanted;
+        if state.final_discovery == FinalDiscovery::NotRequested {
+            state.final_discovery = FinalDiscovery::Requested;
             self.shared.notify.notify_one();
         }
         state.final_discovery == FinalDiscovery::Done
@@ -175,12 +176,12 @@ pub(super) fn parse_split(split: &str) -> Option<(&str, i32)> {
     Some((topic, partition.parse().ok()?))
 }
 
-async fn read(settings: Settings, shared: Arc<Shared>, begun: &mpsc::Sender<Result<(), ConnectError>>) {
+async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<Result<(), ConnectError>>) {
     let mut reader = match Reader::connect(settings, shared).await {
         Ok(reader) => reader,
-        Err(error) => return drop(begun.send(Err(error))),
+        Err(error) => return drop(started.send(Err(error))),
     };
-    if begun.send(Ok(())).is_err() {
+    if started.send(Ok(())).is_err() {
         return;
     }
     while !reader.shared.state().closed {
@@ -214,8 +215,8 @@ impl Connection {
             .max_buffered_records(0)
             .fetch_max_bytes(fetch_bytes as i32)
             .max_partition_fetch_bytes(partition_bytes as i32)
-            .fetch_max_wait(WAIT)
-            .idle_poll_backoff(WAIT_FULL)
+            .fetch_max_wait(FETCH_WAIT)
+            .idle_poll_backoff(FETCH_WAIT_WHEN_FULL)
             .lag_staleness_threshold(PROBE_INTERVAL / 4)
             .metrics_push(false);
         let consumer = consumer.build().await;
@@ -232,9 +233,9 @@ impl Connection {
     }
 
     /// Returns true if `position` belongs to the topic that currently has this name.
-    fn fetches(&self, topic: &str, position: &Position) -> bool {
+    fn is_current_topic(&self, topic: &str, position: &Position) -> bool {
         let id = kafka_metadata(&self.client).topic_id_for_name(topic);
-        id.is_none_or(|id| position.is_of(&id))
+        id.is_none_or(|id| position.belongs_to(&id))
     }
 }
 
@@ -243,10 +244,10 @@ struct Reader {
     shared: Arc<Shared>,
     connection: Connection,
     /// The topic id of each split, from the last discovery.
-    known: BTreeMap<String, TopicId>,
+    topic_ids: BTreeMap<String, TopicId>,
     assigned: BTreeMap<String, Vec<i32>>,
     /// The last known append time of each split.
-    appended: BTreeMap<String, LastAppendTime>,
+    append_times: BTreeMap<String, LastAppendTime>,
     /// Partitions that failed to open with a permanent error. They are retried after each discovery.
     failed_opens: Vec<OpenRequest>,
     discover_at: Instant,
@@ -260,9 +261,9 @@ impl Reader {
     async fn connect(settings: Settings, shared: Arc<Shared>) -> Result<Reader, ConnectError> {
         let mut reader = Reader {
             connection: Connection::open(&settings, REQUEST_TIMEOUT).await?,
-            known: BTreeMap::new(),
+            topic_ids: BTreeMap::new(),
             assigned: BTreeMap::new(),
-            appended: BTreeMap::new(),
+            append_times: BTreeMap::new(),
             failed_opens: Vec::new(),
             discover_at: Instant::now() + settings.discovery_interval,
             commit_group_at: Instant::now(),
@@ -282,15 +283,15 @@ impl Reader {
     }
 
     async fn poll(&mut self) {
-        let is_last = self.shared.state().final_discovery == FinalDiscovery::Wanted;
-        if is_last || Instant::now() >= self.discover_at {
-            let looked = self.discover().await;
+        let is_final = self.shared.state().final_discovery == FinalDiscovery::Requested;
+        if is_final || Instant::now() >= self.discover_at {
+            let discovered = self.discover().await;
             self.discover_at = Instant::now() + self.settings.discovery_interval;
             let state = &mut *self.shared.state();
-            if is_last && looked.is_ok() {
+            if is_final && discovered.is_ok() {
                 state.final_discovery = FinalDiscovery::Done;
             }
-            state.trouble = looked.err().map(|error| FetchError::Again(with_causes(&error)));
+            state.fetch_error = discovered.err().map(|error| FetchError::Retriable(with_causes(&error)));
         }
         let open_requests = std::mem::take(&mut self.shared.state().open_requests);
         if !open_requests.is_empty() {
@@ -298,15 +299,19 @@ impl Reader {
         }
         self.drain().await;
         self.commit_group().await;
-        let (any, full) = self.pause().await;
-        if !any {
-            let _ = tokio::time::timeout(WAIT, self.shared.notify.notified()).await;
+        let (any_active, any_full) = self.update_paused().await;
+        if !any_active {
+            let _ = tokio::time::timeout(FETCH_WAIT, self.shared.notify.notified()).await;
             return;
         }
-        let began = Instant::now();
-        let polled = self.connection.consumer.poll(if full { WAIT_FULL } else { WAIT }).await;
-        let fetch_time = began.elapsed();
-        let recreated = self.recreated().await;
+        let fetch_start = Instant::now();
+        let polled = self
+            .connection
+            .consumer
+            .poll(if any_full { FETCH_WAIT_WHEN_FULL } else { FETCH_WAIT })
+            .await;
+        let fetch_time = fetch_start.elapsed();
+        let recreated = self.find_recreated().await;
         let is_current =
             |topic: &str, partition| recreated.is_empty() || !recreated.contains(&format!("{topic}/{partition}"));
         match polled {
@@ -319,7 +324,8 @@ impl Reader {
                 self.handle_out_of_range(partitions).await;
             }
             Err(error) => {
-                self.shared.state().trouble = Some(FetchError::Again(format!("failed to fetch from Kafka: {error}")));
+                self.shared.state().fetch_error =
+                    Some(FetchError::Retriable(format!("failed to fetch from Kafka: {error}")));
                 self.shared.waker.wake();
                 tokio::time::sleep(BACKOFF).await;
             }
@@ -329,11 +335,11 @@ impl Reader {
     }
 
     /// Returns the splits whose topic was recreated, which invalidates their offsets.
-    async fn recreated(&mut self) -> BTreeSet<String> {
+    async fn find_recreated(&mut self) -> BTreeSet<String> {
         let (mut splits, mut topics) = (BTreeSet::new(), BTreeSet::new());
         for (split, queue) in &self.shared.state().queues {
             if let (Some((topic, _)), Some(position)) = (parse_split(split), &queue.position)
-                && !self.connection.fetches(topic, position)
+                && !self.connection.is_current_topic(topic, position)
             {
                 splits.insert(split.clone());
                 topics.extend((!queue.paused).then(|| topic.to_owned()));
@@ -380,39 +386,39 @@ impl Reader {
                 }
             }
         }
-        self.known = known;
-        self.compare();
+        self.topic_ids = known;
+        self.check_topics();
         Ok(missing)
     }
 
     /// Checks each open partition against the last discovery, for deleted and recreated topics.
-    fn compare(&mut self) {
+    fn check_topics(&mut self) {
         let state = &mut *self.shared.state();
-        state.splits.extend(self.known.keys().cloned());
+        state.splits.extend(self.topic_ids.keys().cloned());
         state.open_requests.append(&mut self.failed_opens);
         for (split, queue) in &mut state.queues {
             let Some(position) = &mut queue.position else { continue };
-            queue.gone = match self.known.get(split) {
-                Some(id) if position.is_of(id) => None,
+            queue.topic_error = match self.topic_ids.get(split) {
+                Some(id) if position.belongs_to(id) => None,
                 Some(_) if self.settings.skip_lost => {
                     queue.position = None;
-                    state.open_requests.push(from_beginning(split, None, RECREATED));
+                    state.open_requests.push(restart_from_earliest(split, None, RECREATED));
                     None
                 }
-                Some(_) => Some(FetchError::Lost(recreated(split))),
+                Some(_) => Some(FetchError::Permanent(recreated_message(split))),
                 None if self.settings.skip_lost => {
-                    position.end = self.settings.ends.then_some(position.next);
+                    position.end = self.settings.bounded.then_some(position.next);
                     None
                 }
-                None => Some(FetchError::Lost(gone(split))),
+                None => Some(FetchError::Permanent(deleted_message(split))),
             };
         }
         self.shared.waker.wake();
     }
 
     async fn open(&mut self, open_requests: Vec<OpenRequest>) {
-        let mut asked: BTreeMap<i64, Vec<(&str, i32)>> = BTreeMap::new();
-        let mut ask = |time: i64, split| asked.entry(time).or_default().extend(parse_split(split));
+        let mut lookups: BTreeMap<i64, Vec<(&str, i32)>> = BTreeMap::new();
+        let mut add_lookup = |time: i64, split| lookups.entry(time).or_default().extend(parse_split(split));
         for OpenRequest {
             split,
             position,
@@ -422,35 +428,35 @@ impl Reader {
         {
             match (position, start) {
                 (Some(_), _) => {}
-                (None, Start::Earliest) => ask(EARLIEST, split),
-                (None, Start::Latest) => ask(LATEST, split),
+                (None, Start::Earliest) => add_lookup(EARLIEST, split),
+                (None, Start::Latest) => add_lookup(LATEST, split),
                 (None, Start::At(time)) => {
-                    ask(*time, split);
-                    ask(LATEST, split);
+                    add_lookup(*time, split);
+                    add_lookup(LATEST, split);
                 }
             }
-            if self.settings.ends && end.or(position.and_then(|position| position.end)).is_none() {
-                ask(LATEST, split);
+            if self.settings.bounded && end.or(position.and_then(|position| position.end)).is_none() {
+                add_lookup(LATEST, split);
             }
         }
         let mut offsets = BTreeMap::new();
-        for (time, partitions) in asked {
+        for (time, partitions) in lookups {
             for ((topic, partition), offset) in self.connection.consumer.offsets_for_times(&partitions, time).await {
                 offsets.insert((time, format!("{topic}/{partition}")), offset);
             }
         }
         let mut unreachable = BTreeSet::new();
-        for opening in open_requests {
-            let placed = self.place(&opening, &offsets);
-            let begun = match placed {
-                Ok(position) => self.begin(&opening.split, position).await,
-                Err(trouble) => Err(trouble),
+        for request in open_requests {
+            let resolved = self.resolve_position(&request, &offsets);
+            let started = match resolved {
+                Ok(position) => self.start_fetching(&request.split, position).await,
+                Err(fetch_error) => Err(fetch_error),
             };
-            if let Err(trouble) = begun {
-                if let (FetchError::Again(_), Some((topic, _))) = (&trouble, parse_split(&opening.split)) {
+            if let Err(fetch_error) = started {
+                if let (FetchError::Retriable(_), Some((topic, _))) = (&fetch_error, parse_split(&request.split)) {
                     unreachable.insert(topic.to_owned());
                 }
-                self.defer_open(opening, trouble);
+                self.defer_open(request, fetch_error);
             }
         }
         if !unreachable.is_empty() {
@@ -480,58 +486,63 @@ impl Reader {
     }
 
     /// Resolves the start and end offsets of a partition.
-    fn place(
+    fn resolve_position(
         &self,
-        opening: &OpenRequest,
+        request: &OpenRequest,
         offsets: &BTreeMap<(i64, String), krafka::Result<i64>>,
     ) -> Result<Position, FetchError> {
-        let split = &opening.split;
+        let split = &request.split;
         let offset = |time: i64| match offsets.get(&(time, split.clone())) {
             Some(Ok(offset)) => Ok(*offset),
-            Some(Err(error)) => Err(FetchError::Again(format!(
+            Some(Err(error)) => Err(FetchError::Retriable(format!(
                 "failed to look up the offsets of partition {split}: {error}"
             ))),
-            None => Err(FetchError::Again(format!(
+            None => Err(FetchError::Retriable(format!(
                 "failed to look up the offsets of partition {split}"
             ))),
         };
-        let topic = *self.known.get(split).ok_or_else(|| FetchError::Lost(gone(split)))?;
-        let position = opening.position;
-        let next = match (position, opening.start) {
-            (Some(position), _) if position.is_of(&topic) => position.next,
-            (Some(_), _) => return Err(FetchError::Lost(recreated(split))),
+        let topic = *self
+            .topic_ids
+            .get(split)
+            .ok_or_else(|| FetchError::Permanent(deleted_message(split)))?;
+        let position = request.position;
+        let next = match (position, request.start) {
+            (Some(position), _) if position.belongs_to(&topic) => position.next,
+            (Some(_), _) => return Err(FetchError::Permanent(recreated_message(split))),
             (None, Start::Earliest) => offset(EARLIEST)?,
             (None, Start::Latest) => offset(LATEST)?,
             (None, Start::At(time)) => match offset(time)? {
-                none if none < 0 => offset(LATEST)?,
+                missing if missing < 0 => offset(LATEST)?,
                 next => next,
             },
         };
         let stored = position
             .and_then(|position| position.end)
-            .filter(|_| self.settings.ends);
-        let end = match opening.end.or(stored) {
-            None if self.settings.ends => Some(offset(LATEST)?),
+            .filter(|_| self.settings.bounded);
+        let end = match request.end.or(stored) {
+            None if self.settings.bounded => Some(offset(LATEST)?),
             end => end,
         };
         Ok(Position { next, end, topic })
     }
 
-    async fn begin(&mut self, split: &str, position: Position) -> Result<(), FetchError> {
-        let (topic, partition) = parse_split(split).ok_or_else(|| FetchError::Lost(gone(split)))?;
+    async fn start_fetching(&mut self, split: &str, position: Position) -> Result<(), FetchError> {
+        let (topic, partition) = parse_split(split).ok_or_else(|| FetchError::Permanent(deleted_message(split)))?;
         if !position.is_at_end() {
             let assigned = self.assigned.entry(topic.to_owned()).or_default();
             if !assigned.contains(&partition) {
                 assigned.push(partition);
             }
-            let begun = match self.connection.consumer.assign(topic, assigned.clone()).await {
+            let started = match self.connection.consumer.assign(topic, assigned.clone()).await {
                 Ok(()) => self.connection.consumer.seek(topic, partition, position.next).await,
                 Err(error) => Err(error),
             };
-            begun.map_err(|error| FetchError::Again(format!("failed to start reading partition {split}: {error}")))?;
+            started.map_err(|error| {
+                FetchError::Retriable(format!("failed to start reading partition {split}: {error}"))
+            })?;
         }
         if let Some(queue) = self.shared.state().queues.get_mut(split) {
-            queue.trouble = None;
+            queue.fetch_error = None;
             queue.position = Some(position);
             queue.responded_at = Some(Instant::now());
         }
@@ -539,51 +550,56 @@ impl Reader {
     }
 
     /// Handles a partition that failed to open: retries it later, or skips it.
-    fn defer_open(&mut self, opening: OpenRequest, trouble: FetchError) {
+    fn defer_open(&mut self, request: OpenRequest, fetch_error: FetchError) {
         let state = &mut *self.shared.state();
-        let Some(queue) = state.queues.get_mut(&opening.split) else {
+        let Some(queue) = state.queues.get_mut(&request.split) else {
             return;
         };
-        let known = self.known.contains_key(&opening.split);
-        match trouble {
-            FetchError::Again(_) => {
-                queue.trouble = Some(trouble);
-                state.open_requests.push(opening);
+        let known = self.topic_ids.contains_key(&request.split);
+        match fetch_error {
+            FetchError::Retriable(_) => {
+                queue.fetch_error = Some(fetch_error);
+                state.open_requests.push(request);
             }
-            FetchError::Lost(_) if self.settings.skip_lost && known => {
+            FetchError::Permanent(_) if self.settings.skip_lost && known => {
                 state
                     .open_requests
-                    .push(from_beginning(&opening.split, None, RECREATED));
+                    .push(restart_from_earliest(&request.split, None, RECREATED));
             }
-            FetchError::Lost(_) if self.settings.skip_lost && self.settings.ends => {
-                let next = opening.position.map_or(0, |position| position.next);
+            FetchError::Permanent(_) if self.settings.skip_lost && self.settings.bounded => {
+                let next = request.position.map_or(0, |position| position.next);
                 queue.position = Some(Position {
                     next,
                     end: Some(next),
                     topic: [0; 16],
                 });
             }
-            FetchError::Lost(_) => {
-                queue.trouble = (!self.settings.skip_lost).then_some(trouble);
-                self.failed_opens.push(opening);
+            FetchError::Permanent(_) => {
+                queue.fetch_error = (!self.settings.skip_lost).then_some(fetch_error);
+                self.failed_opens.push(request);
             }
         }
     }
 
     /// Pauses the partitions that are full, failing or at their end, and resumes the others. Returns whether any is or
     /// soon will be fetched, and whether any is full.
-    async fn pause(&mut self) -> (bool, bool) {
+    async fn update_paused(&mut self) -> (bool, bool) {
         let mut changes = Vec::new();
-        let (mut any, mut full) = (false, false);
+        let (mut any_active, mut any_full) = (false, false);
         {
             let state = &mut *self.shared.state();
-            let room = (self.settings.buffer_bytes / state.queues.len().max(1)).max(1);
+            let queue_capacity = (self.settings.buffer_bytes / state.queues.len().max(1)).max(1);
             for (split, queue) in &mut state.queues {
                 let Some(position) = queue.position else { continue };
-                let is_full = queue.bytes >= if queue.paused { room / 2 } else { room };
-                let idle = queue.gone.is_some() || queue.trouble.is_some() || position.is_at_end();
-                full |= is_full;
-                any |= !idle;
+                let is_full = queue.bytes
+                    >= if queue.paused {
+                        queue_capacity / 2
+                    } else {
+                        queue_capacity
+                    };
+                let idle = queue.topic_error.is_some() || queue.fetch_error.is_some() || position.is_at_end();
+                any_full |= is_full;
+                any_active |= !idle;
                 if queue.paused != (is_full || idle) {
                     queue.paused = !queue.paused;
                     queue.responded_at = Some(Instant::now());
@@ -607,7 +623,7 @@ impl Reader {
                 false => self.connection.consumer.resume(topic, &[partition]).await,
             }
         }
-        (any, full)
+        (any_active, any_full)
     }
 
     async fn deliver(&mut self, records: Vec<ConsumerRecord>, recreated: &BTreeSet<String>) {
@@ -620,15 +636,15 @@ impl Reader {
                 _ => chunks.push(vec![record]),
             }
         }
-        let trouble = match self.settings.has_times {
-            true => self.set_times(&mut chunks).await,
+        let fetch_error = match self.settings.uses_timestamps {
+            true => self.set_append_times(&mut chunks).await,
             false => None,
         };
         // The position also moves past transaction markers and compacted records.
         let partitions = self.connection.consumer.lag().await;
         let state = &mut *self.shared.state();
-        state.trouble = trouble;
-        let mut some = !chunks.is_empty();
+        state.fetch_error = fetch_error;
+        let mut has_progress = !chunks.is_empty();
         for mut chunk in chunks {
             let split = format!("{}/{}", chunk[0].topic, chunk[0].partition);
             let Some(queue) = state.queues.get_mut(&split) else {
@@ -653,47 +669,49 @@ impl Reader {
             };
             if let (Some(position), Some(next)) = (&mut queue.position, known.position) {
                 let has_moved = std::mem::replace(&mut position.next, next) != next;
-                some |= has_moved;
+                has_progress |= has_moved;
                 if let Some(lag) = known.lag.filter(|_| has_moved || !known.stale) {
                     queue.record_end(next, lag);
                 }
             }
         }
-        if some {
+        if has_progress {
             self.shared.waker.wake();
         }
     }
 
     /// Sets the append times of records in `LogAppendTime` topics. Chunks for which that fails are fetched again.
-    async fn set_times(&mut self, chunks: &mut Vec<Vec<ConsumerRecord>>) -> Option<FetchError> {
-        let mut trouble = None;
+    async fn set_append_times(&mut self, chunks: &mut Vec<Vec<ConsumerRecord>>) -> Option<FetchError> {
+        let mut fetch_error = None;
         for mut chunk in std::mem::take(chunks) {
-            let Err(error) = self.set_times_of(&mut chunk).await else {
+            let Err(error) = self.set_chunk_append_times(&mut chunk).await else {
                 chunks.push(chunk);
                 continue;
             };
             let (topic, partition) = (&*chunk[0].topic, chunk[0].partition);
-            let again = self.connection.consumer.seek(topic, partition, chunk[0].offset).await;
-            trouble = Some(FetchError::Again(format!(
+            let rewound = self.connection.consumer.seek(topic, partition, chunk[0].offset).await;
+            fetch_error = Some(FetchError::Retriable(format!(
                 "failed to look up the append times of records in {topic}/{partition}: {}",
-                again.err().unwrap_or(error)
+                rewound.err().unwrap_or(error)
             )));
             tokio::time::sleep(BACKOFF).await;
         }
-        trouble
+        fetch_error
     }
 
-    async fn set_times_of(&mut self, chunk: &mut [ConsumerRecord]) -> krafka::Result<()> {
+    async fn set_chunk_append_times(&mut self, chunk: &mut [ConsumerRecord]) -> krafka::Result<()> {
         let is_appended = |record: &&mut ConsumerRecord| record.timestamp_type == TimestampType::LogAppendTime;
         let mut records: Vec<&mut ConsumerRecord> = chunk.iter_mut().filter(is_appended).collect();
         let Some(first) = records.first() else { return Ok(()) };
         let partition = TopicPartition::new(&*first.topic, first.partition);
         let split = format!("{}/{}", partition.topic, partition.partition);
-        let stamps: Vec<(i64, i64)> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
-        let mut known = self.appended.remove(&split);
-        let times =
-            lookup_append_times(&mut known, &stamps, async |moment| self.find(&partition, moment).await).await?;
-        self.appended.extend(known.map(|known| (split, known)));
+        let offset_times: Vec<(i64, i64)> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
+        let mut known = self.append_times.remove(&split);
+        let times = lookup_append_times(&mut known, &offset_times, async |timestamp| {
+            self.find_by_time(&partition, timestamp).await
+        })
+        .await?;
+        self.append_times.extend(known.map(|known| (split, known)));
         for (record, time) in records.iter_mut().zip(times) {
             record.timestamp = time;
         }
@@ -701,20 +719,20 @@ impl Reader {
     }
 
     /// The offset and timestamp of a partition's first record at or after a time.
-    async fn find(&self, partition: &TopicPartition, moment: i64) -> krafka::Result<Option<(i64, i64)>> {
+    async fn find_by_time(&self, partition: &TopicPartition, timestamp: i64) -> krafka::Result<Option<(i64, i64)>> {
         // Check first that there is one, because `list_offsets` would otherwise keep retrying.
         let split = [(&*partition.topic, partition.partition)];
         let offset = self
             .connection
             .consumer
-            .offsets_for_times(&split, moment)
+            .offsets_for_times(&split, timestamp)
             .await
             .into_values()
             .next();
         if offset.transpose()?.is_none_or(|offset| offset < 0) {
             return Ok(None);
         }
-        let wanted = [(partition.clone(), OffsetSpec::Timestamp(moment))];
+        let wanted = [(partition.clone(), OffsetSpec::Timestamp(timestamp))];
         let found = self
             .connection
             .admin
@@ -726,11 +744,11 @@ impl Reader {
 
     /// Handles partitions whose next offset is out of the brokers' range.
     async fn handle_out_of_range(&mut self, partitions: Vec<(String, i32)>) {
-        let asked: Vec<_> = partitions
+        let lookups: Vec<_> = partitions
             .iter()
             .map(|(topic, partition)| (&**topic, *partition))
             .collect();
-        for ((topic, partition), first) in self.connection.consumer.offsets_for_times(&asked, EARLIEST).await {
+        for ((topic, partition), first) in self.connection.consumer.offsets_for_times(&lookups, EARLIEST).await {
             let split = format!("{topic}/{partition}");
             let state = &mut *self.shared.state();
             // Without a response, the next fetch fails the same way, and this is retried.
@@ -740,16 +758,16 @@ impl Reader {
             let Some(Position { next, end, .. }) = queue.position else {
                 continue;
             };
-            let why = match first - next {
+            let reason = match first - next {
                 removed @ 1.. => format!("Kafka has deleted {removed} unread offsets"),
                 _ => "the partition was truncated".to_owned(),
             };
             if self.settings.skip_lost {
                 queue.position = None;
-                state.open_requests.push(from_beginning(&split, end, &why));
+                state.open_requests.push(restart_from_earliest(&split, end, &reason));
             } else {
-                queue.trouble = Some(FetchError::Lost(format!(
-                    "offset {next} of partition {split} is no longer available: {why}; with lost = 'skip' the \
+                queue.fetch_error = Some(FetchError::Permanent(format!(
+                    "offset {next} of partition {split} is no longer available: {reason}; with lost = 'skip' the \
                      job continues at offset {first}"
                 )));
             }
@@ -799,8 +817,8 @@ const LATEST: i64 = -1;
 const RECREATED: &str = "the topic was recreated";
 
 /// Restarts a partition at its earliest offset, because the stored one is no longer available.
-fn from_beginning(split: &str, end: Option<i64>, why: &str) -> OpenRequest {
-    tracing::warn!(split, why, "reading a partition from its earliest offset");
+fn restart_from_earliest(split: &str, end: Option<i64>, reason: &str) -> OpenRequest {
+    tracing::warn!(split, why = reason, "reading a partition from its earliest offset");
     OpenRequest {
         split: split.to_owned(),
         position: None,
@@ -809,11 +827,11 @@ fn from_beginning(split: &str, end: Option<i64>, why: &str) -> OpenRequest {
     }
 }
 
-fn gone(split: &str) -> String {
+fn deleted_message(split: &str) -> String {
     format!("partition {split} no longer exists")
 }
 
-fn recreated(split: &str) -> String {
+fn recreated_message(split: &str) -> String {
     format!(
         "the topic of partition {split} was deleted and recreated, so its stored offsets are invalid; with \
          lost = 'skip' the job reads it from the beginning"

@@ -16,26 +16,26 @@ use crate::connect::{ConnectError, Waker};
 /// How long a broker's report that a partition has no more records stays valid.
 const END_VALID_FOR: Duration = Duration::from_secs(3);
 /// How long a partition may be silent before that is reported: after an error, and without one.
-const FAILING_MAX: Duration = Duration::from_secs(3);
+const SILENCE_AFTER_ERROR_MAX: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The approximate overhead of a record, excluding its key and value.
-const RECORD_BYTES: usize = 160;
+const RECORD_OVERHEAD_BYTES: usize = 160;
 
 /// An error that stops a partition: retriable, or needing intervention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FetchError {
-    Again(String),
-    Lost(String),
+    Retriable(String),
+    Permanent(String),
 }
 
 impl FetchError {
     fn error(&self) -> ConnectError {
         match self {
-            FetchError::Again(what) => ConnectError::Again {
-                what: what.clone(),
+            FetchError::Retriable(message) => ConnectError::Again {
+                what: message.clone(),
                 source: None,
             },
-            FetchError::Lost(what) => ConnectError::gone(what),
+            FetchError::Permanent(message) => ConnectError::gone(message),
         }
     }
 }
@@ -60,8 +60,8 @@ pub(super) struct Queue {
     /// When the brokers last reported no more records.
     pub(super) at_end: Option<Instant>,
     /// Set if the partition was deleted or recreated.
-    pub(super) gone: Option<FetchError>,
-    pub(super) trouble: Option<FetchError>,
+    pub(super) topic_error: Option<FetchError>,
+    pub(super) fetch_error: Option<FetchError>,
     pub(super) paused: bool,
     /// When a fetch or a probe last succeeded, or fetching began.
     pub(super) responded_at: Option<Instant>,
@@ -81,17 +81,17 @@ impl Queue {
         !self.paused && self.responded_at.is_some_and(|at| at.elapsed() >= limit)
     }
 
-    fn silence(&self, split: &str, brokers: &str) -> Option<FetchError> {
-        let (limit, why) = match &self.error {
-            Some(error) => (FAILING_MAX, &**error),
+    fn silence_error(&self, split: &str, brokers: &str) -> Option<FetchError> {
+        let (limit, reason) = match &self.error {
+            Some(error) => (SILENCE_AFTER_ERROR_MAX, &**error),
             None => (
                 SILENCE_MAX,
                 "no records are arriving; check the network, and that the user has the READ permission on the \
                  topic",
             ),
         };
-        let text = || format!("failed to read partition {split} from Kafka at {brokers}: {why}");
-        self.is_silent(limit).then(|| FetchError::Again(text()))
+        let text = || format!("failed to read partition {split} from Kafka at {brokers}: {reason}");
+        self.is_silent(limit).then(|| FetchError::Retriable(text()))
     }
 }
 
@@ -100,7 +100,7 @@ impl Queue {
 pub(in crate::connect::kafka) enum Next {
     Records(Chunk),
     /// The queue is empty. Carries the current position, once it is known.
-    Nothing(Option<Position>),
+    Empty(Option<Position>),
 }
 
 /// A request to open a partition.
@@ -123,7 +123,7 @@ pub(super) struct State {
     /// The offsets to commit to the consumer group, by split.
     pub(super) committed: BTreeMap<String, i64>,
     /// An error that affects all partitions.
-    pub(super) trouble: Option<FetchError>,
+    pub(super) fetch_error: Option<FetchError>,
     pub(super) final_discovery: FinalDiscovery,
     pub(super) closed: bool,
 }
@@ -132,8 +132,8 @@ pub(super) struct State {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FinalDiscovery {
     #[default]
-    Later,
-    Wanted,
+    NotRequested,
+    Requested,
     Done,
 }
 
@@ -164,22 +164,24 @@ impl QueueHandle {
     pub(in crate::connect::kafka) fn next(&self) -> Result<Next, ConnectError> {
         let state = &mut *self.shared.state();
         let Some(queue) = state.queues.get_mut(&self.split) else {
-            return Ok(Next::Nothing(None));
+            return Ok(Next::Empty(None));
         };
         if let Some(chunk) = queue.chunks.pop_front() {
             queue.bytes -= bytes(&chunk.records);
             return Ok(Next::Records(chunk));
         }
-        let silence = queue.silence(&self.split, &self.shared.brokers);
-        let trouble = queue
-            .gone
+        let silence_error = queue.silence_error(&self.split, &self.shared.brokers);
+        let fetch_error = queue
+            .topic_error
             .as_ref()
-            .or(queue.trouble.as_ref())
-            .or(silence.as_ref())
-            .or(state.trouble.as_ref());
-        match trouble {
-            Some(trouble) if !queue.position.is_some_and(|position| position.is_at_end()) => Err(trouble.error()),
-            _ => Ok(Next::Nothing(queue.position)),
+            .or(queue.fetch_error.as_ref())
+            .or(silence_error.as_ref())
+            .or(state.fetch_error.as_ref());
+        match fetch_error {
+            Some(fetch_error) if !queue.position.is_some_and(|position| position.is_at_end()) => {
+                Err(fetch_error.error())
+            }
+            _ => Ok(Next::Empty(queue.position)),
         }
     }
 
@@ -210,6 +212,6 @@ impl QueueHandle {
 
 pub(super) fn bytes(records: &[ConsumerRecord]) -> usize {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let record = |record: &ConsumerRecord| length(&record.key) + length(&record.value) + RECORD_BYTES;
+    let record = |record: &ConsumerRecord| length(&record.key) + length(&record.value) + RECORD_OVERHEAD_BYTES;
     records.iter().map(record).sum()
 }
