@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, Event, call};
 use proffer_proto::v1::{FrameworkId, FrameworkInfo, Offer, OperationStatus, TaskState, TaskStatus, task_status};
+use proffer_units::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::backoff::Backoff;
 use crate::calls::{CallError, Calls, build};
 use crate::connection::{Connector, Disconnected, Events, REMOVED, SubscribeRejected, is_heartbeat};
 use crate::forwarded_requests::Requests;
@@ -129,10 +129,10 @@ impl<S: Scheduler> Driver<S> {
             endings: (Stopper::new(stopper), endings),
             reconciler: Reconciler::new(
                 Instant::now(),
-                Backoff::new(shortest, longest),
+                Backoff::doubling(shortest, longest),
                 options.reconcile_interval,
             ),
-            gate: OfferGate::new(options.reconcile_patience, Backoff::new(shortest, longest)),
+            gate: OfferGate::new(options.reconcile_patience, Backoff::doubling(shortest, longest)),
             identity: options
                 .id_kept_as
                 .as_ref()

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use proffer_proto::v1::FrameworkId;
+use proffer_units::backoff::Backoff;
 
-use crate::backoff::Backoff;
 use crate::masters::Masters;
 use crate::state::{State, StateError};
 
@@ -48,7 +48,7 @@ impl FrameworkIdStore {
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, StateError> {
-        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+        let mut backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
         loop {
             match attempt().await {
                 Err(StateError::Unavailable(reason) | StateError::Unknown(reason) | StateError::Refused(reason)) => {

@@ -91,7 +91,6 @@
 
 #![warn(missing_docs)]
 
-mod backoff;
 mod batched_calls;
 mod caller;
 mod calls;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{Offer, OfferId, TaskId, TaskStatus, task_status};
+use proffer_units::backoff::Backoff;
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
 use crate::calls::build;
 
 /// The prefix of the probe's task id.
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn offers_wait_until_nothing_is_told_between_two_answers_or_for_the_patience() {
         let start = Instant::now();
-        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
+        let backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(4));
         let mut gate = OfferGate::new(Duration::from_secs(10), backoff);
         let offer = |id: &str| testing::offer(id, "a1", 1.0, 64.0, 1..=2);
         assert_eq!(gate.pass(start, vec![offer("o0")]).map(|offers| offers.len()), Some(1));

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use proffer_proto::v1::TaskStatus;
 use proffer_proto::v1::scheduler::Call;
+use proffer_units::backoff::Backoff;
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
 use crate::calls::build;
 use crate::tasks::TaskTable;
 
@@ -112,7 +112,7 @@ mod tests {
         for task in ["a", "b"] {
             tasks.insert(KnownTask::new(TaskId { value: task.into() }, None));
         }
-        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
+        let backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(4));
         let start = Instant::now();
         let mut reconciler = Reconciler::new(start, backoff, Duration::from_secs(900));
         reconciler.subscribed(start, &tasks, false);

@@ -245,7 +245,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
             root,
             path,
             resolve,
-        } => volumes::clone_mount_tree(&mut state.volumes, slot, root, path, resolve),
+        } => volumes::hold(&mut state.volumes, slot, root, path, resolve),
         Step::AttachBeneath {
             slot,
             root,

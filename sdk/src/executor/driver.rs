@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use proffer_proto::v1::executor::{Call, Event, call};
+use proffer_units::backoff::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -14,7 +15,6 @@ use super::Executor;
 use super::connection::{Calls, Events, Failure, subscribe};
 use super::context::Context;
 use super::options::Options;
-use crate::backoff::Backoff;
 use crate::scheduler::Sender;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ impl<E: Executor> Driver<E> {
     /// stops.
     async fn subscribe(&mut self, was_registered: &mut bool) -> Result<Option<(Events, Calls)>, RunError> {
         let lost_at = Instant::now() + self.options.recovery_timeout;
-        let mut backoff = Backoff::new(BACKOFF_MIN, self.options.subscription_backoff_max);
+        let mut backoff = Backoff::doubling(BACKOFF_MIN, self.options.subscription_backoff_max);
         let mut why = String::from("no connection");
         loop {
             let said = self.context.outbound.subscribe();

@@ -15,10 +15,10 @@ pub fn append_causes(text: impl Into<String>, error: &dyn Error) -> String {
     let mut text = text.into();
     let mut source = error.source();
     while let Some(cause) = source {
-        let more = cause.to_string();
-        if !text.ends_with(&more) {
+        let message = cause.to_string();
+        if !text.ends_with(&message) {
             text.push_str(": ");
-            text.push_str(&more);
+            text.push_str(&message);
         }
         source = cause.source();
     }

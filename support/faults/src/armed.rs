@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 
 use crate::Failpoint;
 
-static ARMED: OnceLock<Armed> = OnceLock::new();
+static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
 #[derive(Debug, Default)]
-struct Armed {
-    from_start: Vec<Fault>,
+struct Registry {
+    static_faults: Vec<Fault>,
     file: Option<PathBuf>,
     /// The file's last content, and the faults parsed from it.
     from_file: Mutex<(String, Vec<Fault>)>,
@@ -35,9 +35,9 @@ struct Fault {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
-    End,
+    Kill,
     Error(i32),
-    Wait(Duration),
+    Sleep(Duration),
 }
 
 /// Arms the failpoints in `text` now, and those in `file` whenever that file exists. Can be called only once.
@@ -45,22 +45,22 @@ enum Action {
 /// # Errors
 /// The text is invalid, or failpoints are already armed.
 pub fn arm(text: &str, file: Option<PathBuf>) -> Result<(), String> {
-    let armed = Armed {
-        from_start: parse_all(text)?,
+    let armed = Registry {
+        static_faults: parse_all(text)?,
         file,
-        ..Armed::default()
+        ..Registry::default()
     };
-    ARMED
-        .set(armed)
+    REGISTRY
+        .set(registry)
         .map_err(|_| "failpoints can be armed only once".to_owned())
 }
 
 pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
-    let Some(armed) = ARMED.get() else { return Ok(()) };
-    let action = due(&armed.from_start, failpoint).or_else(|| armed.due_by_file(failpoint));
+    let Some(registry) = REGISTRY.get() else { return Ok(()) };
+    let action = triggered_action(&registry.static_faults, failpoint).or_else(|| registry.triggered_by_file(failpoint));
     match action {
         None => Ok(()),
-        Some(Action::End) => {
+        Some(Action::Kill) => {
             log(&format!("the process ends at {}", failpoint.0));
             let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
             // This thread receives the signal before the call returns.
@@ -72,7 +72,7 @@ pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
             log(&format!("error {number} at {}", failpoint.0));
             Err(io::Error::from_raw_os_error(number))
         }
-        Some(Action::Wait(time)) => {
+        Some(Action::Sleep(time)) => {
             std::thread::sleep(time);
             Ok(())
         }
@@ -80,34 +80,34 @@ pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
 }
 
 /// Writes a line to standard error, where tests look for it.
-fn log(what: &str) {
+fn log(message: &str) {
     use std::io::Write as _;
-    let _ = writeln!(io::stderr(), "fault: {what}");
+    let _ = writeln!(io::stderr(), "fault: {message}");
 }
 
-fn due(faults: &[Fault], failpoint: Failpoint) -> Option<Action> {
-    let mut here = faults.iter().filter(|fault| fault.failpoint == failpoint.0);
-    here.find(|fault| fault.is_hit()).map(|fault| fault.action)
+fn triggered_action(faults: &[Fault], failpoint: Failpoint) -> Option<Action> {
+    let mut matching = faults.iter().filter(|fault| fault.failpoint == failpoint.0);
+    matching.find(|fault| fault.record_hit()).map(|fault| fault.action)
 }
 
-impl Armed {
-    fn due_by_file(&self, failpoint: Failpoint) -> Option<Action> {
+impl Registry {
+    fn triggered_by_file(&self, failpoint: Failpoint) -> Option<Action> {
         let text = std::fs::read_to_string(self.file.as_ref()?).ok()?;
-        let mut said = self.from_file.lock();
-        if said.0 != text {
+        let mut cached = self.from_file.lock();
+        if cached.0 != text {
             let faults = parse_all(text.trim()).unwrap_or_else(|problem| {
                 log(&problem);
                 Vec::new()
             });
-            *said = (text, faults);
+            *cached = (text, faults);
         }
-        due(&said.1, failpoint)
+        triggered_action(&cached.1, failpoint)
     }
 }
 
 impl Fault {
     /// Counts a hit, and returns true if the action fires.
-    fn is_hit(&self) -> bool {
+    fn record_hit(&self) -> bool {
         let hit = self.hits.fetch_add(1, Ordering::Relaxed) + 1;
         self.at_hit.is_none_or(|at| at == hit)
     }
@@ -118,15 +118,18 @@ fn parse_all(text: &str) -> Result<Vec<Fault>, String> {
 }
 
 fn parse(text: &str) -> Result<Fault, String> {
-    let wrong = || {
+    let invalid = || {
         format!(
             "invalid fault `{text}`: expected `name=action[@hit]`, where the action is `end`, `error(28)` or \
              `wait(50)`"
         )
     };
-    let (failpoint, rest) = text.split_once('=').ok_or_else(wrong)?;
+    let (failpoint, rest) = text.split_once('=').ok_or_else(invalid)?;
     let (action, hit) = match rest.split_once('@') {
-        Some((action, hit)) => (action, Some(hit.parse().ok().filter(|hit| *hit > 0).ok_or_else(wrong)?)),
+        Some((action, hit)) => (
+            action,
+            Some(hit.parse().ok().filter(|hit| *hit > 0).ok_or_else(invalid)?),
+        ),
         None => (rest, None),
     };
     let number = |name: &str| -> Option<u32> {
@@ -134,13 +137,13 @@ fn parse(text: &str) -> Result<Fault, String> {
         inner.parse().ok()
     };
     let action = if action == "end" {
-        Action::End
+        Action::Kill
     } else if let Some(error) = number("error").and_then(|error| i32::try_from(error).ok()) {
         Action::Error(error)
     } else if let Some(millis) = number("wait") {
-        Action::Wait(Duration::from_millis(millis.into()))
+        Action::Sleep(Duration::from_millis(millis.into()))
     } else {
-        return Err(wrong());
+        return Err(invalid());
     };
     Ok(Fault {
         failpoint: failpoint.to_owned(),
@@ -157,10 +160,10 @@ mod tests {
     #[test]
     fn faults_are_read_and_wrong_ones_refused() {
         for (text, action, at_hit) in [
-            ("a=end", Action::End, None),
-            ("a=end@3", Action::End, Some(3)),
+            ("a=end", Action::Kill, None),
+            ("a=end@3", Action::Kill, Some(3)),
             ("a=error(28)@1", Action::Error(28), Some(1)),
-            ("a=wait(50)", Action::Wait(Duration::from_millis(50)), None),
+            ("a=wait(50)", Action::Sleep(Duration::from_millis(50)), None),
         ] {
             let fault = parse(text).unwrap();
             assert_eq!(

@@ -10,9 +10,9 @@ use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
 /// Replaces a file atomically, without fsync. After a power loss it may be the old file, or empty; see
 /// [`write_durably`].
 pub fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let unfinished = unfinished(path);
-    create(&unfinished, PUBLIC_FILE)?.write_all(content.as_ref())?;
-    fs::rename(&unfinished, path)
+    let temporary = temporary_path(path);
+    create(&temporary, PUBLIC_FILE)?.write_all(content.as_ref())?;
+    fs::rename(&temporary, path)
 }
 
 /// Replaces a file atomically. When this returns, the new content survives a power loss.
@@ -26,11 +26,11 @@ pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
 }
 
 fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let unfinished = unfinished(path);
-    let mut file = create(&unfinished, mode)?;
+    let temporary = temporary_path(path);
+    let mut file = create(&temporary, mode)?;
     file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(&unfinished, path)?;
+    fs::rename(&temporary, path)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
@@ -45,7 +45,7 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
-fn unfinished(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".unfinished");
     path.with_file_name(name)

@@ -39,9 +39,9 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 /// # Errors
 /// The file is missing, or belongs to another user.
 pub fn set(path: &Path, mode: u32) -> io::Result<()> {
-    let found = fs::metadata(path)?;
-    let wanted = mode | if found.is_dir() { found.mode() & SETGID } else { 0 };
-    match found.mode() & 0o7777 == wanted {
+    let current = fs::metadata(path)?;
+    let wanted = mode | if current.is_dir() { current.mode() & SETGID } else { 0 };
+    match current.mode() & 0o7777 == wanted {
         true => Ok(()),
         false => fs::set_permissions(path, Permissions::from_mode(wanted)),
     }
@@ -90,15 +90,15 @@ pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
 
 /// Follows a link only at the top, where an operator may have moved the entry to another disk, and only if the link's owner could
 /// change the target.
-fn make_private(path: &Path, is_top: bool) -> io::Result<()> {
-    let own = path.symlink_metadata()?;
-    if own.is_symlink() {
-        let target = path.metadata().ok().filter(|target| is_top && target.is_dir());
-        if !target.is_some_and(|target| [0, target.uid()].contains(&own.uid())) {
+fn make_private(path: &Path, is_top_level: bool) -> io::Result<()> {
+    let link_metadata = path.symlink_metadata()?;
+    if link_metadata.is_symlink() {
+        let target = path.metadata().ok().filter(|target| is_top_level && target.is_dir());
+        if !target.is_some_and(|target| [0, target.uid()].contains(&link_metadata.uid())) {
             return Ok(());
         }
-    } else if !own.is_dir() {
-        return set(path, own.mode() & PRIVATE_FILE);
+    } else if !link_metadata.is_dir() {
+        return set(path, link_metadata.mode() & PRIVATE_FILE);
     }
     set(path, PRIVATE_DIRECTORY)?;
     fs::read_dir(path)?.try_for_each(|entry| make_private(&entry?.path(), false))
@@ -123,8 +123,8 @@ mod tests {
         set(&top.join("state"), 0o777).unwrap();
 
         protect_state(&top.join("state"), &["log", "lock"]).unwrap();
-        let own = ["state/log", "state/log/1", "state/lock.unfinished"];
-        assert_eq!(own.map(mode), [0o700, 0o600, 0o600]);
+        let link_metadata = ["state/log", "state/log/1", "state/lock.unfinished"];
+        assert_eq!(link_metadata.map(mode), [0o700, 0o600, 0o600]);
         assert_eq!(["state", "state/other", "outside"].map(mode), [0o755, 0o666, 0o666]);
 
         fs::remove_file(top.join("state/other")).unwrap();

@@ -32,11 +32,11 @@ where
     B::Error: Into<BoxError>,
 {
     let read = Limited::new(body, bytes_max).collect().await;
-    let read = read.map_err(|error| refusal(&*error, bytes_max))?;
+    let read = read.map_err(|error| rejection_for(&*error, bytes_max))?;
     Ok(read.to_bytes())
 }
 
-fn refusal(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
+fn rejection_for(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
     if error.is::<LengthLimitError>() {
         let text = format!("request body is larger than {bytes_max} bytes; split the call");
         return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);

@@ -41,12 +41,12 @@ where
     S: Duplex + 'static,
 {
     let dial: Dial = Box::new(move |address| {
-        let opening = dial(address);
-        Box::pin(async move { Ok(Box::new(opening.await?) as Box<dyn Duplex>) })
+        let connecting = dial(address);
+        Box::pin(async move { Ok(Box::new(connecting.await?) as Box<dyn Duplex>) })
     });
-    open_dialled(endpoint, dial)
+    open_with_dialer(endpoint, dial)
 }
 
-fn open_dialled(endpoint: Endpoint, dial: Dial) -> BoxFuture<'static, Result<Channel, Error>> {
+fn open_with_dialer(endpoint: Endpoint, dial: Dial) -> BoxFuture<'static, Result<Channel, Error>> {
     Box::pin(async move { endpoint.connect_with_connector(tower::service_fn(dial)).await })
 }

@@ -293,11 +293,11 @@ impl Stream {
     /// The connection was lost, or the body is too large.
     pub async fn rest(&mut self, bytes_max: usize) -> Result<Bytes, ClientError> {
         let mut body = BytesMut::new();
-        while let Some(piece) = self.next().await? {
-            if body.len() + piece.len() > bytes_max {
+        while let Some(chunk) = self.next().await? {
+            if body.len() + chunk.len() > bytes_max {
                 return Err(ClientError::TooLong(bytes_max));
             }
-            body.extend_from_slice(&piece);
+            body.extend_from_slice(&chunk);
         }
         Ok(body.freeze())
     }

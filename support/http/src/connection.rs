@@ -65,9 +65,9 @@ where
         stream,
         activity: Arc::clone(&activity),
     };
-    let of_requests = Arc::clone(&activity);
+    let request_activity = Arc::clone(&activity);
     let service = service_fn(move |request: Request<Incoming>| {
-        let in_flight = InFlight::begin(&of_requests, request.version());
+        let in_flight = InFlight::begin(&request_activity, request.version());
         let is_post = request.method() == Method::POST;
         let response = handler(body::with_timeout(request));
         async move { Ok::<_, Infallible>(in_flight.respond(is_post, response.await)) }
@@ -126,27 +126,27 @@ impl Activity {
         let (mut idle, mut head) = (Duration::ZERO, Duration::ZERO);
         loop {
             let tick = if self.is_http2.load(Relaxed) { HTTP2_TICK } else { TICK };
-            let awaited_head = self.awaits_head();
+            let was_awaiting_head = self.awaits_head();
             tokio::time::sleep(tick).await;
             if self.has_progressed.swap(false, Relaxed) || self.in_flight.load(Relaxed) > 0 {
                 (idle, head) = (Duration::ZERO, Duration::ZERO);
                 continue;
             }
             idle += tick;
-            if awaited_head {
+            if was_awaiting_head {
                 head += tick;
             }
-            let usual = match self.is_api_client.load(Relaxed) {
+            let default_timeout = match self.is_api_client.load(Relaxed) {
                 true => API_IDLE_TIMEOUT,
                 false => IDLE_TIMEOUT,
             };
-            if head >= HEAD_TIMEOUT || idle >= idle_timeout.unwrap_or(usual) {
+            if head >= HEAD_TIMEOUT || idle >= idle_timeout.unwrap_or(default_timeout) {
                 return;
             }
         }
     }
 
-    fn wrote(&self, written: &Poll<io::Result<usize>>) {
+    fn record_write(&self, written: &Poll<io::Result<usize>>) {
         if matches!(written, Poll::Ready(Ok(PROGRESS_BYTES_MIN..))) && self.has_had_request.load(Relaxed) {
             self.has_progressed.store(true, Relaxed);
         }
@@ -238,7 +238,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.activity.wrote(&written);
+        self.activity.record_write(&written);
         written
     }
 
@@ -248,7 +248,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.activity.wrote(&written);
+        self.activity.record_write(&written);
         written
     }
 

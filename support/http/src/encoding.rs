@@ -29,13 +29,13 @@ impl Encoding {
     /// 400 without `Content-Type`, 415 for any other media type.
     pub fn of_body(headers: &HeaderMap) -> Result<Self, Refusal> {
         const ACCEPTED: &str = "send `Content-Type: application/json` or `Content-Type: application/x-protobuf`";
-        let Some(sent) = headers.get(header::CONTENT_TYPE) else {
+        let Some(header_value) = headers.get(header::CONTENT_TYPE) else {
             let text = format!("the request has no `Content-Type`; {ACCEPTED}");
             return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
         };
-        sent.to_str().ok().and_then(Self::named).ok_or_else(|| {
-            let sent = String::from_utf8_lossy(sent.as_bytes()).into_owned();
-            let text = format!("unsupported content type {sent:?}; {ACCEPTED}");
+        header_value.to_str().ok().and_then(Self::named).ok_or_else(|| {
+            let header_value = String::from_utf8_lossy(header_value.as_bytes()).into_owned();
+            let text = format!("unsupported content type {header_value:?}; {ACCEPTED}");
             Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
         })
     }
@@ -45,11 +45,11 @@ impl Encoding {
     /// # Errors
     /// 406 if the client accepts neither.
     pub fn of_answer(headers: &HeaderMap) -> Result<Self, Refusal> {
-        let mut sent = headers.get_all(header::ACCEPT).iter().peekable();
-        if sent.peek().is_none() {
+        let mut header_value = headers.get_all(header::ACCEPT).iter().peekable();
+        if header_value.peek().is_none() {
             return Ok(Self::Json);
         }
-        let ranges: Vec<MediaRange> = sent
+        let ranges: Vec<MediaRange> = header_value
             .filter_map(|value| value.to_str().ok())
             .flat_map(|value| value.split(','))
             .filter_map(MediaRange::read)
@@ -95,7 +95,7 @@ impl Encoding {
 /// One entry of an `Accept` header.
 struct MediaRange {
     name: String,
-    is_refused: bool,
+    is_excluded: bool,
 }
 
 impl MediaRange {
@@ -103,16 +103,16 @@ impl MediaRange {
         let mut parts = text.split(';').map(str::trim);
         let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();
         let quality = parts.find_map(|part| part.strip_prefix("q=").or_else(|| part.strip_prefix("Q=")));
-        let is_refused = quality.is_some_and(|quality| quality.trim().parse() == Ok(0.0));
-        Some(Self { name, is_refused })
+        let is_excluded = quality.is_some_and(|quality| quality.trim().parse() == Ok(0.0));
+        Some(Self { name, is_excluded })
     }
 
     /// The most specific entry wins.
     fn accept(ranges: &[Self], media_type: &str) -> bool {
-        let found = [media_type, "application/*", "*/*"]
+        let best_match = [media_type, "application/*", "*/*"]
             .into_iter()
             .find_map(|name| ranges.iter().find(|range| range.name == name));
-        found.is_some_and(|range| !range.is_refused)
+        best_match.is_some_and(|range| !range.is_excluded)
     }
 }
 

@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, Request, StatusCode, Version, header};
 use crate::Refusal;
 
 /// The path prefix under which forms of the web UI are accepted.
-const FORMS: &str = "/ui/do/";
+const FORM_PATH_PREFIX: &str = "/ui/do/";
 /// The header that names the master which forwarded a request. That master has already checked the browser's headers.
 pub const FORWARDED_BY: &str = "proffer-forwarded-by";
 
@@ -29,7 +29,7 @@ impl Hosts {
     /// Creates the list from names, each with an optional port.
     pub fn new<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> Self {
         let names = names.into_iter().map(|name| {
-            let (host, port) = split(name.as_ref());
+            let (host, port) = split_authority(name.as_ref());
             (host.trim_end_matches('.').to_ascii_lowercase(), port)
         });
         Self(Arc::new(names.filter(|(host, _)| !host.is_empty()).collect()))
@@ -42,15 +42,15 @@ impl Hosts {
         !host.contains('.')
             || address.parse::<IpAddr>().is_ok()
             || host.ends_with(".localhost")
-            || self.0.iter().any(|(known, _)| *known == host)
+            || self.0.iter().any(|(allowed, _)| *allowed == host)
     }
 
-    /// Returns true if an origin with this authority is on the list. `plain_port` is the default port of its scheme.
-    fn is_allowed_origin(&self, authority: &str, plain_port: u16) -> bool {
-        let (host, port) = split(authority);
-        let (host, port) = (host.to_ascii_lowercase(), port.unwrap_or(plain_port));
-        let mut known = self.0.iter();
-        known.any(|(name, named)| *name == host && named.unwrap_or(plain_port) == port)
+    /// Returns true if an origin with this authority is on the list. `default_port` is the default port of its scheme.
+    fn is_allowed_origin(&self, authority: &str, default_port: u16) -> bool {
+        let (host, port) = split_authority(authority);
+        let (host, port) = (host.to_ascii_lowercase(), port.unwrap_or(default_port));
+        let mut allowed = self.0.iter();
+        allowed.any(|(name, allowed_port)| *name == host && allowed_port.unwrap_or(default_port) == port)
     }
 }
 
@@ -70,11 +70,11 @@ pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
 /// the already checked origin must be present.
 fn is_own_form<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
-    let has = |name: &str, value: &[u8]| headers.get(name).is_some_and(|known| known.as_bytes() == value);
-    request.uri().path().starts_with(FORMS)
-        && has("content-type", b"application/x-www-form-urlencoded")
+    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|allowed| allowed.as_bytes() == value);
+    request.uri().path().starts_with(FORM_PATH_PREFIX)
+        && has_header("content-type", b"application/x-www-form-urlencoded")
         // A cross-site page cannot make a browser add a custom header.
-        && (has("sec-fetch-site", b"same-origin") || headers.contains_key(header::ORIGIN) || headers.contains_key(FORWARDED_BY))
+        && (has_header("sec-fetch-site", b"same-origin") || headers.contains_key(header::ORIGIN) || headers.contains_key(FORWARDED_BY))
 }
 
 /// Rejects cross-site requests and unknown host names.
@@ -97,7 +97,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
             )),
         };
     }
-    if let Some((host, _)) = host.map(split)
+    if let Some((host, _)) = host.map(split_authority)
         && !hosts.is_allowed(host)
         && !is_probe(request)
     {
@@ -130,28 +130,28 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 /// Returns true for a top-level navigation, such as a followed link. The linking site cannot read the response.
 fn is_followed_link<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
-    let has = |name: &str, value: &[u8]| headers.get(name).is_some_and(|known| known.as_bytes() == value);
+    let has_header = |name: &str, value: &[u8]| headers.get(name).is_some_and(|allowed| allowed.as_bytes() == value);
     *request.method() == Method::GET
-        && has("sec-fetch-mode", b"navigate")
-        && has("sec-fetch-dest", b"document")
+        && has_header("sec-fetch-mode", b"navigate")
+        && has_header("sec-fetch-dest", b"document")
         && !headers.contains_key(header::ORIGIN)
 }
 
 fn deny_cross_site(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Result<(), Refusal> {
-    let refused = |what: String| {
-        let text = format!("cross-site request denied: {what}");
+    let deny = |reason: String| {
+        let text = format!("cross-site request denied: {reason}");
         Err(Refusal::new(StatusCode::FORBIDDEN, text))
     };
     if headers
         .get("sec-fetch-site")
         .is_some_and(|site| site.as_bytes().eq_ignore_ascii_case(b"cross-site"))
     {
-        return refused("`Sec-Fetch-Site` is cross-site".to_owned());
+        return deny("`Sec-Fetch-Site` is cross-site".to_owned());
     }
     for origin in headers.get_all(header::ORIGIN) {
         let origin = String::from_utf8_lossy(origin.as_bytes());
         if !is_same_origin(&origin, host, hosts) {
-            return refused(format!("`Origin` is {origin:?}"));
+            return deny(format!("`Origin` is {origin:?}"));
         }
     }
     Ok(())
@@ -162,16 +162,16 @@ fn is_same_origin(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
     let Some((scheme, origin)) = origin.split_once("://") else {
         return false;
     };
-    let plain_port = match scheme {
+    let default_port = match scheme {
         "http" => 80,
         "https" => 443,
         _ => return false,
     };
-    let full = |authority: &str| {
-        let (host, port) = split(authority);
-        (host.to_ascii_lowercase(), port.unwrap_or(plain_port))
+    let normalize = |authority: &str| {
+        let (host, port) = split_authority(authority);
+        (host.to_ascii_lowercase(), port.unwrap_or(default_port))
     };
-    host.is_some_and(|host| full(host) == full(origin)) || hosts.is_allowed_origin(origin, plain_port)
+    host.is_some_and(|host| normalize(host) == normalize(origin)) || hosts.is_allowed_origin(origin, default_port)
 }
 
 /// Returns true for a health probe. Load balancers send these with any host name, and the responses reveal nothing
@@ -181,8 +181,8 @@ fn is_probe<B>(request: &Request<B>) -> bool {
 }
 
 fn check_body(headers: &HeaderMap) -> Result<(), Refusal> {
-    let streamed = headers.get(header::CONTENT_TYPE);
-    if streamed.is_some_and(|kind| kind.as_bytes() == b"application/recordio") {
+    let content_type = headers.get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|kind| kind.as_bytes() == b"application/recordio") {
         return Ok(());
     }
     crate::Encoding::of_body(headers).map(drop)
@@ -195,7 +195,7 @@ fn authority<B>(request: &Request<B>) -> Option<&str> {
 }
 
 /// Splits `host[:port]`. An IPv6 address needs brackets if a port follows.
-fn split(authority: &str) -> (&str, Option<u16>) {
+fn split_authority(authority: &str) -> (&str, Option<u16>) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port.parse().ok()),
         _ => (authority, None),
@@ -339,8 +339,8 @@ mod tests {
         let json = ("content-type", "application/json");
         let own = [("host", "127.0.0.1:5050"), json, ("origin", "http://127.0.0.1:5050")];
         assert_eq!(check("POST", "/api/v1", &own), 200);
-        let plain_port = [("host", "localhost"), json, ("origin", "http://localhost:80")];
-        assert_eq!(check("POST", "/api/v1", &plain_port), 200);
+        let default_port = [("host", "localhost"), json, ("origin", "http://localhost:80")];
+        assert_eq!(check("POST", "/api/v1", &default_port), 200);
         let behind_a_proxy = |origin| {
             check(
                 "POST",

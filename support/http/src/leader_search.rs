@@ -8,6 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_units::backoff::Backoff;
+
 /// Short, so that a dead machine does not delay the search.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
@@ -98,7 +100,7 @@ pub struct LeaderSearch {
     timeouts: u32,
     /// See [`SearchPolicy::polls_per_master`].
     polls: u32,
-    backoff: Duration,
+    backoff: Backoff,
     /// Returns a number in [0, 1).
     random: fn() -> f64,
 }
@@ -119,7 +121,7 @@ impl LeaderSearch {
             unreachable_rounds: 0,
             timeouts: 0,
             polls: 0,
-            backoff: policy.backoff_min,
+            backoff: Backoff::new(policy.backoff_min, policy.backoff_max, policy.backoff_factor, 0),
             random: || f64::from(u32::from_le_bytes(proffer_identity::random())) / 2_f64.powi(32),
         }
     }
@@ -230,12 +232,7 @@ impl LeaderSearch {
             false => self.unreachable_rounds.saturating_add(1),
         };
         self.tried.clear();
-        let delay = self.backoff.mul_f64(0.5 + (self.random)() / 2.0);
-        self.backoff = self
-            .backoff
-            .mul_f64(self.policy.backoff_factor)
-            .min(self.policy.backoff_max);
-        delay
+        self.backoff.next_delay_with((self.random)())
     }
 
     /// Returns the redirect if this round may follow it. Otherwise it is kept for the next round.

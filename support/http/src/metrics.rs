@@ -54,9 +54,9 @@ impl Page {
     }
 
     /// Writes a histogram of durations.
-    pub fn histogram(&mut self, name: &str, help: &str, times: &Histogram) {
+    pub fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
         let metric = self.begin(name, "histogram", help);
-        times.write(metric);
+        histogram.write(metric);
     }
 
     /// Returns the page's text.
@@ -93,11 +93,11 @@ impl Metric<'_> {
 
     /// Writes a sample with labels.
     pub fn by<const N: usize>(&mut self, labels: [(&str, &str); N], value: impl Number) -> &mut Self {
-        self.part("", &labels, value);
+        self.write_sample("", &labels, value);
         self
     }
 
-    fn part(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Number) {
+    fn write_sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Number) {
         let text = &mut self.page.0;
         text.push_str(self.name);
         text.push_str(suffix);
@@ -154,11 +154,11 @@ mod tests {
         page.counter("seen_total", "What was seen")
             .by([("kind", "a \"b\"\\"), ("of", "c")], 2u64)
             .by([("kind", "d"), ("of", "")], 0.5);
-        let times = Histogram::new(&[0.001, 0.1]);
+        let histogram = Histogram::new(&[0.001, 0.1]);
         for millis in [1, 2, 3, 200] {
-            times.observe(Duration::from_millis(millis));
+            histogram.observe(Duration::from_millis(millis));
         }
-        page.histogram("write_duration_seconds", "Time of a write", &times);
+        page.histogram("write_duration_seconds", "Time of a write", &histogram);
         let expected = r#"# HELP up Whether it\nworks
 # TYPE up gauge
 up 1

@@ -18,12 +18,12 @@ pub struct PendingConnections(Arc<Mutex<Registry>>);
 
 #[derive(Debug, Default)]
 struct Registry {
-    next: u64,
+    next_id: u64,
     count: usize,
     /// Each address's connections, oldest first.
-    waiting: BTreeMap<IpAddr, Queue>,
+    queues: BTreeMap<IpAddr, Queue>,
     /// Eviction order. The last entry has the most connections, and the oldest one breaks ties.
-    ranks: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
+    eviction_order: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
 
 type Queue = BTreeMap<u64, oneshot::Sender<()>>;
@@ -31,28 +31,28 @@ type Queue = BTreeMap<u64, oneshot::Sender<()>>;
 /// A connection's slot in the set. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct PendingSlot {
-    all: PendingConnections,
+    connections: PendingConnections,
     address: IpAddr,
-    number: u64,
+    id: u64,
     lost: oneshot::Receiver<()>,
 }
 
 impl PendingConnections {
     /// Adds a connection, and evicts another one if the set is full.
     pub fn enter(&self, address: IpAddr) -> PendingSlot {
-        let (keep, lost) = oneshot::channel();
+        let (sender, lost) = oneshot::channel();
         let mut registry = self.lock();
         if registry.count >= COUNT_MAX {
             registry.evict_one();
         }
-        let number = registry.next;
-        registry.next += 1;
-        registry.change(address, |queue| drop(queue.insert(number, keep)));
+        let id = registry.next_id;
+        registry.next_id += 1;
+        registry.change(address, |queue| drop(queue.insert(id, sender)));
         drop(registry);
         PendingSlot {
-            all: self.clone(),
+            connections: self.clone(),
             address,
-            number,
+            id,
             lost,
         }
     }
@@ -65,23 +65,23 @@ impl PendingConnections {
 
 impl Registry {
     fn evict_one(&mut self) {
-        if let Some(&(_, _, address)) = self.ranks.last() {
+        if let Some(&(_, _, address)) = self.eviction_order.last() {
             self.change(address, |queue| drop(queue.pop_first()));
         }
     }
 
     fn change(&mut self, address: IpAddr, change: impl FnOnce(&mut Queue)) {
-        let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next()?), address));
-        let mut queue = self.waiting.remove(&address).unwrap_or_default();
+        let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next_id()?), address));
+        let mut queue = self.queues.remove(&address).unwrap_or_default();
         if let Some(rank) = rank(&queue) {
-            self.ranks.remove(&rank);
+            self.eviction_order.remove(&rank);
         }
         self.count -= queue.len();
         change(&mut queue);
         self.count += queue.len();
         if let Some(rank) = rank(&queue) {
-            self.ranks.insert(rank);
-            self.waiting.insert(address, queue);
+            self.eviction_order.insert(rank);
+            self.queues.insert(address, queue);
         }
     }
 }
@@ -96,8 +96,8 @@ impl PendingSlot {
 
 impl Drop for PendingSlot {
     fn drop(&mut self) {
-        let leave = |queue: &mut Queue| drop(queue.remove(&self.number));
-        self.all.lock().change(self.address, leave);
+        let remove_slot = |queue: &mut Queue| drop(queue.remove(&self.id));
+        self.connections.lock().change(self.address, remove_slot);
     }
 }
 
@@ -120,18 +120,18 @@ mod tests {
         drop(others);
         drop((first, last));
         let registry = pending_connections.lock();
-        assert!(registry.count == 0 && registry.waiting.is_empty() && registry.ranks.is_empty());
+        assert!(registry.count == 0 && registry.queues.is_empty() && registry.eviction_order.is_empty());
     }
 
     #[test]
     fn where_each_has_one_the_oldest_loses() {
         let pending_connections = PendingConnections::default();
-        let address = |number: usize| IpAddr::from((number as u32).to_be_bytes());
-        let mut all: Vec<PendingSlot> = (0..COUNT_MAX + 3)
-            .map(|number| pending_connections.enter(address(number)))
+        let address = |id: usize| IpAddr::from((id as u32).to_be_bytes());
+        let mut connections: Vec<PendingSlot> = (0..COUNT_MAX + 3)
+            .map(|id| pending_connections.enter(address(id)))
             .collect();
-        let lost: Vec<usize> = (0..all.len())
-            .filter(|number| all[*number].lost().now_or_never().is_some())
+        let lost: Vec<usize> = (0..connections.len())
+            .filter(|id| connections[*id].lost().now_or_never().is_some())
             .collect();
         assert_eq!(lost, [0, 1, 2]);
     }

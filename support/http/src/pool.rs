@@ -18,6 +18,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use proffer_errors::with_causes;
@@ -31,7 +32,7 @@ use tower::{Service, ServiceExt as _};
 use crate::proxy::{Proxies, Proxy};
 use crate::{BoxFuture, Duplex};
 
-/// The timeout of each step of connecting: TCP, the proxy tunnel, and the TLS handshake.
+/// The timeout of each step of connecting: DNS, TCP, the proxy tunnel, and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The delay before the other address family is tried in parallel (RFC 8305).
 const FALLBACK_DELAY: Duration = Duration::from_millis(250);
@@ -186,7 +187,10 @@ impl Client {
                         return Err(RequestError::Transient(format!("no response within {} s", timeout.as_secs_f64())));
                     }
                 };
-                let was_reused = connection.connection_metadata().as_ref().is_some_and(Used::replace);
+                let was_reused = connection
+                    .connection_metadata()
+                    .as_ref()
+                    .is_some_and(UsedMarker::replace);
                 match result {
                     Ok(response) => {
                         proxy.map_or(Ok(()), |proxy| check_login(proxy, response.status()))?;
@@ -217,8 +221,8 @@ fn is_bad_response(error: &legacy::Error) -> bool {
 
 fn request_error(error: &legacy::Error) -> RequestError {
     let cause = std::error::Error::source(error).unwrap_or(error);
-    let of_dialer = cause.downcast_ref::<RequestError>().cloned();
-    of_dialer.unwrap_or_else(|| RequestError::Transient(format!("request failed: {}", with_causes(cause))))
+    let dial_error = cause.downcast_ref::<RequestError>().cloned();
+    dial_error.unwrap_or_else(|| RequestError::Transient(format!("request failed: {}", with_causes(cause))))
 }
 
 /// Opens the connections of the pool.
@@ -241,7 +245,7 @@ impl Dialer {
             RequestError::Transient(format!("failed to connect{through}: {error}"))
         };
         let first_hop = proxy.map_or(url, |proxy| proxy.url.clone());
-        let mut stream = connect_step(connect_tcp(first_hop)).await.map_err(failed)?;
+        let mut stream = connect_tcp(first_hop).await.map_err(failed)?;
         if !origin.is_https {
             return Ok(PooledConnection::new(Box::new(stream), proxy.is_some()));
         }
@@ -254,7 +258,7 @@ impl Dialer {
             }
         }
         let tls = self.tls.as_ref();
-        let tls = tls.ok_or_else(|| RequestError::Permanent("https is not supported".into()))?;
+        let tls = tls.ok_or_else(|| RequestError::Permanent("this client does not support https URLs".into()))?;
         Ok(PooledConnection::new(tls.handshake(&origin, stream).await?, false))
     }
 }
@@ -274,33 +278,45 @@ impl Service<Uri> for Dialer {
 }
 
 async fn connect_tcp(url: Uri) -> io::Result<TcpStream> {
-    let mut connector = HttpConnector::new();
+    let resolver = tower::service_fn(|name: Name| connect_step(GaiResolver::new().call(name)));
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
     connector.set_happy_eyeballs_timeout(Some(FALLBACK_DELAY));
     // The timeout is divided among the addresses of a family, so a dead address leaves time for the others.
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     let stream = connector.oneshot(url).await.map(TokioIo::into_inner);
-    stream.map_err(|error| io::Error::other(std::error::Error::source(&error).unwrap_or(&error).to_string()))
+    stream.map_err(|error| {
+        let cause = std::error::Error::source(&error).unwrap_or(&error);
+        match cause.downcast_ref::<io::Error>().map(io::Error::kind) {
+            Some(io::ErrorKind::TimedOut) => connect_timed_out(),
+            _ => io::Error::other(cause.to_string()),
+        }
+    })
 }
 
 async fn connect_step<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out = |_| io::Error::other(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()));
-    tokio::time::timeout(CONNECT_TIMEOUT, step).await.map_err(timed_out)?
+    tokio::time::timeout(CONNECT_TIMEOUT, step)
+        .await
+        .map_err(|_| connect_timed_out())?
+}
+
+fn connect_timed_out() -> io::Error {
+    io::Error::other(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()))
 }
 
 /// Marks a connection that has carried a request.
 #[derive(Clone, Default)]
-struct Used(Arc<AtomicBool>);
+struct UsedMarker(Arc<AtomicBool>);
 
-impl Used {
+impl UsedMarker {
     /// Sets the mark, and returns its previous value.
     fn replace(connection: &Connected) -> bool {
         let mut extras = Extensions::new();
         connection.get_extras(&mut extras);
         extras
             .get()
-            .is_some_and(|Used(used)| used.swap(true, Ordering::Relaxed))
+            .is_some_and(|UsedMarker(used)| used.swap(true, Ordering::Relaxed))
     }
 }
 
@@ -319,7 +335,7 @@ impl PooledConnection {
 
 impl Connection for PooledConnection {
     fn connected(&self) -> Connected {
-        Connected::new().proxy(self.is_proxied).extra(Used::default())
+        Connected::new().proxy(self.is_proxied).extra(UsedMarker::default())
     }
 }
 

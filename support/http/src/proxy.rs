@@ -64,15 +64,15 @@ impl std::str::FromStr for Proxy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || "expected http://[USER:PASSWORD@]HOST:PORT".to_owned();
+        let invalid = || "expected http://[USER:PASSWORD@]HOST:PORT".to_owned();
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
         let (login, server) = match rest.rsplit_once('@') {
             Some((login, server)) => (Some(login), server),
             None => (None, rest),
         };
-        let url: Uri = format!("{scheme}://{server}").parse().map_err(|_| bad())?;
+        let url: Uri = format!("{scheme}://{server}").parse().map_err(|_| invalid())?;
         let authority = url.authority().filter(|_| url.scheme_str() == Some("http"));
-        let authority = authority.ok_or_else(bad)?;
+        let authority = authority.ok_or_else(invalid)?;
         let basic = |login: &str| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
             let pair = [user, password]
@@ -82,7 +82,7 @@ impl std::str::FromStr for Proxy {
         };
         let url = format!("http://{}:{}", authority.host(), authority.port_u16().unwrap_or(3128));
         Ok(Proxy {
-            url: url.parse().map_err(|_| bad())?,
+            url: url.parse().map_err(|_| invalid())?,
             authorization: login.map(basic),
         })
     }
@@ -90,10 +90,10 @@ impl std::str::FromStr for Proxy {
 
 impl Proxy {
     /// Sends CONNECT for `host:port`, and returns the response status.
-    pub(crate) async fn open_tunnel(&self, stream: &mut TcpStream, to: &str) -> io::Result<StatusCode> {
+    pub(crate) async fn open_tunnel(&self, stream: &mut TcpStream, target: &str) -> io::Result<StatusCode> {
         let login = self.authorization.as_ref();
         let login = login.map_or_else(String::new, |login| format!("Proxy-Authorization: {login}\r\n"));
-        let request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n");
+        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -128,7 +128,7 @@ impl NoProxyRule {
     }
 
     fn matches(&self, host: &str, port: u16) -> bool {
-        let is_below = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
+        let is_subdomain = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
         let matches_host = match (&self.hosts, host.parse()) {
             (HostPattern::All, _) => true,
             (HostPattern::Network(IpAddr::V4(network), bits), Ok(IpAddr::V4(address))) => {
@@ -138,10 +138,10 @@ impl NoProxyRule {
                 (network.to_bits() ^ address.to_bits()).leading_zeros() >= u128::BITS.min(*bits)
             }
             (HostPattern::Network(..), _) => false,
-            (HostPattern::Domain(domain), _) => host == domain || is_below(domain),
-            (HostPattern::Subdomains(domain), _) => is_below(domain),
+            (HostPattern::Domain(domain), _) => host == domain || is_subdomain(domain),
+            (HostPattern::Subdomains(domain), _) => is_subdomain(domain),
         };
-        matches_host && self.port.is_none_or(|own| own == port)
+        matches_host && self.port.is_none_or(|rule_port| rule_port == port)
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
             ("NO_PROXY", "localhost, .inner.example,10.0.0.7"),
         ];
         let variable = |name: &str| {
-            let found = variables.iter().find(|(own, _)| *own == name);
+            let found = variables.iter().find(|(rule_port, _)| *rule_port == name);
             found.map(|(_, value)| (*value).to_owned())
         };
         let proxies = Proxies::of_environment(variable).unwrap();

@@ -73,8 +73,8 @@ impl Connector {
     /// The connection fails or times out, or the server is not the expected one.
     pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
         let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
-        let reaching = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
-        let stream = tokio::time::timeout(limit, reaching).await.map_err(|_| {
+        let connecting = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
+        let stream = tokio::time::timeout(limit, connecting).await.map_err(|_| {
             let text = format!("connection timed out after {} ms", limit.as_millis());
             io::Error::new(io::ErrorKind::TimedOut, text)
         })??;
@@ -83,10 +83,10 @@ impl Connector {
     }
 }
 
-/// Formats a connection error. `what` names the server, such as `the master at 10.0.0.1:5050`.
-pub fn reason(what: &str, error: &(dyn Error + 'static)) -> String {
+/// Formats a connection error. `server` names the server, such as `the master at 10.0.0.1:5050`.
+pub fn reason(server: &str, error: &(dyn Error + 'static)) -> String {
     match client::is_other_cluster(error) {
-        true => format!("{what} is {}", client::OtherCluster),
+        true => format!("{server} is {}", client::OtherCluster),
         false => with_causes(error),
     }
 }

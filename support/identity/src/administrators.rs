@@ -20,8 +20,8 @@ fn directory() -> Option<PathBuf> {
     if is_root {
         return Some(ROOT_LINK_DIRECTORY.into());
     }
-    let own = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty())?;
-    Some(Path::new(&own).join("proffer/administrators"))
+    let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty())?;
+    Some(Path::new(&runtime_dir).join("proffer/administrators"))
 }
 
 /// Links a master's token file under each of its addresses (`host:port`), and removes dangling links.
@@ -44,7 +44,7 @@ fn link_in(directory: &Path, file: &Path, addresses: &[String]) -> io::Result<()
     let target = std::path::absolute(file)?;
     for address in addresses {
         let link = directory.join(name(address));
-        if fs::read_link(&link).is_ok_and(|present| present == target) {
+        if fs::read_link(&link).is_ok_and(|current_target| current_target == target) {
             continue;
         }
         let _ = fs::remove_file(&link);
@@ -70,13 +70,13 @@ pub fn find(addresses: &[String]) -> Option<PathBuf> {
     find_in(directory().as_deref(), Path::new(PACKAGED_TOKEN_FILE), addresses)
 }
 
-fn find_in(directory: Option<&Path>, of_package: &Path, addresses: &[String]) -> Option<PathBuf> {
+fn find_in(directory: Option<&Path>, packaged_file: &Path, addresses: &[String]) -> Option<PathBuf> {
     let linked = directory.and_then(|directory| {
         let mut links = addresses.iter().map(|address| directory.join(name(address)));
         links.find(|link| link.exists())
     });
-    let found = linked.unwrap_or_else(|| of_package.to_owned());
-    fs::File::open(&found).is_ok().then_some(found)
+    let path = linked.unwrap_or_else(|| packaged_file.to_owned());
+    fs::File::open(&path).is_ok().then_some(path)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const PKCS8_PREFIX: [u8; 36] = [
     0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01, 0x04, 0x20,
 ];
 /// Apple clients reject host certificates that are valid for more than 825 days, or 398 days for public CAs.
-const HOST_DAYS: u64 = 397;
+const HOST_VALIDITY_DAYS: u64 = 397;
 
 /// The cluster's certificate authority.
 pub struct Authority {
@@ -44,7 +44,7 @@ impl Authority {
     /// Generates a new key.
     pub fn generate() -> Self {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 key generation does not fail");
-        Self::of(key).expect("a generated key has the standard PKCS#8 layout")
+        Self::from_key(key).expect("a generated key has the standard PKCS#8 layout")
     }
 
     /// Loads the CA from its PEM-encoded key.
@@ -54,16 +54,16 @@ impl Authority {
     pub fn from_pem(text: &str) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(|_| KeyError)?;
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256);
-        key.ok().and_then(Self::of).ok_or(KeyError)
+        key.ok().and_then(Self::from_key).ok_or(KeyError)
     }
 
-    fn of(key: KeyPair) -> Option<Self> {
+    fn from_key(key: KeyPair) -> Option<Self> {
         let root = *key.serialized_der().strip_prefix(&PKCS8_PREFIX)?.first_chunk::<32>()?;
         let pin = Pin::of(&key.subject_public_key_info());
         let mut params = subject(pin);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
         // Each master signs its own copy, with a different signature, so the serial numbers must differ too.
-        params.serial_number = Some(serial());
+        params.serial_number = Some(random_serial());
         let certificate = params.self_signed(&key).ok()?.into();
         Some(Self {
             issuer: Issuer::new(params, key),
@@ -111,11 +111,11 @@ impl Authority {
     pub fn certified(&self, chain: &str) -> Result<Vec<CertificateDer<'static>>, NotCertified> {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|_| NotCertified)?;
-        let own = chain
+        let ca_certificate = chain
             .first()
-            .filter(|own| pin_of(own) == Some(self.pin))
+            .filter(|ca_certificate| pin_of(ca_certificate) == Some(self.pin))
             .ok_or(NotCertified)?;
-        let anchor = webpki::anchor_from_trusted_cert(own).map_err(|_| NotCertified)?;
+        let anchor = webpki::anchor_from_trusted_cert(ca_certificate).map_err(|_| NotCertified)?;
         let issuer = webpki::anchor_from_trusted_cert(&self.certificate).map_err(|_| NotCertified)?;
         match anchor.subject == issuer.subject {
             true => Ok(chain),
@@ -146,7 +146,7 @@ impl Authority {
             Machine::Master { .. } => MASTER_NAME,
             Machine::Agent { .. } => AGENT_NAME,
         };
-        let mut params = leaf(name);
+        let mut params = leaf_params(name);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
         params.subject_alt_names = vec![
             SanType::DnsName(name.try_into().expect("the DNS name is ASCII")),
@@ -170,11 +170,11 @@ impl Authority {
     /// require a limited validity.
     pub fn issue_host_credential(&self, names: &[String], now: SystemTime) -> Credential {
         let key = MachineKey::generate();
-        let mut params = leaf(names.first().map_or(MASTER_NAME, String::as_str));
+        let mut params = leaf_params(names.first().map_or(MASTER_NAME, String::as_str));
         // Allow for clock skew.
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(Duration::from_secs(3600));
-        params.not_after = params.not_before + Duration::from_secs(HOST_DAYS * 24 * 3600);
+        params.not_after = params.not_before + Duration::from_secs(HOST_VALIDITY_DAYS * 24 * 3600);
         params.subject_alt_names = names.iter().filter_map(|name| host_name(name)).collect();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let certificate = PublicKey::new(key.public())
@@ -230,18 +230,18 @@ fn host_name(name: &str) -> Option<SanType> {
     }
 }
 
-fn leaf(name: &str) -> CertificateParams {
+fn leaf_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.serial_number = Some(serial());
+    params.serial_number = Some(random_serial());
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     params
 }
 
-fn serial() -> rcgen::SerialNumber {
+fn random_serial() -> rcgen::SerialNumber {
     let mut bytes = random::<16>();
     // Positive and of fixed length.
     bytes[0] = bytes[0] & 0x7f | 0x40;
@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     /// Written by `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256`.
-    const OF_OPENSSL: &str = include_str!("../fixtures/cluster.key");
+    const OPENSSL_KEY: &str = include_str!("../fixtures/cluster.key");
 
     #[test]
     fn the_same_key_is_the_same_cluster() {
@@ -297,12 +297,12 @@ mod tests {
 
     #[test]
     fn keys_of_other_programs_are_taken_and_other_files_are_not() {
-        let authority = Authority::from_pem(OF_OPENSSL).unwrap();
+        let authority = Authority::from_pem(OPENSSL_KEY).unwrap();
         // Derivations must never change.
         assert_eq!(authority.pin().to_string(), "ez7l6etqwcqzkqbdgx42j7vu2y");
         assert_eq!(authority.derive(Purpose::JoinTokens).mac(b"")[..4], [146, 197, 238, 36]);
-        assert_eq!(authority.to_pem(), OF_OPENSSL);
-        for wrong in ["", "text", &authority.certificate_pem(), &OF_OPENSSL[..100]] {
+        assert_eq!(authority.to_pem(), OPENSSL_KEY);
+        for wrong in ["", "text", &authority.certificate_pem(), &OPENSSL_KEY[..100]] {
             assert_eq!(Authority::from_pem(wrong).unwrap_err(), KeyError);
         }
     }
@@ -313,13 +313,13 @@ mod tests {
         let begins = "-----BEGIN CERTIFICATE REQUEST-----";
         assert!(ours.request_pem().starts_with(begins), "{}", ours.request_pem());
         let company = Authority::generate();
-        let own = PublicKey::new(ours.issuer.key().der_bytes()).unwrap();
-        let certified = subject(ours.pin()).signed_by(&own, &company.issuer).unwrap();
+        let ca_certificate = PublicKey::new(ours.issuer.key().der_bytes()).unwrap();
+        let certified = subject(ours.pin()).signed_by(&ca_certificate, &company.issuer).unwrap();
         let chain = certificate_pem(certified.der()) + &company.certificate_pem();
         assert_eq!(ours.certified(&chain).unwrap().len(), 2);
         let mut renamed = subject(ours.pin());
         renamed.distinguished_name.push(DnType::OrganizationName, "Example");
-        let renamed = renamed.signed_by(&own, &company.issuer).unwrap();
+        let renamed = renamed.signed_by(&ca_certificate, &company.issuer).unwrap();
         for wrong in ["", &company.certificate_pem(), &certificate_pem(renamed.der())] {
             assert_eq!(ours.certified(wrong), Err(NotCertified));
         }

@@ -51,7 +51,7 @@ impl Machine {
         }
     }
 
-    fn of_uri(uri: &str) -> Option<Self> {
+    fn from_uri(uri: &str) -> Option<Self> {
         if let Some(member) = uri.strip_prefix(MASTER_URI_PREFIX) {
             return member.parse().ok().map(|member| Machine::Master { member });
         }
@@ -63,7 +63,7 @@ impl Machine {
     /// Returns the machine named in a certificate, without verifying the certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
-        let mut machines = certificate.valid_uri_names().filter_map(Self::of_uri);
+        let mut machines = certificate.valid_uri_names().filter_map(Self::from_uri);
         // The cluster never issues a certificate with two machine names.
         machines.next().filter(|_| machines.next().is_none())
     }
@@ -193,7 +193,7 @@ mod tests {
             "proffer:other/7",
             "https://master/7",
         ] {
-            assert_eq!(Machine::of_uri(uri), None, "{uri}");
+            assert_eq!(Machine::from_uri(uri), None, "{uri}");
         }
     }
 }

@@ -121,7 +121,9 @@ impl ServerCertVerifier for PinnedClusterVerifier {
         let invalid = |error: webpki::Error| {
             rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
         };
-        let authority = intermediates.iter().find(|one| pin_of(one) == Some(self.pin));
+        let authority = intermediates
+            .iter()
+            .find(|certificate| pin_of(certificate) == Some(self.pin));
         let other = || rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(OtherCluster))));
         let authority = authority.ok_or_else(other)?;
         let anchor = anchor_from_trusted_cert(authority).map_err(invalid)?;

@@ -46,7 +46,7 @@ impl JoinToken {
             matches!(kind, Kind::Agent | Kind::Master),
             "join tokens are for agents and masters"
         );
-        let ends = ends.map(|ends| UNIX_EPOCH + Duration::from_secs(seconds(ends)));
+        let ends = ends.map(|ends| UNIX_EPOCH + Duration::from_secs(unix_seconds(ends)));
         Self {
             kind,
             serial: random(),
@@ -73,14 +73,14 @@ impl JoinToken {
         if token.pin != authority.pin() || !secret.is(token.secret()) {
             return Err(JoinRefusal::Unknown);
         }
-        let joined = Self::of_id(token.kind, &token.id).ok_or(JoinRefusal::Unknown)?;
+        let contents = Self::from_id(token.kind, &token.id).ok_or(JoinRefusal::Unknown)?;
         if token.kind != wanted {
             let is = token.kind;
             return Err(JoinRefusal::Kind { is, wanted });
         }
-        match joined.ends {
+        match contents.ends {
             Some(ends) if ends <= now => Err(JoinRefusal::Ended(ends)),
-            _ => Ok(joined),
+            _ => Ok(contents),
         }
     }
 
@@ -88,12 +88,12 @@ impl JoinToken {
     /// limit.
     fn id(&self) -> Vec<u8> {
         let mut id = self.serial.to_vec();
-        id.extend_from_slice(&self.ends.map_or(0, seconds).to_be_bytes()[3..]);
+        id.extend_from_slice(&self.ends.map_or(0, unix_seconds).to_be_bytes()[3..]);
         id.extend_from_slice(&self.uses.unwrap_or(0).to_be_bytes());
         id
     }
 
-    fn of_id(kind: Kind, id: &[u8]) -> Option<Self> {
+    fn from_id(kind: Kind, id: &[u8]) -> Option<Self> {
         let id: &[u8; SERIAL_BYTES + 7] = id.try_into().ok()?;
         let (serial, rest) = id.split_first_chunk()?;
         let (ends, uses) = rest.split_first_chunk::<5>()?;
@@ -113,9 +113,9 @@ fn message(kind: Kind, id: &[u8]) -> Vec<u8> {
 }
 
 /// Clamps to five bytes, which last until the year 36812.
-fn seconds(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    since.as_secs().clamp(1, (1 << 40) - 1)
+fn unix_seconds(time: SystemTime) -> u64 {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    since_epoch.as_secs().clamp(1, (1 << 40) - 1)
 }
 
 #[cfg(test)]

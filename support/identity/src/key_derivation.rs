@@ -41,7 +41,7 @@ impl Key {
         Self(provider::derive(root, purpose.label()))
     }
 
-    pub(crate) fn of_secret(secret: &[u8], label: &[u8]) -> Self {
+    pub(crate) fn from_secret(secret: &[u8], label: &[u8]) -> Self {
         Self(provider::derive(secret, label))
     }
 

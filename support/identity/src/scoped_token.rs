@@ -16,7 +16,7 @@ const CONTENT_BYTES_MAX: usize = 2048;
 /// Bounds the work spent on untrusted input.
 const LENGTH_MAX: usize = 4096;
 /// The number of string fields.
-const TEXTS: usize = 4;
+const STRING_FIELDS: usize = 4;
 
 /// The contents of a scoped token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl ScopedToken {
         Some(format!("{PREFIX}{content}_{signature}"))
     }
 
-    fn texts(&self) -> [&String; TEXTS] {
+    fn strings(&self) -> [&String; STRING_FIELDS] {
         [&self.caller, &self.agent, &self.framework, &self.executor]
     }
 
@@ -71,7 +71,7 @@ impl ScopedToken {
     fn encode(&self) -> Option<Vec<u8>> {
         let mut content = self.ends_ms.to_be_bytes().to_vec();
         content.push(self.right);
-        for text in self.texts() {
+        for text in self.strings() {
             let length = u16::try_from(text.len()).ok()?;
             content.extend_from_slice(&length.to_be_bytes());
             content.extend_from_slice(text.as_bytes());
@@ -82,14 +82,14 @@ impl ScopedToken {
     fn decode(content: &[u8]) -> Option<Self> {
         let (ends_ms, rest) = content.split_first_chunk::<8>()?;
         let (right, mut rest) = rest.split_first()?;
-        let mut texts = [const { String::new() }; TEXTS];
-        for text in &mut texts {
+        let mut strings = [const { String::new() }; STRING_FIELDS];
+        for text in &mut strings {
             let (length, after) = rest.split_first_chunk::<2>()?;
-            let (own, after) = after.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-            *text = String::from_utf8(own.to_vec()).ok()?;
+            let (bytes, after) = after.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+            *text = String::from_utf8(bytes.to_vec()).ok()?;
             rest = after;
         }
-        let [caller, agent, framework, executor] = texts;
+        let [caller, agent, framework, executor] = strings;
         rest.is_empty().then_some(Self {
             caller,
             agent,
@@ -131,11 +131,11 @@ impl ScopedTokenVerifier {
         if !provider::verify_signature(&self.authority, &[CONTEXT, &content].concat(), &signature) {
             return Err(ScopedTokenError::Unknown);
         }
-        let pass = ScopedToken::decode(&content).ok_or(ScopedTokenError::Unknown)?;
-        match pass {
-            pass if pass.agent != self.agent => Err(ScopedTokenError::OtherAgent),
-            pass if pass.ends_ms <= now_ms => Err(ScopedTokenError::Ended),
-            pass => Ok(pass),
+        let token = ScopedToken::decode(&content).ok_or(ScopedTokenError::Unknown)?;
+        match token {
+            token if token.agent != self.agent => Err(ScopedTokenError::OtherAgent),
+            token if token.ends_ms <= now_ms => Err(ScopedTokenError::Ended),
+            token => Ok(token),
         }
     }
 }

@@ -23,10 +23,10 @@ pub struct Server {
     authority: Arc<Authority>,
     /// The names that browsers and third-party clients use for this master.
     hosts: Vec<String>,
-    for_machines: Arc<ServerConfig>,
-    for_others: Mutex<Option<(SystemTime, Arc<ServerConfig>)>>,
+    machine_config: Arc<ServerConfig>,
+    host_config: Mutex<Option<(SystemTime, Arc<ServerConfig>)>>,
     /// An operator-supplied certificate for those clients.
-    own: Option<Arc<HostCertificate>>,
+    host_certificate: Option<Arc<HostCertificate>>,
     /// The chain to an external CA, if one has certified the cluster's CA.
     chain: Vec<CertificateDer<'static>>,
 }
@@ -47,13 +47,13 @@ impl Server {
         let builder =
             ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
         let builder = builder.expect("the provider supports TLS 1.3");
-        let for_machines = finish(builder.with_client_cert_verifier(machines), credential);
+        let machine_config = with_credential(builder.with_client_cert_verifier(machines), credential);
         Self {
             authority,
             hosts,
-            for_machines,
-            for_others: Mutex::default(),
-            own: None,
+            machine_config,
+            host_config: Mutex::default(),
+            host_certificate: None,
             chain: Vec::new(),
         }
     }
@@ -67,24 +67,27 @@ impl Server {
 
     /// Serves this certificate to browsers and third-party clients, instead of one from the cluster's CA.
     #[must_use]
-    pub fn with_host_certificate(mut self, own: Arc<HostCertificate>) -> Self {
-        self.own = Some(own);
+    pub fn with_host_certificate(mut self, host_certificate: Arc<HostCertificate>) -> Self {
+        self.host_certificate = Some(host_certificate);
         self
     }
 
     /// Returns the configuration for a client's requested server name.
     pub fn settings(&self, name: Option<&str>) -> Arc<ServerConfig> {
         if name == Some(MASTER_NAME) {
-            return Arc::clone(&self.for_machines);
+            return Arc::clone(&self.machine_config);
         }
-        if let Some(own) = &self.own {
-            return own.settings();
+        if let Some(host_certificate) = &self.host_certificate {
+            return host_certificate.settings();
         }
         let now = SystemTime::now();
-        let mut made = self.for_others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.host_config.lock().unwrap_or_else(PoisonError::into_inner);
         // If the clock was set back, the age is unknown, so renew.
-        let is_fresh = |at: SystemTime| now.duration_since(at).is_ok_and(|age| age < HOST_CERTIFICATE_AGE_MAX);
-        if let Some((_, settings)) = made.as_ref().filter(|(at, _)| is_fresh(*at)) {
+        let is_fresh = |issued_at: SystemTime| {
+            now.duration_since(issued_at)
+                .is_ok_and(|age| age < HOST_CERTIFICATE_AGE_MAX)
+        };
+        if let Some((_, settings)) = cached.as_ref().filter(|(issued_at, _)| is_fresh(*issued_at)) {
             return Arc::clone(settings);
         }
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -94,8 +97,8 @@ impl Server {
             credential.chain.truncate(1);
             credential.chain.extend_from_slice(&self.chain);
         }
-        let settings = finish(builder.with_no_client_auth(), credential);
-        *made = Some((now, Arc::clone(&settings)));
+        let settings = with_credential(builder.with_no_client_auth(), credential);
+        *cached = Some((now, Arc::clone(&settings)));
         settings
     }
 }
@@ -107,7 +110,7 @@ pub struct HostCertificate {
     certificate: PathBuf,
     key: PathBuf,
     /// The files' modification times, and the configuration loaded from them.
-    read: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
+    load: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
 }
 
 type ModificationTimes = [Option<SystemTime>; 2];
@@ -134,24 +137,24 @@ impl HostCertificate {
     /// # Errors
     /// Fails if a file is unreadable or invalid.
     pub fn open(certificate: PathBuf, key: PathBuf) -> Result<Self, HostCertificateError> {
-        let read = (modification_times(&certificate, &key), read(&certificate, &key)?);
+        let load = (modification_times(&certificate, &key), load(&certificate, &key)?);
         Ok(Self {
             certificate,
             key,
-            read: Mutex::new(read),
+            load: Mutex::new(load),
         })
     }
 
     /// Reloads the files if they changed. If they are invalid, as during a rewrite, keeps the old configuration.
     fn settings(&self) -> Arc<ServerConfig> {
         let now = modification_times(&self.certificate, &self.key);
-        let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.0 != now
-            && let Ok(settings) = read(&self.certificate, &self.key)
+        let mut loaded = self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.0 != now
+            && let Ok(settings) = load(&self.certificate, &self.key)
         {
-            *known = (now, settings);
+            *loaded = (now, settings);
         }
-        Arc::clone(&known.1)
+        Arc::clone(&loaded.1)
     }
 }
 
@@ -159,16 +162,16 @@ fn modification_times(certificate: &Path, key: &Path) -> ModificationTimes {
     [certificate, key].map(|path| path.metadata().and_then(|metadata| metadata.modified()).ok())
 }
 
-fn read(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, HostCertificateError> {
-    let failed = |path: &Path| {
+fn load(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, HostCertificateError> {
+    let file_error = |path: &Path| {
         let path = path.to_path_buf();
         move |source| HostCertificateError::File { path, source }
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain: Vec<CertificateDer<'static>> = chain.map_err(failed(certificate))?;
-    let key = PrivateKeyDer::from_pem_file(key).map_err(failed(key))?;
+    let chain: Vec<CertificateDer<'static>> = chain.map_err(file_error(certificate))?;
+    let key = PrivateKeyDer::from_pem_file(key).map_err(file_error(key))?;
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    Ok(ready(builder.with_no_client_auth().with_single_cert(chain, key)?))
+    Ok(finalize(builder.with_no_client_auth().with_single_cert(chain, key)?))
 }
 
 /// Returns an agent's configuration. Callers authenticate with scoped tokens, not certificates.
@@ -176,18 +179,18 @@ pub fn of_agent(credential: &Credential) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider supports the default TLS versions");
     let (key, chain) = (credential.key.clone_key(), credential.chain.clone());
-    finish(builder.with_no_client_auth(), Credential { key, chain })
+    with_credential(builder.with_no_client_auth(), Credential { key, chain })
 }
 
-fn finish(
+fn with_credential(
     builder: rustls::ConfigBuilder<ServerConfig, rustls::server::WantsServerCert>,
     credential: Credential,
 ) -> Arc<ServerConfig> {
     let settings = builder.with_single_cert(credential.chain, credential.key);
-    ready(settings.expect("the key matches its certificate"))
+    finalize(settings.expect("the key matches its certificate"))
 }
 
-fn ready(mut settings: ServerConfig) -> Arc<ServerConfig> {
+fn finalize(mut settings: ServerConfig) -> Arc<ServerConfig> {
     settings.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // Session resumption would let a revoked certificate stay in use.
     settings.session_storage = Arc::new(NoServerSessionStorage {});

@@ -24,7 +24,7 @@ use crate::{Key, provider};
 pub struct SharedKey {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    proofs: Key,
+    mac_key: Key,
 }
 
 impl SharedKey {
@@ -33,31 +33,31 @@ impl SharedKey {
         let key = provider::signer(&provider::derive(secret, b"shared key of TLS"));
         let public = key.public_key().expect("an Ed25519 key has a public key");
         let public = CertificateDer::from(public.to_vec());
-        let only = Arc::new(SharedKeyVerifier {
+        let verifier = Arc::new(SharedKeyVerifier {
             public: public.clone(),
             provider: provider::provider(),
         });
-        let own = Arc::new(CertifiedKey::new(vec![public], key));
+        let certified_key = Arc::new(CertifiedKey::new(vec![public], key));
         let versions = &[&rustls::version::TLS13];
         let builder = ClientConfig::builder_with_provider(provider::provider()).with_protocol_versions(versions);
         let mut client = builder
             .expect("the provider supports TLS 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(only.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
+            .with_custom_certificate_verifier(verifier.clone())
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(certified_key.clone())));
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
         let builder = ServerConfig::builder_with_provider(provider::provider()).with_protocol_versions(versions);
         let mut server = builder
             .expect("the provider supports TLS 1.3")
-            .with_client_cert_verifier(only)
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(certified_key)));
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         Self {
             client: Arc::new(client),
             server: Arc::new(server),
-            proofs: Key::of_secret(secret, b"proofs"),
+            mac_key: Key::from_secret(secret, b"proofs"),
         }
     }
 
@@ -73,12 +73,12 @@ impl SharedKey {
 
     /// Computes a MAC that proves knowledge of the secret without revealing it.
     pub fn proof(&self, message: &[u8]) -> [u8; 32] {
-        self.proofs.mac(message)
+        self.mac_key.mac(message)
     }
 
     /// Verifies a [`proof`](Self::proof).
     pub fn proves(&self, message: &[u8], proof: &[u8]) -> bool {
-        self.proofs.made(message, proof)
+        self.mac_key.made(message, proof)
     }
 }
 
@@ -90,8 +90,8 @@ struct SharedKeyVerifier {
 }
 
 impl SharedKeyVerifier {
-    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), rustls::Error> {
-        match *shown == self.public {
+    fn check(&self, presented: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+        match *presented == self.public {
             true => Ok(()),
             false => Err(CertificateError::UnknownIssuer.into()),
         }

@@ -232,11 +232,11 @@ impl FromStr for Token {
         if parts.next().is_some() || last.len() > SECRET_LENGTH + CHECKSUM_LENGTH || !text.is_ascii() {
             return Err(TokenError::Damaged);
         }
-        let (before, given) = text.split_at(text.len() - CHECKSUM_LENGTH);
-        if checksum(before) != given {
+        let (payload, given_checksum) = text.split_at(text.len() - CHECKSUM_LENGTH);
+        if checksum(payload) != given_checksum {
             return Err(TokenError::Damaged);
         }
-        let kind = Kind::ALL.into_iter().find(|known| known.name() == kind);
+        let kind = Kind::ALL.into_iter().find(|candidate| candidate.name() == kind);
         let kind = kind.ok_or_else(|| TokenError::Kind(text.split('_').nth(1).unwrap_or_default().to_owned()))?;
         let secret = base32::decode(&last[..SECRET_LENGTH]).and_then(|secret| secret.try_into().ok());
         let id = base32::decode(id).filter(|id| !id.is_empty());

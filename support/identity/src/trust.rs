@@ -48,8 +48,8 @@ impl Trust {
         };
         for file in files {
             let file = file.as_ref();
-            let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
-            trust.add(&std::fs::read(file).map_err(named)?).map_err(named)?;
+            let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
+            trust.add(&std::fs::read(file).map_err(with_path)?).map_err(with_path)?;
         }
         Ok(trust)
     }
@@ -69,17 +69,22 @@ impl Trust {
         let (added, _unusable) = self.roots.add_parsable_certificates(certificates.iter().cloned());
         self.certificates.extend(certificates);
         match added {
-            0 => Err(io::Error::other("holds no certificate")),
+            0 => Err(io::Error::other("the file contains no usable certificate")),
             _ => Ok(()),
         }
     }
 
     /// Returns true if the common name may stand in for `subjectAltName`. Name constraints are not checked against a common name, so
     /// the certificate must be trusted itself, or be issued directly by a trusted CA that has no constraints.
-    fn allows_common_name(&self, own: &CertificateDer<'_>, parsed: &ParsedCertificate<'_>, now: UnixTime) -> bool {
+    fn allows_common_name(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        parsed: &ParsedCertificate<'_>,
+        now: UnixTime,
+    ) -> bool {
         let unconstrained = self.roots.roots.iter().filter(|root| root.name_constraints.is_none());
         let roots = unconstrained.cloned().collect();
-        self.certificates.contains(own)
+        self.certificates.contains(end_entity)
             || verify_server_cert_signed_by_trust_anchor(parsed, &roots, &[], now, self.algorithms.all).is_ok()
     }
 }
@@ -87,23 +92,24 @@ impl Trust {
 impl ServerCertVerifier for Trust {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(own)?;
+        let parsed = ParsedCertificate::try_from(end_entity)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all) {
             // webpki reports these errors only for a certificate within its validity period.
-            Err(Error::InvalidCertificate(error)) if is_unknown(&error) && self.certificates.contains(own) => {}
+            Err(Error::InvalidCertificate(error))
+                if is_unknown_issuer(&error) && self.certificates.contains(end_entity) => {}
             result => result?,
         }
         match verify_server_name(&parsed, name) {
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }))
-                if presented.is_empty() && self.allows_common_name(own, &parsed, now) =>
+                if presented.is_empty() && self.allows_common_name(end_entity, &parsed, now) =>
             {
-                let presented = common_names(own);
+                let presented = common_names(end_entity);
                 if !presented.iter().any(|pattern| matches_name(pattern, name)) {
                     return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
                 }
@@ -161,7 +167,7 @@ pub fn refusal(error: &io::Error, host: &str, setting: &str) -> Option<String> {
 }
 
 /// Returns true if the only problem is that no trusted CA issued this as a server certificate.
-fn is_unknown(error: &CertificateError) -> bool {
+fn is_unknown_issuer(error: &CertificateError) -> bool {
     matches!(error, CertificateError::UnknownIssuer) || matches!(cause(error), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
@@ -267,12 +273,12 @@ mod tests {
 
     #[test]
     fn a_listed_certificate_is_trusted_for_its_name_while_it_is_valid() {
-        let own = issue("own", &["a.test"], None, ca);
-        assert_eq!(check(&own, &[&own], "a.test"), "");
-        assert!(check(&own, &[&own], "b.test").contains("not valid for name \"b.test\""));
+        let end_entity = issue("own", &["a.test"], None, ca);
+        assert_eq!(check(&end_entity, &[&end_entity], "a.test"), "");
+        assert!(check(&end_entity, &[&end_entity], "b.test").contains("not valid for name \"b.test\""));
         let twin = issue("own", &["a.test"], None, ca);
-        assert!(check(&own, &[&twin], "a.test").contains("name the certificate itself in SETTING"));
-        let signed = issue("signed", &["a.test"], Some(&own), leaf);
+        assert!(check(&end_entity, &[&twin], "a.test").contains("name the certificate itself in SETTING"));
+        let signed = issue("signed", &["a.test"], Some(&end_entity), leaf);
         assert_eq!(check(&signed, &[&signed], "a.test"), "");
         assert!(check(&twin, &[&signed], "a.test").contains("but another key"));
         let other = issue("other", &[], None, ca);
@@ -286,7 +292,7 @@ mod tests {
             params.not_after = rcgen::date_time_ymd(1974, 1, 1);
         });
         assert!(check(&never, &[&never], "a.test").contains("expired"));
-        let early = issue("own", &["a.test"], Some(&own), |params| {
+        let early = issue("own", &["a.test"], Some(&end_entity), |params| {
             params.not_before = rcgen::date_time_ymd(4000, 1, 1);
         });
         assert!(check(&early, &[&early], "a.test").contains("not valid yet"));

@@ -26,7 +26,7 @@ pub fn duration_or_none(text: &str) -> Result<OrNever, String> {
     if is_none(text) {
         return Ok(None);
     }
-    longer_than_zero(text).map(Some).map_err(with_none)
+    longer_than_zero(text).map(Some).map_err(mention_none)
 }
 
 /// Parses a duration; `none` is [`FOREVER`].
@@ -34,7 +34,7 @@ pub fn duration_or_forever(text: &str) -> Result<Duration, String> {
     if is_none(text) {
         return Ok(FOREVER);
     }
-    duration(text).map_err(with_none)
+    duration(text).map_err(mention_none)
 }
 
 /// Parses a duration and returns it in seconds; `none` is [`FOREVER`].
@@ -54,8 +54,8 @@ fn is_none(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("none")
 }
 
-fn with_none(accepted: String) -> String {
-    format!("{accepted}, and `none` means never")
+fn mention_none(expected: String) -> String {
+    format!("{expected}, and `none` means never")
 }
 
 fn parse(text: &str) -> Option<Duration> {

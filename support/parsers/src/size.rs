@@ -30,10 +30,10 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         }
         _ => return Err(EXPECTED.to_owned()),
     };
-    whole(number, unit_bytes).ok_or_else(|| EXPECTED.to_owned())
+    to_bytes(number, unit_bytes).ok_or_else(|| EXPECTED.to_owned())
 }
 
-fn whole(number: &str, unit_bytes: u64) -> Option<u64> {
+fn to_bytes(number: &str, unit_bytes: u64) -> Option<u64> {
     if let Ok(count) = number.parse::<u64>() {
         return count.checked_mul(unit_bytes);
     }

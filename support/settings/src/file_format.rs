@@ -39,7 +39,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Entry>, ParseError> {
     let text = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
     match parse(&text) {
         Ok(entries) => Ok(entries),
-        Err(problem) => match plain_lines(&text) {
+        Err(problem) => match quote_unquoted_lines(&text) {
             Some(quoted) => parse(&quoted),
             None => Err(problem),
         },
@@ -48,19 +48,19 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Entry>, ParseError> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, and strips the mark.
 fn decode(bytes: &[u8]) -> Result<String, ParseError> {
-    let wide = |unit: fn([u8; 2]) -> u16| {
+    let decode_utf16_with = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
         let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.map_err(|_| (None, "it is not valid UTF-16: save it as UTF-8".to_owned()))
+        text.map_err(|_| (None, "the file is not valid UTF-16: save it as UTF-8".to_owned()))
     };
     match bytes {
-        [0xFF, 0xFE, ..] => wide(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => wide(u16::from_be_bytes),
+        [0xFF, 0xFE, ..] => decode_utf16_with(u16::from_le_bytes),
+        [0xFE, 0xFF, ..] => decode_utf16_with(u16::from_be_bytes),
         _ => match std::str::from_utf8(bytes) {
             Ok(text) => Ok(text.strip_prefix('\u{FEFF}').unwrap_or(text).to_owned()),
             Err(error) => {
                 let line = 1 + count_lines(&bytes[..error.valid_up_to()]);
-                Err((Some(line), "this is not UTF-8: save the file as UTF-8".to_owned()))
+                Err((Some(line), "the file is not valid UTF-8: save it as UTF-8".to_owned()))
             }
         },
     }
@@ -98,7 +98,7 @@ fn read_value(text: &str, value: Spanned<DeValue<'_>>) -> Value {
             Value::One(decimal.map_or_else(|_| source.to_owned(), |number| number.to_string()))
         }
         DeValue::Float(number) => Value::One(number.as_str().to_owned()),
-        DeValue::Boolean(truth) => Value::One(truth.to_string()),
+        DeValue::Boolean(boolean) => Value::One(boolean.to_string()),
         DeValue::Datetime(_) => Value::One(source.to_owned()),
         DeValue::Array(array) => Value::List(array.into_iter().map(|value| read_value(text, value)).collect()),
         DeValue::Table(table) => Value::Table {
@@ -112,22 +112,22 @@ fn read_value(text: &str, value: Spanned<DeValue<'_>>) -> Value {
 }
 
 /// Converts unquoted lines to TOML, or returns `None` if there are none. If a name is repeated, the last line wins.
-fn plain_lines(text: &str) -> Option<String> {
+fn quote_unquoted_lines(text: &str) -> Option<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut names: Vec<(String, usize)> = Vec::new();
-    let (mut has_plain, mut section) = (false, "");
+    let (mut has_unquoted, mut section) = (false, "");
     for line in text.lines() {
         if line.trim_start().starts_with('[') {
             section = line;
         }
-        let plain = plain(line);
-        if let Some((name, value)) = plain.filter(|_| DeTable::parse(line).is_err()) {
-            has_plain = true;
+        let split_unquoted = split_unquoted(line);
+        if let Some((name, value)) = split_unquoted.filter(|_| DeTable::parse(line).is_err()) {
+            has_unquoted = true;
             lines.push(format!("{} = {}", quoted(name), quoted(value)));
         } else {
             lines.push(line.to_owned());
         }
-        if let Some((name, _)) = plain {
+        if let Some((name, _)) = split_unquoted {
             names.push((format!("{section} {name}"), lines.len() - 1));
         }
     }
@@ -136,17 +136,17 @@ fn plain_lines(text: &str) -> Option<String> {
             lines[*line].clear();
         }
     }
-    has_plain.then(|| lines.join("\n"))
+    has_unquoted.then(|| lines.join("\n"))
 }
 
 /// Splits an unquoted line such as `listen = 0.0.0.0:5050 # comment` into name and value.
-fn plain(line: &str) -> Option<(&str, &str)> {
+fn split_unquoted(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.split('#').next()?.split_once('=')?;
     let (name, value) = (name.trim(), value.trim());
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_ ".contains(c));
-    let is_more = value.starts_with(['[', '{']) || value.starts_with("\"\"\"") || value.starts_with("'''");
+    let is_compound = value.starts_with(['[', '{']) || value.starts_with("\"\"\"") || value.starts_with("'''");
     let value = value.trim_matches(['"', '\u{201C}', '\u{201D}', '\u{201E}']);
-    (is_name && !is_more).then_some((name, value))
+    (is_name && !is_compound).then_some((name, value))
 }
 
 fn quoted(text: &str) -> String {
@@ -200,8 +200,8 @@ mod tests {
         let expected = "1 a=1|2 b=\u{fc}";
         assert_eq!(shown("\u{FEFF}a = 1\r\nb = \"\u{fc}\"\r\n"), expected);
         assert_eq!(shown("a = 1\rb = \"\u{fc}\"\r"), expected);
-        let wide: Vec<u8> = "\u{FEFF}a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(&wide).unwrap().len(), 1);
+        let decode_utf16_with: Vec<u8> = "\u{FEFF}a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(&decode_utf16_with).unwrap().len(), 1);
         let latin = read(b"a = 1\nb = \"\xFC\"\n").unwrap_err();
         assert_eq!(latin, (Some(2), "this is not UTF-8: save the file as UTF-8".to_owned()));
     }

@@ -1,7 +1,8 @@
-//! The Gregorian calendar, Unix time, and formatting of timestamps, durations and sizes.
+//! The Gregorian calendar, Unix time, backoff, and formatting of timestamps, durations and sizes.
 
 #![warn(missing_docs)]
 
+pub mod backoff;
 pub mod calendar;
 mod format;
 #[cfg(test)]

@@ -18,8 +18,8 @@ async fn server(end: &'static str, answer: &'static [&'static str], ends: bool) 
         while !request.ends_with(end.as_bytes()) {
             request.push(stream.read_u8().await.unwrap());
         }
-        for piece in answer {
-            stream.write_all(piece.as_bytes()).await.unwrap();
+        for chunk in answer {
+            stream.write_all(chunk.as_bytes()).await.unwrap();
             stream.flush().await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -66,8 +66,8 @@ async fn answers_may_come_in_chunks_or_end_with_the_connection() {
         let (address, _served) = server(HEAD_END, answer, ends).await;
         let mut stream = Request::get(&address, "/").open().await.unwrap();
         let mut read = Vec::new();
-        while let Some(piece) = stream.next().await.unwrap() {
-            read.extend_from_slice(&piece);
+        while let Some(chunk) = stream.next().await.unwrap() {
+            read.extend_from_slice(&chunk);
         }
         assert_eq!(read, b"abcde");
         let (address, _served) = server(HEAD_END, answer, ends).await;

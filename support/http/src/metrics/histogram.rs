@@ -36,14 +36,14 @@ impl Histogram {
     }
 
     pub(super) fn write(&self, mut metric: Metric<'_>) {
-        let mut sum = 0;
+        let mut cumulative_count = 0;
         for (index, count) in self.counts.iter().enumerate() {
-            sum += count.load(Ordering::Relaxed);
+            cumulative_count += count.load(Ordering::Relaxed);
             let bound = self.bounds.get(index).map_or_else(|| "+Inf".to_owned(), f64::to_string);
-            metric.part("_bucket", &[("le", &bound)], sum);
+            metric.write_sample("_bucket", &[("le", &bound)], cumulative_count);
         }
         let seconds = Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed)).as_secs_f64();
-        metric.part("_sum", &[], seconds);
-        metric.part("_count", &[], sum);
+        metric.write_sample("_sum", &[], seconds);
+        metric.write_sample("_count", &[], cumulative_count);
     }
 }

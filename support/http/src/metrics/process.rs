@@ -24,16 +24,18 @@ impl Usage {
     /// Reads the current usage.
     pub fn now() -> Self {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-        let (times, boot) = (times(&read("stat")), boot_time());
+        let (cpu_and_start_time, boot) = (cpu_and_start_time(&read("stat")), boot_time());
         Self {
-            resident_bytes: field(&read("status"), "VmRSS:").map(|kibibytes| kibibytes * 1024),
+            resident_bytes: parse_field(&read("status"), "VmRSS:").map(|kibibytes| kibibytes * 1024),
             // The directory itself is open while it is read.
             open_files: fs::read_dir("/proc/self/fd")
                 .ok()
                 .map(|files| files.count().saturating_sub(1) as u64),
-            open_files_max: field(&read("limits"), "Max open files"),
-            processor_time: times.map(|(processor_time, _)| processor_time),
-            started: times.zip(boot).map(|((_, after_boot), boot)| boot + after_boot),
+            open_files_max: parse_field(&read("limits"), "Max open files"),
+            processor_time: cpu_and_start_time.map(|(processor_time, _)| processor_time),
+            started: cpu_and_start_time
+                .zip(boot)
+                .map(|((_, after_boot), boot)| boot + after_boot),
         }
     }
 }
@@ -67,13 +69,13 @@ pub fn write(page: &mut Page) {
 }
 
 /// Parses the number after `name` at the start of a line. Returns `None` for "unlimited".
-fn field(text: &str, name: &str) -> Option<u64> {
+fn parse_field(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the CPU time, and the start time since boot. See proc_pid_stat(5).
-fn times(stat: &str) -> Option<(Duration, Duration)> {
+fn cpu_and_start_time(stat: &str) -> Option<(Duration, Duration)> {
     // The command name is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
@@ -85,13 +87,11 @@ fn times(stat: &str) -> Option<(Duration, Duration)> {
 
 fn boot_time() -> Option<Duration> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
-    field(&stat, "btime").map(Duration::from_secs)
+    parse_field(&stat, "btime").map(Duration::from_secs)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::{SystemTime, UNIX_EPOCH};
-
     use super::*;
 
     #[test]
@@ -101,7 +101,7 @@ mod tests {
         let file = fs::File::open("/proc/self/stat").unwrap();
         assert!(Usage::now().open_files > Some(2), "{usage:?}");
         drop(file);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        let now = proffer_units::unix_time::now();
         let started = usage.started.unwrap();
         assert!(
             started < now + Duration::from_secs(2) && started + Duration::from_secs(86_400) > now,
@@ -113,7 +113,7 @@ mod tests {
     fn a_program_may_have_any_name() {
         let stat = "17 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 1 0 700 8 9";
         let expected = (Duration::from_secs(3), Duration::from_secs(7));
-        assert_eq!(times(stat), Some(expected));
-        assert_eq!(times("17 (a"), None);
+        assert_eq!(cpu_and_start_time(stat), Some(expected));
+        assert_eq!(cpu_and_start_time("17 (a"), None);
     }
 }
