@@ -70,14 +70,14 @@ impl clap::Args for ClusterSelection {
 impl clap::FromArgMatches for ClusterSelection {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        let named = matches.get_one::<String>("context");
-        let flag = named.filter(|_| is_flag("context")).or(GLOBAL_CONTEXT.get());
+        let requested = matches.get_one::<String>("context");
+        let flag = requested.filter(|_| is_flag("context")).or(GLOBAL_CONTEXT.get());
         let master = matches
             .get_one("master")
             .filter(|_| is_flag("master") || flag.is_none());
         Ok(Self {
             master: master.cloned(),
-            context: flag.or(named.filter(|name| !name.is_empty())).cloned(),
+            context: flag.or(requested.filter(|name| !name.is_empty())).cloned(),
             is_flag: flag.is_some(),
             timeout: matches.get_one("timeout").copied().unwrap_or_default(),
         })
@@ -92,13 +92,13 @@ impl clap::FromArgMatches for ClusterSelection {
 impl ClusterSelection {
     /// Returns the masters with their credential, and the name of the context that supplied it.
     pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
-        let of_environment = Credential::of_environment().map_err(Failure::usage)?;
+        let from_environment = Credential::of_environment().map_err(Failure::usage)?;
         let contexts = match Contexts::load() {
             // A program with its own credential does not depend on the file.
-            Err(_) if of_environment.is_some() && self.context.is_none() => Contexts::parse(""),
+            Err(_) if from_environment.is_some() && self.context.is_none() => Contexts::parse(""),
             contexts => contexts?,
         };
-        let (masters, candidates) = self.candidates(&contexts, of_environment.as_ref())?;
+        let (masters, candidates) = self.candidates(&contexts, from_environment.as_ref())?;
         let context = match candidates[..] {
             [] => None,
             [only] if self.is_flag => Some(only),
@@ -119,15 +119,15 @@ impl ClusterSelection {
 
     /// Returns the masters for `proffer login`, whose context may not exist yet.
     pub(crate) fn addresses(&self, contexts: &Contexts) -> Result<Masters, Failure> {
-        let named = self.context.as_ref().and_then(|name| contexts.get(name).ok());
-        self.masters(named.or(contexts.current()))
+        let requested = self.context.as_ref().and_then(|name| contexts.get(name).ok());
+        self.masters(requested.or(contexts.current()))
     }
 
     /// The context for `proffer logout`: the named one, else one with an address of `--master`, else the current one.
     pub(crate) fn stored<'a>(&self, contexts: &'a Contexts) -> Result<Option<&'a Context>, Failure> {
         let (masters, candidates) = self.candidates(contexts, None)?;
         let mut candidates = candidates.into_iter();
-        Ok(candidates.find(|context| self.is_flag || context.has_any(masters.addresses())))
+        Ok(candidates.find(|context| self.is_flag || context.has_any_address(masters.addresses())))
     }
 
     fn masters(&self, context: Option<&Context>) -> Result<Masters, Failure> {
@@ -142,15 +142,15 @@ impl ClusterSelection {
     fn candidates<'a>(
         &self,
         contexts: &'a Contexts,
-        of_environment: Option<&Credential>,
+        from_environment: Option<&Credential>,
     ) -> Result<(Masters, Vec<&'a Context>), Failure> {
-        let named = self.context.as_ref().map(|name| contexts.get(name)).transpose()?;
-        if let Some(credential) = of_environment.filter(|_| !self.is_flag) {
+        let requested = self.context.as_ref().map(|name| contexts.get(name)).transpose()?;
+        if let Some(credential) = from_environment.filter(|_| !self.is_flag) {
             let pin = credentials::pin(&credential.token());
             let current = contexts.current().filter(|current| current.pin() == pin);
-            return Ok((self.masters(named.or(current))?, Vec::new()));
+            return Ok((self.masters(requested.or(current))?, Vec::new()));
         }
-        let preferred = named.or(contexts.current());
+        let preferred = requested.or(contexts.current());
         let mut candidates: Vec<&Context> = preferred.into_iter().collect();
         if !self.is_flag && (self.master.is_some() || preferred.is_none()) {
             candidates.extend(contexts.all.iter().filter(|context| Some(*context) != preferred));
@@ -164,15 +164,19 @@ impl ClusterSelection {
 ///
 /// The order is: contexts with one of the addresses, the local administrator, other contexts.
 fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context> {
-    let (known, others): (Vec<&Context>, Vec<&Context>) = contexts
+    let (matching, others): (Vec<&Context>, Vec<&Context>) = contexts
         .iter()
-        .partition(|context| context.has_any(masters.addresses()));
+        .partition(|context| context.has_any_address(masters.addresses()));
     let with_credential = |context: &&'a Context| Some((Some(*context), credential(context).ok()??));
     let administrator = masters.credential().ok().flatten().map(|found| (None, found));
-    let mut tokens: Vec<_> = known.iter().filter_map(with_credential).chain(administrator).collect();
+    let mut tokens: Vec<_> = matching
+        .iter()
+        .filter_map(with_credential)
+        .chain(administrator)
+        .collect();
     let pin = |index: usize| credentials::pin(&tokens[index].1.token());
-    if !known.is_empty() && (1..tokens.len()).all(|index| pin(index) == pin(0)) {
-        return known.first().copied();
+    if !matching.is_empty() && (1..tokens.len()).all(|index| pin(index) == pin(0)) {
+        return matching.first().copied();
     }
     tokens.extend(others.iter().filter_map(with_credential));
     let probe = || {
@@ -188,13 +192,17 @@ fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context
     };
     // Probe on a new thread, because completions call this inside a runtime.
     let found = std::thread::scope(|scope| scope.spawn(probe).join().ok().flatten());
-    found.unwrap_or(known.first().copied())
+    found.unwrap_or(matching.first().copied())
 }
 
 /// Returns true if one of the masters has the credential's cluster key. The token is not sent.
 async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
     let mut probes = JoinSet::new();
-    for master in masters.addresses().iter().filter_map(|one| one.parse::<Masters>().ok()) {
+    for master in masters
+        .addresses()
+        .iter()
+        .filter_map(|address| address.parse::<Masters>().ok())
+    {
         let master = master.with_credential(Some(credential.clone()));
         probes.spawn(async move { master.authority_certificate().await.is_ok() });
     }
@@ -219,11 +227,11 @@ fn in_use() -> Option<(Context, Masters)> {
 }
 
 /// Warns if the token in use expires soon. The masters report one that has expired.
-pub(crate) fn warn_of_expiry() {
+pub(crate) fn warn_about_expiry() {
     let Some((context, _)) = in_use() else { return };
     let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
-    let soon = seconds(unix_time::now())..seconds(unix_time::now() + EXPIRY_WARNING);
-    if let Some(expires) = context.expires.filter(|expires| soon.contains(expires)) {
+    let warning_window = seconds(unix_time::now())..seconds(unix_time::now() + EXPIRY_WARNING);
+    if let Some(expires) = context.expires.filter(|expires| warning_window.contains(expires)) {
         let (time, user) = (format_timestamp(expires), context.user.as_deref().unwrap_or("NAME"));
         eprintln!("your token expires at {time}; an administrator can run \"proffer access renew {user}\"");
     }
@@ -236,26 +244,26 @@ pub(crate) struct AddressRefresh(JoinHandle<Option<()>>, Duration);
 impl AddressRefresh {
     pub(crate) fn start() -> Option<Self> {
         let (context, masters) = in_use()?;
-        let is_due = credentials::age().is_none_or(|age| age > REFRESH_INTERVAL);
+        let is_stale = credentials::age().is_none_or(|age| age > REFRESH_INTERVAL);
         let task = tokio::spawn(async move {
             let group = GroupClient::new(masters).timeout(Duration::ZERO).list().await.ok();
             let group = group.filter(|group| group.leader.is_some())?;
-            let mut learnt = context.clone();
-            learnt.learn(&group);
-            if !is_due && learnt == context {
+            let mut updated_context = context.clone();
+            updated_context.update_masters(&group);
+            if !is_stale && updated_context == context {
                 return None;
             }
             let updated = Contexts::update(|contexts| {
                 let stored = contexts.get_mut(&context.name)?;
                 // Another command may have logged in to another cluster meanwhile.
                 if stored.token == context.token {
-                    stored.learn(&group);
+                    stored.update_masters(&group);
                 }
                 Ok(())
             });
             updated.ok()
         });
-        Some(Self(task, if is_due { REFRESH_TIMEOUT } else { REFRESH_GRACE }))
+        Some(Self(task, if is_stale { REFRESH_TIMEOUT } else { REFRESH_GRACE }))
     }
 
     /// Refreshes now, and waits for it.

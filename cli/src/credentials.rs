@@ -78,12 +78,12 @@ impl Context {
         pin(self.token.as_deref()?)
     }
 
-    pub(crate) fn has_any(&self, addresses: &[String]) -> bool {
+    pub(crate) fn has_any_address(&self, addresses: &[String]) -> bool {
         self.addresses.iter().any(|own| addresses.contains(own))
     }
 
     /// Updates the addresses from the masters' current membership.
-    pub(crate) fn learn(&mut self, group: &MastersList) {
+    pub(crate) fn update_masters(&mut self, group: &MastersList) {
         // From another host, a master's loopback address would lead to the wrong machine.
         let is_remote = !self.addresses.iter().any(|address| is_loopback(address));
         let members = group.masters.iter().map(|master| master.address.clone());
@@ -330,20 +330,20 @@ mod tests {
     #[test]
     fn a_context_follows_its_group_and_keeps_typed_addresses() {
         let mut context = Context::new("prod", &["balancer:1".to_owned(), "a:1".to_owned()]);
-        let mut learn = |members: &[&str]| {
+        let mut update_masters = |members: &[&str]| {
             let master = |address: &&str| Master {
                 address: (*address).to_owned(),
                 ..Master::default()
             };
-            context.learn(&MastersList {
+            context.update_masters(&MastersList {
                 masters: members.iter().map(master).collect(),
                 ..MastersList::default()
             });
             context.addresses.join(",")
         };
-        assert_eq!(learn(&["127.0.0.1:1"]), "balancer:1,a:1");
-        assert_eq!(learn(&["b:1", "a:1"]), "balancer:1,a:1,b:1");
-        assert_eq!(learn(&["b:1", "c:1"]), "balancer:1,b:1,c:1");
+        assert_eq!(update_masters(&["127.0.0.1:1"]), "balancer:1,a:1");
+        assert_eq!(update_masters(&["b:1", "a:1"]), "balancer:1,a:1,b:1");
+        assert_eq!(update_masters(&["b:1", "c:1"]), "balancer:1,b:1,c:1");
     }
 
     #[test]

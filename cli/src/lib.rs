@@ -361,7 +361,7 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
         .worker_threads(2)
         .enable_all()
         .build()?;
-    cluster_selection::warn_of_expiry();
+    cluster_selection::warn_about_expiry();
     let running = async {
         let asked = match command {
             // These commands choose their own exit code.

@@ -133,7 +133,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         _ => find_any(&agents, agent),
     }?;
     let is_unreachable = unreachable(&agents).any(|info| info.id.as_ref() == Some(&id));
-    let done = match &command {
+    let result = match &command {
         AgentsCommand::Drain { grace, mark_gone, .. } => {
             let grace = grace.map(|seconds| Duration::from_secs(seconds.into()));
             operator.drain_agent(id.clone(), grace, *mark_gone).await
@@ -142,7 +142,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         AgentsCommand::Reactivate { .. } => operator.reactivate_agent(id.clone()).await,
         AgentsCommand::Gone { .. } => operator.mark_agent_gone(id.clone()).await,
     };
-    done.map_err(|error| cluster.failure(error))?;
+    result.map_err(|error| cluster.failure(error))?;
     match command {
         AgentsCommand::Drain { .. } if is_unreachable => {
             eprintln!(
@@ -159,9 +159,9 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     loop {
         let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
-        let known = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
-        let away = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
-        match agents.agents.iter().find(known).map(|agent| agent.drain_info) {
+        let is_target = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
+        let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
+        match agents.agents.iter().find(is_target).map(|agent| agent.drain_info) {
             Some(Some(drain)) if drain.state() == DrainState::Drained => {
                 eprintln!("agent {id} is drained");
                 return Ok(());
@@ -176,7 +176,7 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
                     "agent {id} became unreachable before it was drained"
                 )));
             }
-            None if !away => {
+            None if !is_recovering => {
                 eprintln!("agent {id} is gone");
                 return Ok(());
             }
@@ -187,10 +187,10 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
 
 /// Returns all agents, including unreachable ones.
 pub(crate) fn all(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
-    not_unreachable(agents).chain(unreachable(agents))
+    reachable(agents).chain(unreachable(agents))
 }
 
-fn not_unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
+fn reachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
     let registered = agents.agents.iter().map(|agent| &agent.agent_info);
     registered.chain(&agents.recovered_agents)
 }
@@ -201,7 +201,7 @@ fn unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
 
 /// Resolves an id, id prefix or host name, ignoring unreachable agents.
 pub(crate) fn find(agents: &GetAgents, text: &str) -> Result<AgentId, Failure> {
-    choose(not_unreachable(agents), text)
+    choose(reachable(agents), text)
 }
 
 /// Like [`find`], but falls back to unreachable agents.
@@ -217,23 +217,23 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
     let all: Vec<&AgentInfo> = agents.collect();
     let id_of = |info: &&AgentInfo| info.id.clone().unwrap_or_default();
     let exact = all.iter().copied().find(|info| id_of(info).value == text);
-    let named: Vec<&AgentInfo> = match exact {
-        Some(one) => vec![one],
+    let matching: Vec<&AgentInfo> = match exact {
+        Some(agent) => vec![agent],
         None => {
-            let named = |info: &&AgentInfo| info.hostname == text || id_of(info).value.starts_with(text);
-            all.into_iter().filter(named).collect()
+            let matching = |info: &&AgentInfo| info.hostname == text || id_of(info).value.starts_with(text);
+            all.into_iter().filter(matching).collect()
         }
     };
-    match &named[..] {
-        [one] => Ok(id_of(one)),
+    match &matching[..] {
+        [agent] => Ok(id_of(agent)),
         [] => Err(Failure::not_found(format!(
             "no agent is named `{text}`; `proffer agents` lists them"
         ))),
-        several => {
-            let ids: Vec<String> = several.iter().take(8).map(|info| id_of(info).value).collect();
+        ambiguous => {
+            let ids: Vec<String> = ambiguous.iter().take(8).map(|info| id_of(info).value).collect();
             let text = format!(
                 "`{text}` matches {} agents: {}; use an id",
-                several.len(),
+                ambiguous.len(),
                 ids.join(", ")
             );
             Err(Failure::usage(text))

@@ -15,7 +15,7 @@ use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, logs, state_name};
 use crate::exit::Failure;
 
-const CALLS_MAX: usize = 4;
+const INPUT_QUEUE_CAPACITY: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AttachArgs {
@@ -59,22 +59,22 @@ struct DetachFilter {
 impl DetachFilter {
     /// Returns the bytes to forward, and true if the sequence is complete. A partial match is held back until it fails.
     fn filter(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
-        let mut passed = Vec::with_capacity(bytes.len() + self.matched);
+        let mut forwarded = Vec::with_capacity(bytes.len() + self.matched);
         for byte in bytes {
             if self.keys.get(self.matched) == Some(byte) {
                 self.matched += 1;
                 if self.matched == self.keys.len() {
-                    return (passed, true);
+                    return (forwarded, true);
                 }
                 continue;
             }
-            passed.extend_from_slice(&self.keys[..self.matched]);
+            forwarded.extend_from_slice(&self.keys[..self.matched]);
             self.matched = usize::from(self.keys.first() == Some(byte));
             if self.matched == 0 {
-                passed.push(*byte);
+                forwarded.push(*byte);
             }
         }
-        (passed, false)
+        (forwarded, false)
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     let (task, id, mut agent) = args.target.find(cluster).await?;
     let container = task.container.as_ref();
     let tty = container.is_some_and(|container| container.tty_info.is_some());
-    let fed = !args.no_stdin && (tty || container.is_some_and(|container| container.stdin()));
+    let forwards_input = !args.no_stdin && (tty || container.is_some_and(|container| container.stdin()));
     let output = Call {
         r#type: Some(call::Type::AttachContainerOutput.into()),
         attach_container_output: Some(call::AttachContainerOutput {
@@ -91,30 +91,34 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
         ..Default::default()
     };
     let mut messages = agent.output(output).await.map_err(|error| agent_failure(&error))?;
-    let raw = if tty && fed { Some(RawTerminal::new()?) } else { None };
-    if !fed && !args.no_stdin {
+    let raw = if tty && forwards_input {
+        Some(RawTerminal::new()?)
+    } else {
+        None
+    };
+    if !forwards_input && !args.no_stdin {
         eprintln!(
             "proffer: task {} has no terminal and no standard input, so input is not forwarded",
             task.task_id
         );
     }
-    let (calls, outbound) = mpsc::channel(CALLS_MAX);
-    let feeding = tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await });
+    let (calls, outbound) = mpsc::channel(INPUT_QUEUE_CAPACITY);
+    let input_call = tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await });
     let keys = DetachFilter {
         keys: args.detach_keys.0.clone(),
         matched: 0,
     };
     let detached = async {
-        if fed && forward_input(tty, id, keys, calls).await? {
+        if forwards_input && forward_input(tty, id, keys, calls).await? {
             return Ok::<(), Failure>(());
         }
         // Input is no longer forwarded, so the detach keys cannot arrive.
         std::future::pending().await
     };
-    tokio::pin!(feeding, detached);
+    tokio::pin!(input_call, detached);
     let mut signals = Signals::new()?;
-    let mut refused = false;
-    let ended = loop {
+    let mut is_input_closed = false;
+    let finished = loop {
         tokio::select! {
             message = messages.message() => match message {
                 Ok(Some(message)) => match session::show(&message) {
@@ -125,9 +129,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
                 Ok(None) => break Ok(true),
                 Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
             },
-            fed_so_far = &mut feeding, if fed && !refused => {
-                refused = true;
-                if let Ok(Err(error)) = fed_so_far {
+            input_result = &mut input_call, if forwards_input && !is_input_closed => {
+                is_input_closed = true;
+                if let Ok(Err(error)) = input_result {
                     break Err(agent_failure(&error));
                 }
             }
@@ -136,7 +140,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
         }
     };
     drop(raw);
-    match ended? {
+    match finished? {
         true => outcome(cluster, &task).await,
         false => {
             eprintln!("proffer: detached; task {} keeps running", task.task_id);
@@ -157,20 +161,20 @@ async fn forward_input(
     if tty && size.window_size.is_some() {
         let _ = calls.send(session::resized(size)).await;
     }
-    let mut typed = stdio::read_input();
-    let mut changed = signal(SignalKind::window_change())?;
+    let mut stdin = stdio::read_input();
+    let mut window_changes = signal(SignalKind::window_change())?;
     loop {
         let call = tokio::select! {
-            Some(chunk) = typed.recv() => {
+            Some(chunk) = stdin.recv() => {
                 let chunk = chunk?;
                 match keys.filter(&chunk) {
                     (_, true) => return Ok(true),
                     // An empty chunk would signal the end of input.
-                    (passed, false) if passed.is_empty() && !chunk.is_empty() => continue,
-                    (passed, false) => session::input_data(&passed),
+                    (forwarded, false) if forwarded.is_empty() && !chunk.is_empty() => continue,
+                    (forwarded, false) => session::input_data(&forwarded),
                 }
             }
-            Some(()) = changed.recv(), if tty => session::resized(terminal::size()),
+            Some(()) = window_changes.recv(), if tty => session::resized(terminal::size()),
             else => return Ok(false),
         };
         if calls.send(call).await.is_err() {
@@ -183,9 +187,11 @@ async fn forward_input(
 async fn outcome(cluster: &ClusterArgs, task: &Task) -> Result<ExitCode, Failure> {
     // The output ends shortly before the terminal status arrives.
     match cluster.wait_for_end(task).await? {
-        Some(ended) if state_name(ended.state()) == "FINISHED" => logs::check_loss(&ended).map(|()| ExitCode::SUCCESS),
-        ended => {
-            let state = ended.map_or("ended", |task| state_name(task.state()));
+        Some(finished) if state_name(finished.state()) == "FINISHED" => {
+            logs::check_loss(&finished).map(|()| ExitCode::SUCCESS)
+        }
+        finished => {
+            let state = finished.map_or("ended", |task| state_name(task.state()));
             Err(Failure::failed(format!("task {}: {state}", task.task_id)))
         }
     }

@@ -68,24 +68,24 @@ fn detect_program(file: &Path) -> Result<&'static str, Failure> {
             *name,
         )
     };
-    let known: Vec<_> = PROGRAMS.iter().map(count).collect();
-    let most = known.iter().map(|(count, _)| *count).max();
-    let best = known
+    let counts: Vec<_> = PROGRAMS.iter().map(count).collect();
+    let max_count = counts.iter().map(|(count, _)| *count).max();
+    let best = counts
         .iter()
-        .filter(|(count, _)| Some(*count) == most)
+        .filter(|(count, _)| Some(*count) == max_count)
         .map(|(_, name)| *name);
     let best: Vec<&str> = best.collect();
     let file_name = file.file_name().unwrap_or_default().to_string_lossy();
-    let called = best.iter().find(|name| file_name.contains(**name));
-    match (&best[..], called) {
+    let by_file_name = best.iter().find(|name| file_name.contains(**name));
+    match (&best[..], by_file_name) {
         ([only], _) => Ok(only),
-        (_, Some(called)) => Ok(called),
+        (_, Some(by_file_name)) => Ok(by_file_name),
         _ if !file.exists() => Ok(PROGRAMS[0]),
-        (several, None) => {
+        (ambiguous, None) => {
             let text = format!(
                 "{} could be for {}; choose one with --for PROGRAM",
                 file.display(),
-                several.join(" or ")
+                ambiguous.join(" or ")
             );
             Err(Failure::usage(text))
         }
@@ -127,7 +127,7 @@ fn typed(flag: &Arg, matches: &ArgMatches, setting: &Effective) -> Value {
     let is_number = numbers
         .iter()
         .any(|number| flag.get_value_parser().type_id() == *number);
-    let one = |text: &str| match text.parse::<Number>() {
+    let to_json = |text: &str| match text.parse::<Number>() {
         Ok(number) if is_number => Value::Number(number),
         _ => text.into(),
     };
@@ -135,10 +135,10 @@ fn typed(flag: &Arg, matches: &ArgMatches, setting: &Effective) -> Value {
         // `setting.value` hides a secret, and `matches` do not.
         ArgAction::Append if !flag.is_hide_env_values_set() => {
             let values = matches.get_raw(id).into_iter().flatten();
-            values.map(|value| one(&value.to_string_lossy())).collect()
+            values.map(|value| to_json(&value.to_string_lossy())).collect()
         }
         _ if setting.value.is_empty() => Value::Null,
-        _ => one(&setting.value),
+        _ => to_json(&setting.value),
     }
 }
 

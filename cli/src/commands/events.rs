@@ -71,14 +71,14 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
         }
         error => cluster.failure(error),
     };
-    let known = operator.get_events(0, since, Duration::ZERO).await.map_err(failure)?;
-    let rows: Vec<EventRow> = known.events.iter().map(row).collect();
+    let history = operator.get_events(0, since, Duration::ZERO).await.map_err(failure)?;
+    let rows: Vec<EventRow> = history.events.iter().map(row).collect();
     if !args.follow {
         return Ok(output::print(output.output, &rows)?);
     }
     let mut listing = RowPrinter::default();
     let mut operator = operator.timeout(LEADER_TIMEOUT);
-    let (mut rows, mut last) = (rows, known.last);
+    let (mut rows, mut last) = (rows, history.last);
     while listing.print(output.output, &rows)? {
         let new = operator.get_events(last, None, POLL_TIMEOUT).await.map_err(failure)?;
         rows = new.events.iter().map(row).collect();

@@ -18,7 +18,7 @@ use crate::commands::name_and_value;
 use crate::exit::Failure;
 
 /// Capacity of the queue of input calls; a full queue applies backpressure.
-const CALLS_MAX: usize = 4;
+const INPUT_QUEUE_CAPACITY: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExecArgs {
@@ -56,7 +56,7 @@ pub(crate) async fn run_in(
     args: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
     let (_task, container, mut agent) = target.find(cluster).await?;
-    let id = nested(container);
+    let id = nested_container_id(container);
     let mut messages = agent
         .output(launch(args, id.clone()))
         .await
@@ -65,16 +65,16 @@ pub(crate) async fn run_in(
         true => Some(RawTerminal::new()?),
         false => None,
     };
-    let (calls, outbound) = mpsc::channel(CALLS_MAX);
-    let mut feeding = {
+    let (calls, outbound) = mpsc::channel(INPUT_QUEUE_CAPACITY);
+    let mut input_call = {
         let mut agent = agent.clone();
         tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await })
     };
-    let mut feeder = tokio::spawn(forward_input(args.interactive, args.tty, id.clone(), calls));
+    let mut input_task = tokio::spawn(forward_input(args.interactive, args.tty, id.clone(), calls));
     let mut signals = Signals::new()?;
-    let mut is_feeding = true;
+    let mut is_forwarding = true;
     // True if all output was written.
-    let ended = loop {
+    let finished = loop {
         tokio::select! {
             message = messages.message() => match message {
                 Ok(Some(message)) => match session::show(&message) {
@@ -85,25 +85,25 @@ pub(crate) async fn run_in(
                 Ok(None) => break Ok(true),
                 Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
             },
-            fed = &mut feeder, if is_feeding => {
-                is_feeding = false;
-                if let Ok(Err(failure)) = fed {
+            result = &mut input_task, if is_forwarding => {
+                is_forwarding = false;
+                if let Ok(Err(failure)) = result {
                     break Err(failure);
                 }
             }
             signal = signals.next() => kill(&mut agent, &id, signal).await,
-            fed = &mut feeding, if !feeding.is_finished() => {
-                if let Ok(Err(error)) = fed && error.is_rejection() {
+            result = &mut input_call, if !input_call.is_finished() => {
+                if let Ok(Err(error)) = result && error.is_rejection() {
                     tracing::debug!(%error, "the agent no longer accepts input");
                 }
             }
         }
     };
-    feeder.abort();
-    feeding.abort();
+    input_task.abort();
+    input_call.abort();
     // Restore the terminal before any early return.
     drop(raw);
-    let is_complete = ended?;
+    let is_complete = finished?;
     drop(messages);
     let code = wait_for_exit(&mut agent, id).await?;
     Ok(if is_complete {
@@ -114,7 +114,7 @@ pub(crate) async fn run_in(
 }
 
 /// Returns a unique id for the session's nested container.
-fn nested(parent: ContainerId) -> ContainerId {
+fn nested_container_id(parent: ContainerId) -> ContainerId {
     let now = unix_time::now().as_nanos();
     ContainerId {
         value: format!("exec-{}-{now}", std::process::id()),
@@ -164,7 +164,7 @@ async fn forward_input(
     calls: mpsc::Sender<Call>,
 ) -> Result<(), Failure> {
     let _ = calls.send(session::attach(id)).await;
-    let mut typed = if interactive {
+    let mut stdin = if interactive {
         stdio::read_input()
     } else {
         mpsc::channel(1).1
@@ -173,11 +173,11 @@ async fn forward_input(
     if !interactive && !tty {
         let _ = calls.send(session::input_data(&[])).await;
     }
-    let mut changed = signal(SignalKind::window_change())?;
+    let mut window_changes = signal(SignalKind::window_change())?;
     loop {
         let call = tokio::select! {
-            Some(chunk) = typed.recv() => session::input_data(&chunk?),
-            Some(()) = changed.recv(), if tty => session::resized(terminal::size()),
+            Some(chunk) = stdin.recv() => session::input_data(&chunk?),
+            Some(()) = window_changes.recv(), if tty => session::resized(terminal::size()),
             else => return Ok(()),
         };
         if calls.send(call).await.is_err() {
@@ -235,14 +235,14 @@ async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitC
         }),
         ..Default::default()
     };
-    let answer = agent.submit(wait).await.map_err(|error| agent_failure(&error))?;
+    let response = agent.submit(wait).await.map_err(|error| agent_failure(&error))?;
     let remove = Call {
         r#type: Some(call::Type::RemoveContainer.into()),
         remove_container: Some(call::RemoveContainer { container_id: id }),
         ..Default::default()
     };
     let _ = agent.submit(remove).await;
-    let status = answer.wait_container.and_then(|wait| wait.exit_status);
+    let status = response.wait_container.and_then(|wait| wait.exit_status);
     let status = status
         .ok_or_else(|| Failure::failed("the program was killed with its container; its exit code is not known"))?;
     Ok(ExitCode::from(session::exit_code(status)))

@@ -62,9 +62,9 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
         yes,
     } = command;
     let mut operator = cluster.operator();
-    let known = operator.get_frameworks().await;
-    let known = known.map_err(|error| cluster.failure(error))?;
-    let Some(id) = find(&known, &framework)? else {
+    let frameworks = operator.get_frameworks().await;
+    let frameworks = frameworks.map_err(|error| cluster.failure(error))?;
+    let Some(id) = find(&frameworks, &framework)? else {
         let text = format!("no framework is named `{framework}`; `proffer frameworks` lists them");
         return Err(Failure::not_found(text));
     };
@@ -103,18 +103,18 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
     if let Some(exact) = infos().find(|info| id_of(info).value == text) {
         return Ok(Some(id_of(exact)));
     }
-    let mut named: Vec<FrameworkId> = infos().filter(|info| info.name == text).map(id_of).collect();
-    if named.is_empty() && !text.is_empty() {
-        named = infos().map(id_of).filter(|id| id.value.starts_with(text)).collect();
+    let mut matching: Vec<FrameworkId> = infos().filter(|info| info.name == text).map(id_of).collect();
+    if matching.is_empty() && !text.is_empty() {
+        matching = infos().map(id_of).filter(|id| id.value.starts_with(text)).collect();
     }
-    match &named[..] {
+    match &matching[..] {
         [] => Ok(None),
-        [one] => Ok(Some(one.clone())),
-        several => {
-            let ids: Vec<&str> = several.iter().take(8).map(|id| id.value.as_str()).collect();
+        [id] => Ok(Some(id.clone())),
+        ambiguous => {
+            let ids: Vec<&str> = ambiguous.iter().take(8).map(|id| id.value.as_str()).collect();
             let text = format!(
                 "`{text}` matches {} frameworks: {}; use an id",
-                several.len(),
+                ambiguous.len(),
                 ids.join(", ")
             );
             Err(Failure::usage(text))

@@ -47,8 +47,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
     if args.no_wait {
         return Ok(());
     }
-    let ended = cluster.wait_for_end(&task).await?;
-    let state = ended.map_or("ended", |task| state_name(task.state()));
+    let final_task = cluster.wait_for_end(&task).await?;
+    let state = final_task.map_or("ended", |task| state_name(task.state()));
     eprintln!("task {} of framework {}: {state}", task.task_id, task.framework_id);
     Ok(())
 }

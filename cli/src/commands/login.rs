@@ -32,28 +32,32 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
         context: None,
         is_explicit: true,
     };
-    let me = cluster.whoami().await?;
+    let identity = cluster.whoami().await?;
     let mut context = Context::new("", cluster.master.addresses());
-    (context.token, context.user) = (Some(token), me.name.clone());
-    context.expires = me.ends_ms.map(|ends| ends / 1000);
+    (context.token, context.user) = (Some(token), identity.name.clone());
+    context.expires = identity.ends_ms.map(|expiry_ms| expiry_ms / 1000);
     // Listing the masters fails for a token without the `list` permission.
     let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
     let group = group.list().await.unwrap_or_default();
-    context.learn(&group);
+    context.update_masters(&group);
     let addresses = context.addresses.join(",");
     let name = Contexts::update(|contexts| store(contexts, context, selection.context.as_deref(), &group.cluster))?;
-    let until = me
+    let until = identity
         .ends_ms
-        .map(|ends| format!(" until {}", format_timestamp(ends / 1000)));
+        .map(|expiry_ms| format!(" until {}", format_timestamp(expiry_ms / 1000)));
     let file = credentials::file().unwrap_or_default();
     let lines = [
         format!(
             "logged in as {}{}; the token is in {}",
-            me.name(),
+            identity.name(),
             until.unwrap_or_default(),
             file.display()
         ),
-        format!("permissions of {}: {}", me.name(), access::grants::show(&me.grants)),
+        format!(
+            "permissions of {}: {}",
+            identity.name(),
+            access::grants::show(&identity.grants)
+        ),
         format!("the current context is `{name}`, with the masters {addresses}"),
     ];
     eprintln!("{}", lines.join("\n"));
@@ -66,12 +70,12 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
 
 /// Stores a context as the current one, and returns its name. Without a `name` it replaces that of the same user and cluster.
 fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster: &str) -> Result<String, Failure> {
-    let is_same = |old: &&Context| {
-        let is_same_cluster = old.pin() == new.pin() || old.has_any(&new.addresses);
+    let is_same_login = |old: &&Context| {
+        let is_same_cluster = old.pin() == new.pin() || old.has_any_address(&new.addresses);
         old.name != LOCAL && is_same_cluster && (old.user.is_none() || old.user == new.user)
     };
-    let same = contexts.current().into_iter().chain(&contexts.all).find(is_same);
-    let name = match (name, same, cluster) {
+    let existing = contexts.current().into_iter().chain(&contexts.all).find(is_same_login);
+    let name = match (name, existing, cluster) {
         (Some(name), ..) => name.to_owned(),
         (None, Some(old), _) => old.name.clone(),
         (None, None, "") => contexts.unused_name(credentials::host(&new.addresses[0])),
@@ -145,14 +149,14 @@ impl Row for CallerRow {
 
 /// Prints the caller's identity and permissions.
 pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result<(), Failure> {
-    let me = cluster.whoami().await?;
+    let identity = cluster.whoami().await?;
     let row = CallerRow {
         context: cluster.context.clone(),
         masters: cluster.master.addresses().to_vec(),
-        rights: access::grants::field(&me.grants),
-        users: me.grants.users().map(str::to_owned).collect(),
-        token_ends: me.ends_ms.map(|ends| format_timestamp(ends / 1000)),
-        name: me.name,
+        rights: access::grants::field(&identity.grants),
+        users: identity.grants.users().map(str::to_owned).collect(),
+        token_ends: identity.ends_ms.map(|expiry_ms| format_timestamp(expiry_ms / 1000)),
+        name: identity.name,
     };
     match format.output {
         Format::Table => output::print(Format::Table, &[row])?,

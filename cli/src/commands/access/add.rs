@@ -48,9 +48,9 @@ impl AddArgs {
     }
 
     fn grants(&self) -> Grants {
-        let or = |given: &[String], default: &[&str]| match given {
+        let or_default = |values: &[String], default: &[&str]| match values {
             [] => default.iter().map(|name| (*name).to_owned()).collect(),
-            given => given.to_vec(),
+            values => values.to_vec(),
         };
         let (implied, users): (&[Right], &[&str]) = match self.scheduler {
             true => (&[Right::Run], &[DEFAULT_USER, ALL]),
@@ -61,29 +61,29 @@ impl AddArgs {
         };
         let implied = implied.iter().map(|right| Grant {
             right: (*right).into(),
-            roles: or(&self.roles, &[ALL]),
+            roles: or_default(&self.roles, &[ALL]),
         });
         let mut namespaces = self.namespaces.clone();
         if namespaces.is_empty() && self.runs_workloads() {
             namespaces = ["services/", "streaming/"]
-                .map(|of| proffer_sdk::program::namespace(of, &self.name))
+                .map(|prefix| proffer_sdk::program::namespace(prefix, &self.name))
                 .into();
         }
         Grants {
             rights: self.grants.iter().cloned().chain(implied).collect(),
-            users: or(&self.users, users),
+            users: or_default(&self.users, users),
             namespaces,
         }
     }
 }
 
 pub(super) async fn run(cluster: &ClusterArgs, args: &AddArgs) -> Result<(), Failure> {
-    let scrapes = args.grants.iter().any(|grant| grant.right() == Right::Metrics);
-    let valid = args
+    let scrapes_metrics = args.grants.iter().any(|grant| grant.right() == Right::Metrics);
+    let ttl = args
         .ttl
-        .unwrap_or((!args.runs_workloads() && !scrapes).then_some(DEFAULT_TTL));
+        .unwrap_or((!args.runs_workloads() && !scrapes_metrics).then_some(DEFAULT_TTL));
     let grants = args.grants();
-    let added = cluster.access().add(&args.name, grants.clone(), valid).await;
+    let added = cluster.access().add(&args.name, grants.clone(), ttl).await;
     let token = added.map_err(|error| cluster.failure(error))?;
     print_token(&args.name, &token)?;
     eprintln!("permissions of {}: {}", args.name, grants::show(&grants));

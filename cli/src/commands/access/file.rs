@@ -43,8 +43,8 @@ pub(super) async fn apply(cluster: &ClusterArgs, args: &ApplyArgs) -> Result<(),
     });
     let applied = cluster.access().apply(principals.collect(), args.dry_run).await;
     let changes = applied.map_err(|error| match &error {
-        CallError::Rejected(why) => match line_of(why, &names, &text) {
-            Some(line) => Failure::rejected(format!("{}:{line}: {why}", args.file.display())),
+        CallError::Rejected(reason) => match line_of(reason, &names, &text) {
+            Some(line) => Failure::rejected(format!("{}:{line}: {reason}", args.file.display())),
             None => cluster.failure(error),
         },
         _ => cluster.failure(error),
@@ -87,11 +87,11 @@ fn line_of(rejection: &str, names: &[String], text: &str) -> Option<usize> {
     let (_, rest) = rejection.split_once("principals[")?;
     let (index, _) = rest.split_once(']')?;
     let name = names.get(index.parse::<usize>().ok()?)?;
-    let is_of = |line: &str| {
+    let is_entry = |line: &str| {
         let key = line.split(':').next().unwrap_or_default().trim_end();
         !line.starts_with([' ', '#']) && key.trim_matches(['"', '\'']) == name
     };
-    text.lines().position(is_of).map(|at| at + 1)
+    text.lines().position(is_entry).map(|index| index + 1)
 }
 
 #[cfg(test)]

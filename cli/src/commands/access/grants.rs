@@ -151,11 +151,11 @@ pub(in crate::commands) fn field(grants: &Grants) -> RightsField {
 
 /// Formats permissions on one line: `list=all read=web operate`.
 pub(in crate::commands) fn show(grants: &Grants) -> String {
-    let one = |grant: &Grant| match grant.roles.is_empty() {
+    let format_grant = |grant: &Grant| match grant.roles.is_empty() {
         true => grant.right().name(),
         false => format!("{}={}", grant.right().name(), grant.roles.join(",")),
     };
-    let all: Vec<String> = grants.rights.iter().map(one).collect();
+    let all: Vec<String> = grants.rights.iter().map(format_grant).collect();
     match all.is_empty() {
         true => "-".to_owned(),
         false => all.join(" "),

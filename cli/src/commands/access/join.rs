@@ -45,12 +45,15 @@ pub(crate) struct JoinArgs {
 
 impl JoinArgs {
     fn key(&self) -> PathBuf {
-        let beside_token = || {
+        let next_to_admin_token = || {
             // The administrator token is a symlink into the master's work directory.
             let token = administrators::find(self.master.addresses())?.canonicalize().ok()?;
             Some(token.with_file_name(keys::FILE)).filter(|key| key.exists())
         };
-        self.key.clone().or_else(beside_token).unwrap_or_else(|| KEY.into())
+        self.key
+            .clone()
+            .or_else(next_to_admin_token)
+            .unwrap_or_else(|| KEY.into())
     }
 }
 
@@ -75,11 +78,14 @@ pub(super) fn run(args: &JoinArgs) -> Result<(), Failure> {
 }
 
 fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
-    let (kind, within, uses) = match args.masters {
+    let (kind, default_ttl, uses) = match args.masters {
         true => (Kind::Master, MASTER_JOINS_WITHIN, Some(1)),
         false => (Kind::Agent, AGENTS_JOIN_WITHIN, None),
     };
-    let ends = args.ttl.unwrap_or(Some(within)).and_then(|ttl| now.checked_add(ttl));
+    let ends = args
+        .ttl
+        .unwrap_or(Some(default_ttl))
+        .and_then(|ttl| now.checked_add(ttl));
     let token = JoinToken::new(kind, ends, args.uses.or(uses));
     let text = token.sign(authority).to_string();
     let masters = args.master.to_string();
@@ -89,12 +95,12 @@ fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
             false => agent_line(&text, &masters),
         },
         token: text,
-        ends: token.ends.map(show),
+        ends: token.ends.map(format_expiry),
         uses: token.uses,
     }
 }
 
-fn show(time: SystemTime) -> String {
+fn format_expiry(time: SystemTime) -> String {
     format_timestamp(i64::try_from(unix_time::from_system_time(time).as_secs()).unwrap_or(i64::MAX))
 }
 

@@ -22,19 +22,19 @@ pub(crate) struct RenewArgs {
 
 pub(super) async fn run(cluster: &ClusterArgs, args: &RenewArgs) -> Result<(), Failure> {
     let mut client = cluster.access();
-    let valid = match args.ttl {
+    let lifetime = match args.ttl {
         Some(ttl) => ttl,
         None => {
             let state = client.show().await.map_err(|error| cluster.failure(error))?;
-            let known = state.principals.iter().find(|principal| principal.name == args.name);
-            let latest = known.and_then(|principal| principal.tokens.last());
+            let principal = state.principals.iter().find(|principal| principal.name == args.name);
+            let latest = principal.and_then(|principal| principal.tokens.last());
             latest.and_then(|token| {
-                let valid = token.ends_ms?.saturating_sub(token.issued_ms);
-                u64::try_from(valid).ok().map(Duration::from_millis)
+                let lifetime = token.ends_ms?.saturating_sub(token.issued_ms);
+                u64::try_from(lifetime).ok().map(Duration::from_millis)
             })
         }
     };
-    let renewed = client.renew(&args.name, valid, args.grace).await;
+    let renewed = client.renew(&args.name, lifetime, args.grace).await;
     let token = renewed.map_err(|error| cluster.failure(error))?;
     print_token(&args.name, &token)
 }

@@ -9,16 +9,16 @@ use crate::{credentials, output, suggestion};
 pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
     let masters = &cluster.master;
     let token = || masters.credential().ok().flatten().map(|credential| credential.token());
-    let before = token();
-    let me = cluster.access().whoami().await;
-    let pin = me.map_err(|error| cluster.failure(error))?.pin;
+    let old = token();
+    let identity = cluster.access().whoami().await;
+    let pin = identity.map_err(|error| cluster.failure(error))?.pin;
     let rotated = match cluster.access().rotate_key().await {
         Ok(rotated) => Ok(rotated),
         Err(error @ CallError::Rejected(_)) => Err(cluster.failure(error)),
         Err(error) => Err(interrupted(cluster, pin, &error).await),
     };
-    if let (Some(before), Some(after)) = (before, token()) {
-        credentials::replace(&before, &after)?;
+    if let (Some(old), Some(new)) = (old, token()) {
+        credentials::replace(&old, &new)?;
     }
     let rotated = rotated?;
     let mut text = format!(
@@ -37,9 +37,9 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
 }
 
 /// Builds the failure for a rotation that got no response, by checking which key the masters use now.
-async fn interrupted(cluster: &ClusterArgs, before: Option<String>, error: &CallError) -> Failure {
+async fn interrupted(cluster: &ClusterArgs, old: Option<String>, error: &CallError) -> Failure {
     let outcome = match cluster.access().whoami().await {
-        Ok(me) if me.pin == before => {
+        Ok(identity) if identity.pin == old => {
             "The key has not changed at the master that answers now. When all masters are back, run the command again"
         }
         Ok(_) => {
