@@ -31,7 +31,7 @@ impl Binder<'_> {
     /// Binds an aggregate without OVER.
     pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let Some(all) = self.aggregates.take() else {
+        let Some(registered) = self.aggregates.take() else {
             let message = format!(
                 "aggregate function {name} is only allowed in SELECT and HAVING, and cannot be nested in another \
              aggregate"
@@ -39,37 +39,40 @@ impl Binder<'_> {
             return Err(PlanError::new(span, message));
         };
         // Identical aggregates are computed once.
-        let mut column = |wanted: AggregateCall| {
-            let place = all.iter().position(|other| *other == wanted).unwrap_or(all.len());
-            let label = if wanted.function.name() == "ARRAY_AGG" {
+        let mut column = |aggregate: AggregateCall| {
+            let index = registered
+                .iter()
+                .position(|other| *other == aggregate)
+                .unwrap_or(registered.len());
+            let label = if aggregate.function.name() == "ARRAY_AGG" {
                 "ARRAY_AGG"
             } else {
                 name
             };
             let column = Expr::column_of(
-                AGGREGATES + place,
+                AGGREGATES + index,
                 &label.to_lowercase(),
-                wanted.data_type.clone(),
-                wanted.nullable(),
+                aggregate.data_type.clone(),
+                aggregate.nullable(),
             );
-            if place == all.len() {
-                all.push(wanted);
+            if index == registered.len() {
+                registered.push(aggregate);
             }
             column
         };
-        let made = self.given(name, call).and_then(|given| {
-            let made = compose(name, given, &mut column);
-            made.map_err(|error| PlanError::new(span, error.message))
+        let result = self.bind_arguments(name, call).and_then(|arguments| {
+            let result = rewrite_call(name, arguments, &mut column);
+            result.map_err(|error| PlanError::new(span, error.message))
         });
-        self.aggregates = Some(all);
-        made
+        self.aggregates = Some(registered);
+        result
     }
 
-    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<CallArguments, PlanError> {
-        let refuse = |what: &str| {
+    pub(super) fn bind_arguments(&mut self, name: &str, call: &Call) -> Result<CallArguments, PlanError> {
+        let unsupported = |feature: &str| {
             Err(PlanError::new(
                 call.name.span(),
-                format!("{} does not support {what}", call.name),
+                format!("{} does not support {feature}", call.name),
             ))
         };
         let (mut values, mut by): (Vec<Expr>, Vec<&OrderByExpr>) = (Vec::new(), call.within_group.iter().collect());
@@ -79,7 +82,7 @@ impl Binder<'_> {
             for argument in list.args.iter().filter(|_| !is_star(call)) {
                 match argument {
                     FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => values.push(self.bind(expr)?),
-                    _ => return refuse("named or wildcard arguments"),
+                    _ => return unsupported("named or wildcard arguments"),
                 }
             }
             for clause in &list.clauses {
@@ -90,13 +93,13 @@ impl Binder<'_> {
                         let text = text.value.clone().into_string().unwrap_or_default();
                         values.push(Expr::literal(Value::Text(text)));
                     }
-                    _ => return refuse("this clause; only ORDER BY may follow its arguments"),
+                    _ => return unsupported("this clause; only ORDER BY may follow its arguments"),
                 }
             }
         }
         let mut order = Vec::new();
         for by in by.into_iter().filter(|_| aggregate_function::is_ordered(name)) {
-            self.ordered(by, &mut order)?;
+            self.bind_sort_key(by, &mut order)?;
         }
         let filter = call.filter.as_ref().filter(|_| aggregate_function::is_aggregate(name));
         Ok(CallArguments {
@@ -110,40 +113,44 @@ impl Binder<'_> {
 }
 
 /// Rewrites a call to an expression. `column` registers an aggregate and returns its column.
-pub(super) fn compose(
+pub(super) fn rewrite_call(
     name: &str,
-    given: CallArguments,
+    arguments: CallArguments,
     column: &mut dyn FnMut(AggregateCall) -> Expr,
 ) -> Result<Expr, CallError> {
-    let mut composer = Composer { name, given, column };
+    let mut rewriter = CallRewriter {
+        name,
+        arguments,
+        column,
+    };
     if compat::is_version_1()
-        && let Some(expr) = composer.as_in_version_1()?
+        && let Some(expr) = rewriter.rewrite_version_1()?
     {
         return Ok(expr);
     }
-    composer.composed()
+    rewriter.rewrite()
 }
 
-struct Composer<'a> {
+struct CallRewriter<'a> {
     name: &'a str,
-    given: CallArguments,
+    arguments: CallArguments,
     column: &'a mut dyn FnMut(AggregateCall) -> Expr,
 }
 
-impl Composer<'_> {
-    fn composed(&mut self) -> Result<Expr, CallError> {
-        let (name, values) = (self.name, self.given.values.clone());
+impl CallRewriter<'_> {
+    fn rewrite(&mut self) -> Result<Expr, CallError> {
+        let (name, values) = (self.name, self.arguments.values.clone());
         match name {
             "ARRAY_AGG" => {
                 let [value] = self.values("value [ORDER BY ...]")?;
-                if self.given.nulls == Some(NullTreatment::IgnoreNulls) && !compat::is_version_1() {
+                if self.arguments.nulls == Some(NullTreatment::IgnoreNulls) && !compat::is_version_1() {
                     self.skip_nulls(&value)?;
                 }
-                self.array_of(value)
+                self.array_agg(value)
             }
             "STRING_AGG" | "LISTAGG" | "GROUP_CONCAT" => {
                 if values.len() == 1 {
-                    self.given.values.push(Expr::literal(Value::Text(",".to_owned())));
+                    self.arguments.values.push(Expr::literal(Value::Text(",".to_owned())));
                 }
                 let [value, separator] = self.values("value, separator [ORDER BY ...]")?;
                 if *value.data_type() == DataType::Binary {
@@ -153,25 +160,25 @@ impl Composer<'_> {
                 }
                 let value = value.cast(&DataType::Utf8)?;
                 self.skip_nulls(&value)?;
-                Expr::call("ARRAY_JOIN", vec![self.array_of(value)?, separator])
+                Expr::call("ARRAY_JOIN", vec![self.array_agg(value)?, separator])
             }
             "MEDIAN" | "PERCENTILE_CONT" => {
                 let (value, fraction) = self.percentile()?;
-                self.plain(name, vec![value, Expr::literal(Value::Double(fraction))])
+                self.builtin(name, vec![value, Expr::literal(Value::Double(fraction))])
             }
-            "BOOL_OR" => self.plain("MAX", vec![self.condition()?]),
-            "BOOL_AND" | "EVERY" => self.plain("MIN", vec![self.condition()?]),
+            "BOOL_OR" => self.builtin("MAX", vec![self.condition()?]),
+            "BOOL_AND" | "EVERY" => self.builtin("MIN", vec![self.condition()?]),
             "COUNT_IF" => {
-                self.restrict(self.condition()?)?;
-                self.plain("COUNT", Vec::new())
+                self.add_filter(self.condition()?)?;
+                self.builtin("COUNT", Vec::new())
             }
-            "COUNT" if self.given.distinct && values.len() > 1 => {
+            "COUNT" if self.arguments.distinct && values.len() > 1 => {
                 values.iter().try_for_each(|value| self.skip_nulls(value))?;
                 let row = Expr::row(values.into_iter().map(|value| (String::new(), value)).collect());
-                self.plain(name, vec![row])
+                self.builtin(name, vec![row])
             }
             "FIRST_VALUE" | "LAST_VALUE" | "NTH_VALUE"
-                if self.given.nulls == Some(NullTreatment::RespectNulls)
+                if self.arguments.nulls == Some(NullTreatment::RespectNulls)
                     && (name == "NTH_VALUE" || !compat::is_version_1()) =>
             {
                 // Aggregates skip NULLs, and a ROW around a value is never NULL.
@@ -179,25 +186,25 @@ impl Composer<'_> {
                 if let Some(value) = values.first_mut() {
                     *value = Expr::row(vec![("value".to_owned(), value.clone())]);
                 }
-                value_of(self.plain(name, values)?)
+                value_field(self.builtin(name, values)?)
             }
             "MAX_BY" | "ARG_MAX" | "MIN_BY" | "ARG_MIN" => {
                 let [value, by] = self.values("value, key")?;
                 let row = Expr::row(vec![("by".to_owned(), by), ("value".to_owned(), value)]);
-                value_of(self.plain(if name.contains("MAX") { "MAX" } else { "MIN" }, vec![row])?)
+                value_field(self.builtin(if name.contains("MAX") { "MAX" } else { "MIN" }, vec![row])?)
             }
             "GROUPING" | "GROUPING_ID" => self.grouping(values),
-            _ => self.plain(name, values),
+            _ => self.builtin(name, values),
         }
     }
 
     /// Rewrites the aggregates that planner version 1 computed from the state of other aggregates.
-    fn as_in_version_1(&mut self) -> Result<Option<Expr>, CallError> {
+    fn rewrite_version_1(&mut self) -> Result<Option<Expr>, CallError> {
         Ok(Some(match self.name {
-            "SUM" | "AVG" if self.given.distinct => {
+            "SUM" | "AVG" if self.arguments.distinct => {
                 let [value] = self.values("number")?;
                 self.skip_nulls(&value)?;
-                let array = self.array_of(value)?;
+                let array = self.array_agg(value)?;
                 let sum = Expr::call("ARRAY_SUM", vec![array.clone()])?;
                 if self.name == "SUM" {
                     return Ok(Some(sum));
@@ -207,22 +214,22 @@ impl Composer<'_> {
             }
             "MEDIAN" | "PERCENTILE_CONT" => {
                 let (value, fraction) = self.percentile()?;
-                (self.given.order, self.given.distinct) = (Vec::new(), false);
+                (self.arguments.order, self.arguments.distinct) = (Vec::new(), false);
                 self.skip_nulls(&value)?;
-                percentile(self.array_of(value)?, fraction)?
+                percentile(self.array_agg(value)?, fraction)?
             }
             "VARIANCE" | "VAR_SAMP" | "VAR_POP" => {
-                let root = if self.name == "VAR_POP" {
+                let stddev_name = if self.name == "VAR_POP" {
                     "STDDEV_POP"
                 } else {
                     "STDDEV_SAMP"
                 };
-                self.given.distinct = false;
-                let deviation = self.plain(root, self.given.values.clone())?;
+                self.arguments.distinct = false;
+                let deviation = self.builtin(stddev_name, self.arguments.values.clone())?;
                 Expr::call("POWER", vec![deviation, Expr::literal(Value::Int(2))])?
             }
             "ANY_VALUE" => {
-                self.given.distinct = false;
+                self.arguments.distinct = false;
                 return Ok(None);
             }
             _ => return Ok(None),
@@ -230,8 +237,8 @@ impl Composer<'_> {
     }
 
     fn values<const N: usize>(&self, usage: &str) -> Result<[Expr; N], CallError> {
-        let (name, count) = (self.name, self.given.values.len());
-        let values = self.given.values.clone().try_into();
+        let (name, count) = (self.name, self.arguments.values.len());
+        let values = self.arguments.values.clone().try_into();
         values.map_err(|_| CallError::new(format!("{name} expects the arguments ({usage}), found {count}")))
     }
 
@@ -256,7 +263,7 @@ impl Composer<'_> {
         }
         let usage = || CallError::new("expected PERCENTILE_CONT(fraction) WITHIN GROUP (ORDER BY value)");
         // NULLS FIRST and NULLS LAST add a sort key before the value. Percentiles ignore NULLs, so skip it.
-        let mut order = self.given.order.iter().filter(|(by, _)| !is_null_test(by));
+        let mut order = self.arguments.order.iter().filter(|(by, _)| !is_null_test(by));
         let (Some((value, Descending(descending))), None) = (order.next(), order.next()) else {
             return Err(usage());
         };
@@ -269,7 +276,7 @@ impl Composer<'_> {
 
     /// Builds the bit mask of GROUPING: a bit is 1 if the grouping set omits that key. The last key is the lowest bit.
     fn grouping(&mut self, keys: Vec<Expr>) -> Result<Expr, CallError> {
-        if !(1..64).contains(&keys.len()) || self.given.filter.is_some() {
+        if !(1..64).contains(&keys.len()) || self.arguments.filter.is_some() {
             return Err(CallError::new(format!(
                 "{} expects 1 to 63 GROUP BY keys and does not support FILTER",
                 self.name
@@ -283,8 +290,8 @@ impl Composer<'_> {
         Ok(bits)
     }
 
-    fn restrict(&mut self, condition: Expr) -> Result<(), CallError> {
-        self.given.filter = Some(match self.given.filter.take() {
+    fn add_filter(&mut self, condition: Expr) -> Result<(), CallError> {
+        self.arguments.filter = Some(match self.arguments.filter.take() {
             Some(filter) => Expr::and(filter, condition)?,
             None => condition,
         });
@@ -292,17 +299,17 @@ impl Composer<'_> {
     }
 
     fn skip_nulls(&mut self, value: &Expr) -> Result<(), CallError> {
-        self.restrict(value.clone().is_null().opposite()?)
+        self.add_filter(value.clone().is_null().opposite()?)
     }
 
     /// Registers an aggregate that operators implement directly.
-    fn plain(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr, CallError> {
-        let wanted = AggregateCall::new(name, values, self.given.distinct, self.given.filter.clone());
-        Ok((self.column)(wanted.map_err(CallError::new)?))
+    fn builtin(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr, CallError> {
+        let aggregate = AggregateCall::new(name, values, self.arguments.distinct, self.arguments.filter.clone());
+        Ok((self.column)(aggregate.map_err(CallError::new)?))
     }
 
-    fn array_of(&mut self, value: Expr) -> Result<Expr, CallError> {
-        let (name, CallArguments { order, distinct, .. }) = (self.name, &self.given);
+    fn array_agg(&mut self, value: Expr) -> Result<Expr, CallError> {
+        let (name, CallArguments { order, distinct, .. }) = (self.name, &self.arguments);
         if !compat::is_stored_v1_job() {
             if order.len() > ORDER_MAX {
                 return Err(CallError::new(format!(
@@ -310,9 +317,10 @@ impl Composer<'_> {
                 )));
             }
             let is_value = |by: &Expr| by.clone().cast(value.data_type()).is_ok_and(|by| by == value);
-            let is_own =
-                |by: &Expr| is_value(by) || is_null_test(by) && by.as_call().is_some_and(|(_, of)| is_value(&of[0]));
-            if *distinct && !order.iter().all(|(by, _)| is_own(by)) {
+            let sorts_by_value = |by: &Expr| {
+                is_value(by) || is_null_test(by) && by.as_call().is_some_and(|(_, operands)| is_value(&operands[0]))
+            };
+            if *distinct && !order.iter().all(|(by, _)| sorts_by_value(by)) {
                 return Err(CallError::new(format!(
                     "in {name} with DISTINCT, ORDER BY may only use the aggregated value"
                 )));
@@ -325,20 +333,20 @@ impl Composer<'_> {
         let descending = (0..ORDER_MAX).zip(order).filter(|(_, (_, by))| by.0);
         let by = Order {
             columns: order.len() as u8,
-            descending: descending.fold(0, |bits, (place, _)| bits | 1 << place),
+            descending: descending.fold(0, |bits, (index, _)| bits | 1 << index),
         };
         let row = (1_usize..)
             .zip(order)
-            .map(|(place, (by, _))| (format!("by_{place}"), by.clone()));
-        let wanted = AggregateCall {
+            .map(|(index, (by, _))| (format!("by_{index}"), by.clone()));
+        let aggregate = AggregateCall {
             function: Function::Collect(by),
             argument: Some(Expr::row(row.chain([("value".to_owned(), value)]).collect())),
             distinct: *distinct,
-            filter: self.given.filter.clone(),
+            filter: self.arguments.filter.clone(),
             data_type: list_of(element),
             is_grouping: false,
         };
-        Ok((self.column)(wanted))
+        Ok((self.column)(aggregate))
     }
 }
 
@@ -346,7 +354,7 @@ fn is_null_test(expr: &Expr) -> bool {
     matches!(expr.as_call(), Some((Scalar::IsNull, _)))
 }
 
-fn value_of(row: Expr) -> Result<Expr, CallError> {
+fn value_field(row: Expr) -> Result<Expr, CallError> {
     let value = row.field("value", true);
     value.ok_or_else(|| CallError::new("missing argument: expected the value to aggregate"))
 }

@@ -68,35 +68,35 @@ impl AggregateCall {
         filter: Option<Expr>,
     ) -> Result<AggregateCall, String> {
         let function = function(name, &mut values)?;
-        let counts = function == Function::Count;
+        let is_count = function == Function::Count;
         let distinct = distinct || name == "APPROX_COUNT_DISTINCT";
         let argument = match (values.pop(), values.is_empty()) {
             (argument @ Some(_), true) => argument,
-            (None, _) if counts && !distinct => None,
+            (None, _) if is_count && !distinct => None,
             _ => {
                 return Err(format!(
                     "{name} expects one argument{}",
-                    if counts { ", or *" } else { "" }
+                    if is_count { ", or *" } else { "" }
                 ));
             }
         };
-        let takes_distinct = matches!(function, Function::Count | Function::Sum | Function::Statistic(_));
-        let ignores_repeats = matches!(function, Function::Min | Function::Max | Function::AnyValue);
-        if distinct && !takes_distinct && !ignores_repeats {
+        let supports_distinct = matches!(function, Function::Count | Function::Sum | Function::Statistic(_));
+        let ignores_duplicates = matches!(function, Function::Min | Function::Max | Function::AnyValue);
+        if distinct && !supports_distinct && !ignores_duplicates {
             return Err(format!(
                 "{name} does not support DISTINCT; select the distinct rows in a subquery"
             ));
         }
         let (argument, data_type) = match argument {
-            Some(argument) => typed(function, name, argument)?,
+            Some(argument) => coerce_argument(function, name, argument)?,
             None => (None, DataType::Int64),
         };
         // COUNT of a NOT NULL expression is COUNT(*).
-        let counted = |argument: &Expr| counts && !distinct && !argument.nullable();
+        let is_count_star = |argument: &Expr| is_count && !distinct && !argument.nullable();
         Ok(AggregateCall {
             function,
-            argument: argument.filter(|argument| !counted(argument)),
-            distinct: distinct && takes_distinct,
+            argument: argument.filter(|argument| !is_count_star(argument)),
+            distinct: distinct && supports_distinct,
             filter,
             data_type,
             is_grouping: false,
@@ -116,7 +116,7 @@ impl AggregateCall {
     }
 
     /// Makes an order-dependent aggregate order by `time`, for operators that do not read the event time themselves.
-    pub(super) fn by_time(&self, time: &Expr) -> AggregateCall {
+    pub(super) fn ordered_by_time(&self, time: &Expr) -> AggregateCall {
         let (function, value) = match (self.function, &self.argument) {
             (Function::FirstValue | Function::AnyValue, Some(value)) => (Function::FirstByTime, value),
             (Function::LastValue, Some(value)) => (Function::LastByTime, value),
@@ -189,7 +189,7 @@ fn fraction(value: &Value) -> Option<f64> {
 }
 
 /// Returns true if the function computes on DECIMALs of this precision without converting them to DOUBLE.
-fn takes_decimals(function: Function, precision: u8) -> bool {
+fn supports_decimals(function: Function, precision: u8) -> bool {
     match function {
         Function::Avg | Function::StddevSample | Function::StddevPopulation | Function::ApproximatePercentile(_) => {
             false
@@ -201,15 +201,15 @@ fn takes_decimals(function: Function, precision: u8) -> bool {
 }
 
 /// Returns the coerced argument and the result type.
-fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>, DataType), String> {
-    let given = argument.data_type().clone();
-    let number = matches!(
-        given,
+fn coerce_argument(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>, DataType), String> {
+    let input_type = argument.data_type().clone();
+    let is_numeric = matches!(
+        input_type,
         DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..)
     );
-    let argument = match given {
+    let argument = match input_type {
         DataType::Null => Expr::null(DataType::Int64),
-        DataType::Decimal128(precision, _) if !takes_decimals(function, precision) => {
+        DataType::Decimal128(precision, _) if !supports_decimals(function, precision) => {
             argument.cast_to(&DataType::Float64)
         }
         DataType::Duration(_) => {
@@ -227,8 +227,8 @@ fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>
         | Function::LastValue
         | Function::NthValue(_)
         | Function::AnyValue => argument.data_type().clone(),
-        _ if !number && given != DataType::Null => {
-            return Err(format!("{name} expects a number, found {}", type_name(&given)));
+        _ if !is_numeric && input_type != DataType::Null => {
+            return Err(format!("{name} expects a number, found {}", type_name(&input_type)));
         }
         Function::Sum => match *argument.data_type() {
             DataType::Float64 => DataType::Float64,

@@ -31,35 +31,35 @@ pub(super) struct Grouped {
 impl Grouped {
     /// Records a key that this grouping set omits, so that it is NULL.
     pub(super) fn omit_key(&mut self, key: Expr) {
-        if self.keys.iter().all(|(known, _)| *known != key) {
-            let nothing = Expr::null(key.data_type().clone());
-            self.keys.push((key, nothing));
+        if self.keys.iter().all(|(existing, _)| *existing != key) {
+            let null = Expr::null(key.data_type().clone());
+            self.keys.push((key, null));
         }
     }
 
     /// Rewrites an expression over the input to one over the groups. Fails for a column that is neither grouped nor
     /// aggregated.
-    pub(super) fn rewritten(&self, expr: &Expr) -> Result<Expr, String> {
-        let (mut unknown, mut has_absent_key) = (None, false);
-        let expr = expr.replaced(&mut |part| {
-            if let Some((_, key)) = self.keys.iter().find(|(before, _)| is_written_alike(before, part)) {
+    pub(super) fn rewrite_expr(&self, expr: &Expr) -> Result<Expr, String> {
+        let (mut ungrouped, mut has_absent_key) = (None, false);
+        let expr = expr.replaced(&mut |subexpr| {
+            if let Some((_, key)) = self.keys.iter().find(|(before, _)| is_written_alike(before, subexpr)) {
                 has_absent_key |= key.as_literal() == Some(&Value::Null);
                 return Some(key.clone());
             }
-            let column = part.as_column()?;
+            let column = subexpr.as_column()?;
             // OVER results and subqueries are resolved later.
             if column == NUMBER || column >= OVERS {
-                return Some(part.clone());
+                return Some(subexpr.clone());
             }
             let aggregate = column
                 .checked_sub(AGGREGATES)
-                .and_then(|place| self.aggregates.get(place));
+                .and_then(|index| self.aggregates.get(index));
             if aggregate.is_none() {
-                unknown.get_or_insert_with(|| part.to_string());
+                ungrouped.get_or_insert_with(|| subexpr.to_string());
             }
             aggregate.cloned()
         });
-        match unknown {
+        match ungrouped {
             // An expression over a NOT NULL column may be NULL in a grouping set that omits the column.
             None if has_absent_key && !expr.nullable() && expr.as_literal().is_none() => {
                 let always = Expr::literal(Value::Boolean(true));
@@ -75,46 +75,46 @@ impl Grouped {
 }
 
 /// The window of an aggregation.
-struct Windowed {
+struct WindowGrouping {
     window: Window,
     lateness_ms: i64,
     late: Option<Ident>,
     shape: Option<Shape>,
     /// The window's start and end, as expressions over the input.
-    before: Option<(Option<Expr>, Expr)>,
+    input_bounds: Option<(Option<Expr>, Expr)>,
 }
 
 /// An aggregate call and the name of its column.
 pub(super) type NamedAggregate = (String, AggregateCall);
 
 impl Planner {
-    /// Groups a relation, by window too if `by` contains the window bounds. Without `by` there is one group, even for
+    /// Groups a relation, by window too if `group_by` contains the window bounds. Without `group_by` there is one group, even for
     /// empty input.
     pub(super) fn group(
         &mut self,
         relation: &Relation,
-        by: Option<Vec<Expr>>,
-        wanted: &[NamedAggregate],
+        group_by: Option<Vec<Expr>>,
+        calls: &[NamedAggregate],
         scope: &str,
     ) -> Result<Grouped, PlanError> {
-        if inputs(wanted).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
+        if inputs(calls).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
             let message =
                 "window_start and window_end cannot be used inside an aggregate function; select them directly";
             return Err(PlanError::new(Span::empty(), message));
         }
         let mut keys: Vec<Expr> = Vec::new();
-        let without = match by.is_some() || wanted.is_empty() {
+        let default_window = match group_by.is_some() || calls.is_empty() {
             true => Window::Global,
             false => Window::All,
         };
-        for expr in by.unwrap_or_default() {
+        for expr in group_by.unwrap_or_default() {
             if expr.as_literal().is_none() && !keys.contains(&expr) {
                 keys.push(expr);
             }
         }
         let mut node = relation.node;
-        let windowed = self.windowed(relation, &mut keys, &mut node, scope)?;
-        if keys.is_empty() && wanted.is_empty() && windowed.is_none() {
+        let windowed = self.extract_window(relation, &mut keys, &mut node, scope)?;
+        if keys.is_empty() && calls.is_empty() && windowed.is_none() {
             // A snapshot cannot hold a group without any column, which would be emitted again after a restart.
             keys.push(Expr::literal(Value::Boolean(true)));
         }
@@ -127,36 +127,37 @@ impl Planner {
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
         let time = self.nodes[node].event_time;
         let time = time.filter(|time| window_time != Some(*time) && !compat::is_version_1());
-        let mut wanted = wanted.to_vec();
+        let mut calls = calls.to_vec();
         if let Some(time) = time.map(|time| Expr::column(&self.schema(node), time)) {
-            wanted
+            calls
                 .iter_mut()
-                .for_each(|(_, wanted)| *wanted = wanted.by_time(&time));
+                .for_each(|(_, call)| *call = call.ordered_by_time(&time));
         }
-        let exprs: Vec<Expr> = keys.iter().chain(inputs(&wanted)).cloned().collect();
-        let (node, places) = self.as_columns(node, &exprs, scope)?;
-        let (key_places, mut rest) = (places[..keys.len()].to_vec(), places[keys.len()..].iter().copied());
-        let aggregates = wanted.iter().map(|(_, wanted)| Aggregate {
-            function: wanted.function,
-            argument: wanted.argument.as_ref().and_then(|_| rest.next()),
-            distinct: wanted.distinct,
-            filter: wanted.filter.as_ref().and_then(|_| rest.next()),
-            data_type: wanted.data_type.clone(),
+        let exprs: Vec<Expr> = keys.iter().chain(inputs(&calls)).cloned().collect();
+        let (node, indices) = self.materialize_columns(node, &exprs, scope)?;
+        let (key_indices, mut argument_indices) =
+            (indices[..keys.len()].to_vec(), indices[keys.len()..].iter().copied());
+        let aggregates = calls.iter().map(|(_, call)| Aggregate {
+            function: call.function,
+            argument: call.argument.as_ref().and_then(|_| argument_indices.next()),
+            distinct: call.distinct,
+            filter: call.filter.as_ref().and_then(|_| argument_indices.next()),
+            data_type: call.data_type.clone(),
         });
         let aggregates: Vec<Aggregate> = aggregates.collect();
-        let windowed = windowed.ok_or(without);
-        self.aggregated(relation, node, &keys, key_places, aggregates, &wanted, windowed, scope)
+        let windowed = windowed.ok_or(default_window);
+        self.add_aggregate_node(relation, node, &keys, key_indices, aggregates, &calls, windowed, scope)
     }
 
     /// Finds the window to group by, and removes its bounds from `keys`.
-    fn windowed(
+    fn extract_window(
         &mut self,
         relation: &Relation,
         keys: &mut Vec<Expr>,
         node: &mut usize,
         scope: &str,
-    ) -> Result<Option<Windowed>, PlanError> {
-        let only = |expr: &Expr, bounds: &[usize]| {
+    ) -> Result<Option<WindowGrouping>, PlanError> {
+        let uses_only = |expr: &Expr, bounds: &[usize]| {
             uses(expr, |column| bounds.contains(&column)) && !uses(expr, |column| !bounds.contains(&column))
         };
         match &relation.windows {
@@ -164,74 +165,74 @@ impl Planner {
             Windows::Pending(pending) => {
                 let bounds = [WINDOW_START, WINDOW_START + 1];
                 let before = keys.len();
-                keys.retain(|key| !only(key, &bounds));
+                keys.retain(|key| !uses_only(key, &bounds));
                 if keys.len() == before {
                     return Ok(None);
                 }
-                Ok(Some(Windowed {
+                Ok(Some(WindowGrouping {
                     window: pending.window,
                     lateness_ms: pending.lateness_ms,
                     late: pending.late.clone(),
                     shape: Shape::of(&pending.window),
-                    before: Some((Some(window_start()), window_end())),
+                    input_bounds: Some((Some(window_start()), window_end())),
                 }))
             }
             Windows::Columns(bounds) => {
                 let schema = self.schema(*node);
                 let end = Expr::column(&schema, bounds.end);
                 let start = bounds.start.map(|start| Expr::column(&schema, start));
-                let fixed = matches!(bounds.shape, Shape::Fixed { .. });
+                let is_fixed_size = matches!(bounds.shape, Shape::Fixed { .. });
                 // The end identifies a window. So does the start, if all windows have the same size.
                 let mut columns = vec![bounds.end];
-                columns.extend(bounds.start.filter(|_| fixed));
+                columns.extend(bounds.start.filter(|_| is_fixed_size));
                 let before = keys.len();
-                keys.retain(|key| !only(key, &columns));
+                keys.retain(|key| !uses_only(key, &columns));
                 if keys.len() == before {
                     return Ok(None);
                 }
                 // Regroup by the last millisecond, which lies in this window and not in the next.
-                let (after, places) = self.as_columns(*node, &[last_millisecond(end.clone())], scope)?;
-                *node = after;
+                let (projection, indices) = self.materialize_columns(*node, &[last_millisecond(end.clone())], scope)?;
+                *node = projection;
                 let (size_ms, offset_ms) = match bounds.shape {
                     Shape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
                     Shape::Session => (1, 0),
                 };
-                Ok(Some(Windowed {
+                Ok(Some(WindowGrouping {
                     window: Window::Tumble {
-                        time: places[0],
+                        time: indices[0],
                         size_ms,
                         offset_ms,
                     },
                     lateness_ms: 0,
                     late: None,
                     shape: Some(bounds.shape),
-                    before: Some((start.filter(|_| fixed), end)),
+                    input_bounds: Some((start.filter(|_| is_fixed_size), end)),
                 }))
             }
         }
     }
 
     #[allow(clippy::too_many_arguments, reason = "they all describe one node")]
-    fn aggregated(
+    fn add_aggregate_node(
         &mut self,
         relation: &Relation,
         input: usize,
         keys: &[Expr],
-        key_places: Vec<usize>,
+        key_indices: Vec<usize>,
         aggregates: Vec<Aggregate>,
-        wanted: &[NamedAggregate],
-        windowed: Result<Windowed, Window>,
+        calls: &[NamedAggregate],
+        windowed: Result<WindowGrouping, Window>,
         scope: &str,
     ) -> Result<Grouped, PlanError> {
         let from = self.schema(input);
-        let key_fields = keys.iter().zip(&key_places).map(|(key, &place)| {
+        let key_fields = keys.iter().zip(&key_indices).map(|(key, &index)| {
             let name = relation
                 .columns
                 .iter()
                 .find(|column| column.expr == *key)
                 .map(|column| column.name.clone());
-            let name = name.unwrap_or_else(|| from.field(place).name().clone());
-            Field::new(name, key.data_type().clone(), from.field(place).is_nullable())
+            let name = name.unwrap_or_else(|| from.field(index).name().clone());
+            Field::new(name, key.data_type().clone(), from.field(index).is_nullable())
         });
         let mut fields: Vec<Field> = key_fields.collect();
         let bounds = fields.len();
@@ -240,52 +241,52 @@ impl Planner {
         }
         let first = fields.len();
         fields.extend(
-            wanted
+            calls
                 .iter()
-                .map(|(name, wanted)| Field::new(name, wanted.data_type.clone(), wanted.nullable())),
+                .map(|(name, call)| Field::new(name, call.data_type.clone(), call.nullable())),
         );
         let schema = Arc::new(Schema::new(fields));
         let (window, lateness_ms, late) = match &windowed {
             Ok(windowed) => (windowed.window, windowed.lateness_ms, windowed.late.clone()),
-            Err(without) => (*without, 0, None),
+            Err(default_window) => (*default_window, 0, None),
         };
-        let word = match window {
-            Window::Global if wanted.is_empty() => "distinct",
+        let name_suffix = match window {
+            Window::Global if calls.is_empty() => "distinct",
             Window::Global | Window::All => "group",
             Window::Session { .. } => "session",
             _ => "window",
         };
-        let clock = matches!(window, Window::Processing { .. });
-        let event_time = (windowed.is_ok() && !clock).then_some(bounds + 1);
+        let is_processing_time = matches!(window, Window::Processing { .. });
+        let event_time = (windowed.is_ok() && !is_processing_time).then_some(bounds + 1);
         let kind = Kind::Aggregate {
             window,
-            keys: key_places,
+            keys: key_indices,
             aggregates,
             lateness_ms,
             late: late.is_some(),
         };
         let node = self.push(
-            &format!("{scope}.{word}"),
+            &format!("{scope}.{name_suffix}"),
             vec![input],
             Arc::clone(&schema),
             event_time,
             kind,
         )?;
         if let Some(sink) = late {
-            self.late_rows(relation, input, node, &sink, scope)?;
+            self.write_late_rows(relation, input, node, &sink, scope)?;
         }
-        let column = |place: usize| Expr::column(&schema, place);
+        let column = |index: usize| Expr::column(&schema, index);
         let mut replaced: Vec<(Expr, Expr)> = keys
             .iter()
             .enumerate()
-            .map(|(place, key)| (key.clone(), column(place)))
+            .map(|(index, key)| (key.clone(), column(index)))
             .collect();
         let mut windows = Windows::None;
         if let Ok(windowed) = windowed {
-            let (start, now) = bounds_of(&windowed, column(bounds), column(bounds + 1));
-            if let Some((start_before, end_before)) = windowed.before {
-                replaced.extend(start_before.map(|before| (before, start)));
-                replaced.push((end_before, column(bounds + 1)));
+            let (start, is_own_column) = window_start_expr(&windowed, column(bounds), column(bounds + 1));
+            if let Some((input_start, input_end)) = windowed.input_bounds {
+                replaced.extend(input_start.map(|before| (before, start)));
+                replaced.push((input_end, column(bounds + 1)));
             }
             if let Some(shape) = windowed.shape {
                 // Where sessions are grouped again, their starts are among the keys.
@@ -297,7 +298,7 @@ impl Planner {
                     .iter()
                     .position(|key| before.is_some() && key.as_column() == before);
                 windows = Windows::Columns(Bounds {
-                    start: now.then_some(bounds).or(key),
+                    start: is_own_column.then_some(bounds).or(key),
                     end: bounds + 1,
                     shape,
                 });
@@ -312,7 +313,7 @@ impl Planner {
     }
 
     /// Writes the late rows of a window to a sink.
-    fn late_rows(
+    fn write_late_rows(
         &mut self,
         relation: &Relation,
         input: usize,
@@ -323,11 +324,11 @@ impl Planner {
         let (schema, event_time) = (self.schema(input), self.nodes[input].event_time);
         let name = format!("{scope}.late");
         let late = self.push(&name, vec![node], schema, event_time, Kind::Late)?;
-        let known = relation
+        let existing = relation
             .columns
             .iter()
             .filter(|column| !uses(&column.expr, |column| column >= WINDOW_START));
-        let relation = Relation::new(late, known.cloned().collect(), Windows::None);
+        let relation = Relation::new(late, existing.cloned().collect(), Windows::None);
         self.write_side_output(relation, sink, &name)
     }
 
@@ -335,15 +336,15 @@ impl Planner {
         relation
             .columns
             .retain(|column| !column.hidden || is_sort_column(column));
-        let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
-        let by_window = by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
+        let group_by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
+        let by_window = group_by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
         if !by_window {
             self.assign_windows(relation, scope)?;
         }
-        let by = relation.columns.iter().map(|column| column.expr.clone()).collect();
-        let grouped = self.group(relation, Some(by), &[], scope)?;
+        let group_by = relation.columns.iter().map(|column| column.expr.clone()).collect();
+        let grouped = self.group(relation, Some(group_by), &[], scope)?;
         for column in &mut relation.columns {
-            let expr = grouped.rewritten(&column.expr);
+            let expr = grouped.rewrite_expr(&column.expr);
             column.expr = expr.map_err(|message| PlanError::new(Span::empty(), message))?;
         }
         relation.node = grouped.node;
@@ -353,15 +354,15 @@ impl Planner {
     }
 }
 
-fn inputs(wanted: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
-    wanted
+fn inputs(calls: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
+    calls
         .iter()
-        .flat_map(|(_, wanted)| wanted.argument.iter().chain(&wanted.filter))
+        .flat_map(|(_, call)| call.argument.iter().chain(&call.filter))
 }
 
 /// Returns the window start, and whether it is the node's own start column. Overlapping windows are regrouped by their
 /// end alone, so their start is computed.
-fn bounds_of(windowed: &Windowed, start: Expr, end: Expr) -> (Expr, bool) {
+fn window_start_expr(windowed: &WindowGrouping, start: Expr, end: Expr) -> (Expr, bool) {
     let size = match (windowed.shape, windowed.window) {
         (Some(Shape::Fixed { size_ms, .. }), Window::Tumble { size_ms: step, .. }) if size_ms != step => size_ms,
         (Some(Shape::Session), Window::Tumble { .. }) => return (start, false),

@@ -13,7 +13,7 @@ impl Planner {
             return Ok(column.expr.clone().day());
         }
         let (from, to) = (column.expr.data_type(), field.data_type());
-        let decimals = matches!(
+        let is_to_decimal = matches!(
             (from, to),
             (
                 DataType::Int32 | DataType::Int64 | DataType::Decimal128(..),
@@ -21,9 +21,9 @@ impl Planner {
             )
         );
         // In Flink, AVG of an integer column has the column's type.
-        let averaged = || self.averaged_integers(node, column.expr.as_column()?);
-        let takes = |from: &DataType| common_type(from, to).as_ref() == Some(to);
-        if takes(from) || decimals || averaged().as_ref().is_some_and(takes) {
+        let average_input_type = || self.integer_average_type(node, column.expr.as_column()?);
+        let widens_from = |from: &DataType| common_type(from, to).as_ref() == Some(to);
+        if widens_from(from) || is_to_decimal || average_input_type().as_ref().is_some_and(widens_from) {
             return Ok(column.expr.clone().cast_to(to));
         }
         let (from, to) = (type_name(from), type_name(to));
@@ -34,27 +34,27 @@ impl Planner {
     }
 
     /// If the column is the AVG of integers, returns their type.
-    fn averaged_integers(&self, node: usize, column: usize) -> Option<DataType> {
+    fn integer_average_type(&self, node: usize, column: usize) -> Option<DataType> {
         let node = &self.nodes[node];
         let input = *node.inputs.first()?;
         let width = self.nodes[input].schema.fields().len();
         // A node's computed columns come last.
-        let computed = |count: usize| (column + count).checked_sub(node.schema.fields().len());
+        let computed_index = |count: usize| (column + count).checked_sub(node.schema.fields().len());
         let (function, argument) = match &node.kind {
-            Kind::Project(exprs) => return self.averaged_integers(input, exprs[column].as_column()?),
+            Kind::Project(exprs) => return self.integer_average_type(input, exprs[column].as_column()?),
             Kind::Aggregate { aggregates, .. } => {
-                let aggregate = &aggregates[computed(aggregates.len())?];
+                let aggregate = &aggregates[computed_index(aggregates.len())?];
                 (aggregate.function, aggregate.argument?)
             }
             Kind::Over { calls, .. } if column >= width => {
-                let call = &calls[computed(calls.len())?];
+                let call = &calls[computed_index(calls.len())?];
                 let OverFunction::Aggregate(function, _) = call.function else {
                     return None;
                 };
                 (function, call.argument?)
             }
             Kind::Filter(_) | Kind::TopN { .. } | Kind::Over { .. } if column < width => {
-                return self.averaged_integers(input, column);
+                return self.integer_average_type(input, column);
             }
             _ => return None,
         };
@@ -62,8 +62,8 @@ impl Planner {
             function,
             plan::Function::Avg | plan::Function::Statistic(Statistic::Mean)
         );
-        let values = self.type_before_cast(input, argument);
-        (is_mean && matches!(values, DataType::Int32 | DataType::Int64)).then_some(values)
+        let input_type = self.type_before_cast(input, argument);
+        (is_mean && matches!(input_type, DataType::Int32 | DataType::Int64)).then_some(input_type)
     }
 
     /// Returns the type of a column, or of its operand if the node is a projection that casts it.

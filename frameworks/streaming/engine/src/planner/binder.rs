@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::PlanError;
-use super::literal::{Length, length_of, literal, no_unit};
+use super::literal::{Length, interval_length, literal, unknown_unit};
 use super::over::{Overs, requires_over};
 use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
@@ -85,7 +85,7 @@ impl<'a> Binder<'a> {
                     _ => Ok(cast),
                 }
             }
-            Ast::Interval(interval) => match length_of(interval)? {
+            Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
                 Length::Months(_) => Err(PlanError::new(
                     ast.span(),
@@ -128,12 +128,12 @@ impl<'a> Binder<'a> {
                     return self.subquery_predicate(ast);
                 };
                 if let Ast::Tuple(values) = &**expr {
-                    return self.rows_in(values, list, *negated);
+                    return self.row_in_list(values, list, *negated);
                 }
                 let value = self.bind(expr)?;
                 let values = list.iter().map(|item| self.bind(item)).collect::<Result<_, _>>()?;
-                let places: Vec<&Ast> = std::iter::once(&**expr).chain(list).collect();
-                negate(*negated, value.in_list(values).or_at(&places)?)
+                let operands: Vec<&Ast> = std::iter::once(&**expr).chain(list).collect();
+                negate(*negated, value.in_list(values).or_at(&operands)?)
             }
             Ast::AnyOp {
                 left,
@@ -161,12 +161,12 @@ impl<'a> Binder<'a> {
             Ast::Cast {
                 kind: CastKind::Cast | CastKind::TryCast | CastKind::SafeCast | CastKind::DoubleColon,
                 expr,
-                data_type: wanted,
+                data_type: target_type,
                 format: None,
             } => {
-                let made = data_type(wanted).map_err(|message| PlanError::new(expr.span(), message))?;
-                let value = self.bind(expr)?.cast(&made).or_at(&[expr])?;
-                super::cast::apply_type_modifiers(value, wanted).or_at(&[expr])
+                let result = data_type(target_type).map_err(|message| PlanError::new(expr.span(), message))?;
+                let value = self.bind(expr)?.cast(&result).or_at(&[expr])?;
+                super::cast::apply_type_modifiers(value, target_type).or_at(&[expr])
             }
             Ast::Case {
                 operand,
@@ -196,8 +196,8 @@ impl<'a> Binder<'a> {
                     .iter()
                     .map(|element| self.bind(element))
                     .collect::<Result<_, _>>()?;
-                let places: Vec<&Ast> = array.elem.iter().collect();
-                Expr::array(elements).or_at(&places)
+                let operands: Vec<&Ast> = array.elem.iter().collect();
+                Expr::array(elements).or_at(&operands)
             }
             Ast::Tuple(values) => {
                 let values = values.iter().map(|value| Ok((String::new(), self.bind(value)?)));
@@ -206,7 +206,7 @@ impl<'a> Binder<'a> {
             Ast::CompoundFieldAccess { root, access_chain } => {
                 let mut value = self.bind(root)?;
                 for access in access_chain {
-                    value = self.part(value, access, root)?;
+                    value = self.subscript(value, access, root)?;
                 }
                 Ok(value)
             }
@@ -215,7 +215,7 @@ impl<'a> Binder<'a> {
     }
 
     /// `(a, b) IN ((1, 2), (3, 4))`
-    fn rows_in(&mut self, values: &[Ast], list: &[Ast], negated: bool) -> Result<Expr, PlanError> {
+    fn row_in_list(&mut self, values: &[Ast], list: &[Ast], negated: bool) -> Result<Expr, PlanError> {
         let mut found = Expr::literal(Value::Boolean(false));
         for row in list {
             let others = match row {
@@ -227,8 +227,8 @@ impl<'a> Binder<'a> {
             };
             let mut is_row = Expr::literal(Value::Boolean(true));
             for (value, other) in values.iter().zip(others) {
-                let (one, two) = (self.bind(value)?, self.bind(other)?);
-                let equal = Expr::compare(Comparison::Equal, one, two).or_at(&[value, other])?;
+                let (lhs, rhs) = (self.bind(value)?, self.bind(other)?);
+                let equal = Expr::compare(Comparison::Equal, lhs, rhs).or_at(&[value, other])?;
                 is_row = Expr::and(is_row, equal).or_at(&[value])?;
             }
             found = Expr::or(found, is_row).or_at(&[row])?;
@@ -241,7 +241,7 @@ impl<'a> Binder<'a> {
         match ast {
             Ast::Extract { field, expr, .. } => {
                 let name = field.to_string().to_ascii_uppercase();
-                let part = Part::ALL.iter().find(|(known, _)| *known == name);
+                let part = Part::ALL.iter().find(|(supported, _)| *supported == name);
                 let Some((_, part)) = part else {
                     let names = super::error::listed(Part::ALL.map(|(name, _)| name));
                     return Err(PlanError::new(
@@ -259,7 +259,8 @@ impl<'a> Binder<'a> {
                         Expr::call(if floor { "FLOOR" } else { "CEIL" }, vec![value]).or_at(&[expr])
                     }
                     CeilFloorKind::DateTimeField(field) if floor => {
-                        let unit = unit(&field.to_string()).ok_or_else(|| no_unit(&field.to_string(), expr.span()))?;
+                        let unit =
+                            unit(&field.to_string()).ok_or_else(|| unknown_unit(&field.to_string(), expr.span()))?;
                         value
                             .floored(unit)
                             .map_err(|error| PlanError::new(expr.span(), error.message))
@@ -302,8 +303,8 @@ impl<'a> Binder<'a> {
                     Some(TrimWhereField::Both) | None => "TRIM",
                 };
                 let mut arguments = vec![self.bind(expr)?];
-                if let Some(what) = trim_what {
-                    arguments.push(self.bind(what)?);
+                if let Some(characters) = trim_what {
+                    arguments.push(self.bind(characters)?);
                 }
                 Expr::call(name, arguments).or_at(&[expr])
             }
@@ -318,7 +319,7 @@ impl<'a> Binder<'a> {
                     let message = "the pattern of SIMILAR TO must be a string literal";
                     return Err(PlanError::new(pattern.span(), message));
                 };
-                let regex = Expr::literal(Value::Text(similar_as_regex(similar)));
+                let regex = Expr::literal(Value::Text(similar_to_regex(similar)));
                 negate(
                     *negated,
                     Expr::call("REGEXP_LIKE", vec![text, regex]).or_at(&[expr, pattern])?,
@@ -331,10 +332,10 @@ impl<'a> Binder<'a> {
                 negate(*negated, Expr::call("REGEXP_LIKE", arguments).or_at(&[expr, pattern])?)
             }
             Ast::AtTimeZone { timestamp, time_zone } => {
-                let (moment, zone) = (self.bind(timestamp)?, self.bind(time_zone)?);
-                moment.local_time(&zone, 1).or_at(&[timestamp, time_zone])
+                let (instant, zone) = (self.bind(timestamp)?, self.bind(time_zone)?);
+                instant.local_time(&zone, 1).or_at(&[timestamp, time_zone])
             }
-            Ast::Subquery(query) => self.single(query),
+            Ast::Subquery(query) => self.scalar_subquery(query),
             Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
             Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => {
                 Err(PlanError::new(ast.span(), "* is not allowed in an expression"))
@@ -356,17 +357,17 @@ impl<'a> Binder<'a> {
             Ok(column) => return Ok(column.expr.clone()),
             Err(error) => error,
         };
-        let Some((name, before)) = path.split_last().filter(|(_, before)| !before.is_empty()) else {
+        let Some((name, prefix)) = path.split_last().filter(|(_, prefix)| !prefix.is_empty()) else {
             return Err(error);
         };
-        let Ok(row) = self.column(before) else {
+        let Ok(row) = self.column(prefix) else {
             return Err(error);
         };
         self.field(row, name)
     }
 
     fn field(&self, row: Expr, name: &Ident) -> Result<Expr, PlanError> {
-        let known = match row.data_type() {
+        let supported = match row.data_type() {
             DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
             other => {
                 let message = format!(
@@ -376,14 +377,14 @@ impl<'a> Binder<'a> {
                 return Err(PlanError::new(name.span, message));
             }
         };
-        let message = format!("{row} has no field `{name}`; available fields: {known}");
+        let message = format!("{row} has no field `{name}`; available fields: {supported}");
         let field = row.field(&name.value, name.quote_style.is_some());
         field.ok_or_else(|| PlanError::new(name.span, message))
     }
 
     /// `value[n]` and `value.name`.
-    fn part(&mut self, value: Expr, access: &AccessExpr, root: &Ast) -> Result<Expr, PlanError> {
-        let place = match access {
+    fn subscript(&mut self, value: Expr, access: &AccessExpr, root: &Ast) -> Result<Expr, PlanError> {
+        let position = match access {
             AccessExpr::Dot(Ast::Identifier(name)) => return self.field(value, name),
             AccessExpr::Subscript(Subscript::Index { index }) => index,
             _ => {
@@ -391,29 +392,29 @@ impl<'a> Binder<'a> {
                 return Err(PlanError::new(root.span(), message));
             }
         };
-        let key = self.bind(place)?;
+        let key = self.bind(position)?;
         match (value.data_type(), key.as_literal()) {
             // A MAP is stored as JSON text.
             (DataType::Utf8, Some(Value::Text(key))) => {
                 let path = format!("$.\"{}\"", key.replace('\\', "\\\\").replace('"', "\\\""));
                 let path = Expr::literal(Value::Text(path));
-                Expr::call("JSON_VALUE", vec![value, path]).or_at(&[root, place])
+                Expr::call("JSON_VALUE", vec![value, path]).or_at(&[root, position])
             }
-            _ => Expr::element(value, key).or_at(&[root, place]),
+            _ => Expr::element(value, key).or_at(&[root, position]),
         }
     }
 
     fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, PlanError> {
         // The length of an interval of months depends on the timestamp that it is added to.
         if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
-            && let Length::Months(months) = length_of(interval)?
+            && let Length::Months(months) = interval_length(interval)?
         {
             let sign = if *op == BinaryOperator::Minus { -1 } else { 1 };
             let months = Expr::literal(Value::BigInt(sign * months));
             return self.bind(left)?.plus(months, Unit::Month).or_at(&[left, right]);
         }
         if let (BinaryOperator::Plus, Ast::Interval(interval)) = (op, left)
-            && let Length::Months(months) = length_of(interval)?
+            && let Length::Months(months) = interval_length(interval)?
         {
             let months = Expr::literal(Value::BigInt(months));
             return self.bind(right)?.plus(months, Unit::Month).or_at(&[right, left]);
@@ -421,7 +422,7 @@ impl<'a> Binder<'a> {
         if let BinaryOperator::Arrow | BinaryOperator::LongArrow = op {
             return self.member(left, *op == BinaryOperator::LongArrow, right);
         }
-        let (one, other) = (self.bind(left)?, self.bind(right)?);
+        let (lhs, rhs) = (self.bind(left)?, self.bind(right)?);
         let comparison = match op {
             BinaryOperator::Eq => Comparison::Equal,
             BinaryOperator::NotEq => Comparison::NotEqual,
@@ -429,9 +430,9 @@ impl<'a> Binder<'a> {
             BinaryOperator::LtEq => Comparison::LessEqual,
             BinaryOperator::Gt => Comparison::Greater,
             BinaryOperator::GtEq => Comparison::GreaterEqual,
-            BinaryOperator::And => return Expr::and(one, other).or_at(&[left, right]),
-            BinaryOperator::Or => return Expr::or(one, other).or_at(&[left, right]),
-            BinaryOperator::StringConcat => return Expr::joined(one, other).or_at(&[left, right]),
+            BinaryOperator::And => return Expr::and(lhs, rhs).or_at(&[left, right]),
+            BinaryOperator::Or => return Expr::or(lhs, rhs).or_at(&[left, right]),
+            BinaryOperator::StringConcat => return Expr::joined(lhs, rhs).or_at(&[left, right]),
             _ => {
                 let function = match op {
                     BinaryOperator::Plus => Function::Add,
@@ -440,17 +441,17 @@ impl<'a> Binder<'a> {
                     BinaryOperator::Divide => Function::Divide,
                     BinaryOperator::Modulo => Function::Modulo,
                     _ => {
-                        let known = "+ - * / % || = <> < <= > >= AND OR";
+                        let supported = "+ - * / % || = <> < <= > >= AND OR";
                         return Err(PlanError::new(
                             right.span(),
-                            format!("unsupported operator {op}; supported operators: {known}"),
+                            format!("unsupported operator {op}; supported operators: {supported}"),
                         ));
                     }
                 };
-                return Expr::arithmetic(function, one, other).or_at(&[left, right]);
+                return Expr::arithmetic(function, lhs, rhs).or_at(&[left, right]);
             }
         };
-        Expr::compare(comparison, one, other).or_at(&[left, right])
+        Expr::compare(comparison, lhs, rhs).or_at(&[left, right])
     }
 
     /// Binds `json -> 'name'`, which may return an object, `json ->> 'name'`, which returns a scalar as text, and `row
@@ -462,7 +463,7 @@ impl<'a> Binder<'a> {
         }
         let path = match self.bind(right)?.as_literal() {
             Some(Value::Text(name)) => format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\"")),
-            Some(Value::Int(place @ 0..)) => format!("$[{place}]"),
+            Some(Value::Int(position @ 0..)) => format!("$[{position}]"),
             _ => {
                 return Err(PlanError::new(
                     right.span(),
@@ -499,7 +500,7 @@ impl<'a> Binder<'a> {
         expr: &Ast,
         pattern: &Ast,
         escape: Option<&Ast>,
-        any_case: bool,
+        ignore_case: bool,
     ) -> Result<Expr, PlanError> {
         let escape = match escape {
             None => None,
@@ -513,8 +514,11 @@ impl<'a> Binder<'a> {
                 }
             },
         };
-        let (value, of) = (self.bind(expr)?, self.bind(pattern)?);
-        negate(negated, value.like(&of, escape, any_case).or_at(&[expr, pattern])?)
+        let (value, pattern_expr) = (self.bind(expr)?, self.bind(pattern)?);
+        negate(
+            negated,
+            value.like(&pattern_expr, escape, ignore_case).or_at(&[expr, pattern])?,
+        )
     }
 
     fn function(&mut self, call: &Call) -> Result<Expr, PlanError> {
@@ -525,8 +529,8 @@ impl<'a> Binder<'a> {
         }
         super::call_modifiers::check(&name, call)?;
         if let Some(over) = &call.over {
-            let numbers = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
-            return match numbers {
+            let is_ranking = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
+            return match is_ranking {
                 true => self.number(over, span),
                 false => self.over(&name, call, over),
             };
@@ -549,8 +553,8 @@ impl<'a> Binder<'a> {
         }
         let arguments = arguments(call)?;
         let mut values = Vec::with_capacity(arguments.len());
-        for (place, argument) in arguments.iter().enumerate() {
-            values.push(match (name.as_str(), place, argument) {
+        for (position, argument) in arguments.iter().enumerate() {
+            values.push(match (name.as_str(), position, argument) {
                 // The unit is a bare keyword here.
                 ("TIMESTAMPADD" | "TIMESTAMPDIFF", 0, Ast::Identifier(unit)) => {
                     Expr::literal(Value::Text(unit.value.clone()))
@@ -558,17 +562,21 @@ impl<'a> Binder<'a> {
                 _ => self.bind(argument)?,
             });
         }
-        let made = Expr::call(&name, values).map(|expr| super::volatile::identified(expr, span));
-        made.map_err(|error| {
-            let place = error
+        let result = Expr::call(&name, values).map(|expr| super::volatile::identified(expr, span));
+        result.map_err(|error| {
+            let position = error
                 .argument
-                .and_then(|place| arguments.get(place))
+                .and_then(|position| arguments.get(position))
                 .map(|argument| argument.span());
-            PlanError::new(place.unwrap_or(span), error.message).or_at(span)
+            PlanError::new(position.unwrap_or(span), error.message).or_at(span)
         })
     }
 
-    pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), PlanError> {
+    pub(super) fn bind_sort_key(
+        &mut self,
+        by: &OrderByExpr,
+        order: &mut Vec<(Expr, Descending)>,
+    ) -> Result<(), PlanError> {
         let expr = self.bind(&by.expr)?;
         add_order(expr, by, order)
     }
@@ -595,18 +603,18 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
 }
 
 /// Translates a SIMILAR TO pattern, in which % and _ work as in LIKE, to a regular expression.
-fn similar_as_regex(pattern: &str) -> String {
+fn similar_to_regex(pattern: &str) -> String {
     let mut regex = "^(?s:".to_owned();
     let mut characters = pattern.chars();
-    let mut within = false;
+    let mut in_brackets = false;
     while let Some(character) = characters.next() {
         match character {
-            '%' if !within => regex.push_str(".*"),
-            '_' if !within => regex.push('.'),
-            '.' | '^' | '$' if !within => regex.extend(['\\', character]),
+            '%' if !in_brackets => regex.push_str(".*"),
+            '_' if !in_brackets => regex.push('.'),
+            '.' | '^' | '$' if !in_brackets => regex.extend(['\\', character]),
             '\\' => regex.push_str(&regex::escape(&characters.next().unwrap_or('\\').to_string())),
             other => {
-                within = (within || other == '[') && other != ']';
+                in_brackets = (in_brackets || other == '[') && other != ']';
                 regex.push(other);
             }
         }
@@ -616,18 +624,18 @@ fn similar_as_regex(pattern: &str) -> String {
 }
 
 /// Positions a [`CallError`] at the offending argument.
-trait AtArgument {
+trait WithArgumentSpan {
     fn or_at(self, arguments: &[&Ast]) -> Result<Expr, PlanError>;
 }
 
-impl AtArgument for Result<Expr, CallError> {
+impl WithArgumentSpan for Result<Expr, CallError> {
     fn or_at(self, arguments: &[&Ast]) -> Result<Expr, PlanError> {
         self.map_err(|error| {
-            let place = error
+            let position = error
                 .argument
-                .and_then(|place| arguments.get(place))
+                .and_then(|position| arguments.get(position))
                 .or(arguments.first());
-            let span = place.map_or(Span::empty(), |argument| argument.span());
+            let span = position.map_or(Span::empty(), |argument| argument.span());
             PlanError::new(span, error.message)
         })
     }
@@ -662,12 +670,12 @@ pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, PlanError> {
             ));
         }
     };
-    let each = list.iter().map(|argument| match argument {
+    let positional = list.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
         _ => Err(PlanError::new(
             span,
             format!("{} does not support named or wildcard arguments", call.name),
         )),
     });
-    each.collect()
+    positional.collect()
 }

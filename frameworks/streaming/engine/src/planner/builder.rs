@@ -8,9 +8,9 @@ use sqlparser::tokenizer::{Location, Span};
 
 use super::changelog::{self, ChangelogSettings, time_to_live};
 use super::column_pruning::trim;
-use super::column_type::storable;
+use super::column_type::is_storable;
 use super::error::PlanError;
-use super::parse::{Declaration, Setting, Statement, find, plain_name};
+use super::parse::{Declaration, Setting, Statement, find, validated_name};
 use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_millisecond};
 use super::{flink_options, version};
 use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
@@ -32,7 +32,7 @@ pub(super) const STATE_TTL: &str = "state_ttl";
 /// The handling of a query that has no sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SinklessQuery {
-    Refused,
+    Rejected,
     /// Its node is returned as a root of the plan.
     Explained,
     Printed,
@@ -61,10 +61,10 @@ pub(super) struct Planner {
 pub(super) struct Sink {
     pub(super) spec: SinkSpec,
     /// True until a sink that was declared without columns takes those of its first query.
-    pub(super) open: bool,
+    pub(super) infers_columns: bool,
     pub(super) inputs: Vec<usize>,
     /// The position in the script of each input, for errors.
-    pub(super) places: Vec<Location>,
+    pub(super) positions: Vec<Location>,
 }
 
 impl Planner {
@@ -91,7 +91,7 @@ impl Planner {
     pub(super) fn plan(
         mut self,
         statements: &[Statement],
-        loose: SinklessQuery,
+        sinkless: SinklessQuery,
     ) -> Result<(Plan, Vec<usize>), PlanError> {
         version::select(statements)?;
         // Reserve the declared names first, so that no node takes the name of a sink that is declared later.
@@ -101,7 +101,7 @@ impl Planner {
                 Statement::View { name, .. } => name,
                 _ => continue,
             };
-            if !self.names.insert(plain_name(name)?) {
+            if !self.names.insert(validated_name(name)?) {
                 return Err(PlanError::new(
                     name.span,
                     format!("the name `{name}` is already in use"),
@@ -109,15 +109,15 @@ impl Planner {
             }
         }
         // Other engines declare sinks with CREATE TABLE, so a table that is inserted into is a sink.
-        let written = |declaration: &Declaration| {
+        let is_written = |declaration: &Declaration| {
             let name = &declaration.name.value;
             let writes = |statement: &Statement| matches!(statement, Statement::Insert { sink, .. } if sink.value.eq_ignore_ascii_case(name));
             declaration.table && statements.iter().any(writes)
         };
         for statement in statements {
             match statement {
-                Statement::Source(declaration) if written(declaration) => self.sink(declaration)?,
-                statement => self.statement(statement, loose)?,
+                Statement::Source(declaration) if is_written(declaration) => self.sink(declaration)?,
+                statement => self.statement(statement, sinkless)?,
             }
         }
         for (source, sink) in std::mem::take(&mut self.dead_letters) {
@@ -127,7 +127,7 @@ impl Planner {
         }
         for sink in std::mem::take(&mut self.sinks) {
             if !sink.inputs.is_empty() {
-                self.settings.places.insert(sink.spec.name.clone(), sink.places);
+                self.settings.positions.insert(sink.spec.name.clone(), sink.positions);
                 let schema = Arc::clone(&sink.spec.schema);
                 self.nodes.push(Node {
                     name: sink.spec.name.clone(),
@@ -144,12 +144,12 @@ impl Planner {
     }
 
     fn is_read(&self, node: usize) -> bool {
-        let steps = self.nodes.iter().map(|node| &node.inputs);
-        let inputs = steps.chain(self.sinks.iter().map(|sink| &sink.inputs));
+        let node_inputs = self.nodes.iter().map(|node| &node.inputs);
+        let inputs = node_inputs.chain(self.sinks.iter().map(|sink| &sink.inputs));
         inputs.chain([&self.roots]).any(|inputs| inputs.contains(&node))
     }
 
-    fn statement(&mut self, statement: &Statement, loose: SinklessQuery) -> Result<(), PlanError> {
+    fn statement(&mut self, statement: &Statement, sinkless: SinklessQuery) -> Result<(), PlanError> {
         match statement {
             Statement::Source(declaration) => self.source(declaration),
             Statement::Sink(declaration, query) => {
@@ -178,16 +178,16 @@ impl Planner {
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
             Statement::Set(setting) => self.set_state_ttl(None, setting),
-            Statement::Query(_, at) if loose == SinklessQuery::Refused => Err(PlanError::new(
+            Statement::Query(_, at) if sinkless == SinklessQuery::Rejected => Err(PlanError::new(
                 *at,
                 "query has no sink; use INSERT INTO, or print its rows with `proffer stream try`",
             )),
-            Statement::Query(query, at) if loose == SinklessQuery::Printed => self.print(query, *at),
+            Statement::Query(query, at) if sinkless == SinklessQuery::Printed => self.print(query, *at),
             Statement::Query(query, _) => {
                 let relation = self.query(query, &[], "query")?;
                 let relation = self.materialize_deferred(relation, "query")?;
                 let exprs = relation
-                    .shown()
+                    .visible_columns()
                     .map(|column| (column.name.clone(), column.expr.clone()))
                     .collect();
                 let root = self.project(relation.node, exprs, "query.select")?;
@@ -225,30 +225,40 @@ impl Planner {
         }
     }
 
-    /// Runs `of` and rolls back its changes to the plan.
-    pub(super) fn dry_run<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, PlanError>) -> Result<T, PlanError> {
-        self.with_rollback(of, |_| true)
+    /// Runs `action` and rolls back its changes to the plan.
+    pub(super) fn dry_run<T>(
+        &mut self,
+        action: impl FnOnce(&mut Planner) -> Result<T, PlanError>,
+    ) -> Result<T, PlanError> {
+        self.with_rollback(action, |_| true)
     }
 
-    /// Runs `of` and rolls back its changes to the plan if it fails.
-    pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, PlanError>) -> Result<T, PlanError> {
-        self.with_rollback(of, Result::is_err)
+    /// Runs `action` and rolls back its changes to the plan if it fails.
+    pub(super) fn attempt<T>(
+        &mut self,
+        action: impl FnOnce(&mut Planner) -> Result<T, PlanError>,
+    ) -> Result<T, PlanError> {
+        self.with_rollback(action, Result::is_err)
     }
 
-    fn with_rollback<T>(&mut self, of: impl FnOnce(&mut Planner) -> T, is_undone: impl FnOnce(&T) -> bool) -> T {
+    fn with_rollback<T>(
+        &mut self,
+        action: impl FnOnce(&mut Planner) -> T,
+        should_roll_back: impl FnOnce(&T) -> bool,
+    ) -> T {
         let (count, names, window_ends) = (self.nodes.len(), self.names.clone(), self.window_ends.clone());
-        let written: Vec<usize> = self.sinks.iter().map(|sink| sink.inputs.len()).collect();
-        let made = of(self);
-        if is_undone(&made) {
+        let input_counts: Vec<usize> = self.sinks.iter().map(|sink| sink.inputs.len()).collect();
+        let result = action(self);
+        if should_roll_back(&result) {
             self.nodes.truncate(count);
             (self.names, self.window_ends) = (names, window_ends);
             // A window may have written its late rows to a sink.
-            for (sink, count) in self.sinks.iter_mut().zip(written) {
+            for (sink, count) in self.sinks.iter_mut().zip(input_counts) {
                 sink.inputs.truncate(count);
-                sink.places.truncate(count);
+                sink.positions.truncate(count);
             }
         }
-        made
+        result
     }
 
     /// Adds a node. A name that is taken gets a numeric suffix.
@@ -264,18 +274,18 @@ impl Planner {
             let message = format!("script is too large: its plan has more than {NODES_MAX} operators");
             return Err(PlanError::new(Location::new(1, 1), message));
         }
-        let mut free = name.to_owned();
+        let mut unique_name = name.to_owned();
         for number in 2.. {
-            if self.names.insert(free.clone()) {
+            if self.names.insert(unique_name.clone()) {
                 break;
             }
-            free = format!("{name}_{number}");
+            unique_name = format!("{name}_{number}");
         }
         if event_time.is_some_and(|time| self.is_window_end(&inputs, &kind, time)) {
             self.window_ends.insert(self.nodes.len());
         }
         self.nodes.push(Node {
-            name: free,
+            name: unique_name,
             inputs,
             schema,
             event_time,
@@ -309,23 +319,23 @@ impl Planner {
     /// Adds a projection, unless it would be the identity.
     pub(super) fn project(&mut self, node: usize, exprs: Vec<(String, Expr)>, name: &str) -> Result<usize, PlanError> {
         let schema = self.schema(node);
-        let same = exprs.len() == schema.fields().len()
+        let is_identity = exprs.len() == schema.fields().len()
             && exprs
                 .iter()
                 .zip(schema.fields())
                 .enumerate()
-                .all(|(place, ((name, expr), field))| expr.as_column() == Some(place) && name == field.name());
-        if same {
+                .all(|(index, ((name, expr), field))| expr.as_column() == Some(index) && name == field.name());
+        if is_identity {
             return Ok(node);
         }
-        let twice = common_subexpressions(exprs.iter().map(|(_, expr)| expr));
-        if !twice.is_empty() {
+        let repeated = common_subexpressions(exprs.iter().map(|(_, expr)| expr));
+        if !repeated.is_empty() {
             // Common subexpressions are computed once, in an earlier projection.
-            let (node, places) = self.as_columns(node, &twice, name)?;
+            let (node, indices) = self.materialize_columns(node, &repeated, name)?;
             let schema = self.schema(node);
             let column = |part: &Expr| {
-                let known = twice.iter().position(|other| other == part)?;
-                Some(Expr::column(&schema, places[known]))
+                let existing = repeated.iter().position(|other| other == part)?;
+                Some(Expr::column(&schema, indices[existing]))
             };
             let exprs = exprs
                 .into_iter()
@@ -337,10 +347,10 @@ impl Planner {
             .map(|(name, expr)| Field::new(name, expr.data_type().clone(), expr.nullable()));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let event_time = self.nodes[node].event_time.and_then(|time| {
-            let itself = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
+            let unchanged = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
             // The last millisecond of a window works as event time, like its end.
             let last = || exprs.iter().position(|(_, expr)| is_last_millisecond(expr, time));
-            itself.or_else(|| self.window_ends.contains(&node).then(last).flatten())
+            unchanged.or_else(|| self.window_ends.contains(&node).then(last).flatten())
         });
         let exprs = exprs.into_iter().map(|(_, expr)| expr).collect();
         self.push(name, vec![node], schema, event_time, Kind::Project(exprs))
@@ -348,38 +358,40 @@ impl Planner {
 
     /// Materializes expressions as columns. Returns a node that starts with the columns of `node`, and the index of
     /// each expression in it.
-    pub(super) fn as_columns(
+    pub(super) fn materialize_columns(
         &mut self,
         node: usize,
         exprs: &[Expr],
         scope: &str,
     ) -> Result<(usize, Vec<usize>), PlanError> {
-        if let Some(expr) = exprs.iter().find(|expr| !storable(expr.data_type())) {
+        if let Some(expr) = exprs.iter().find(|expr| !is_storable(expr.data_type())) {
             let found = type_name(expr.data_type());
             let message = format!("cannot group, join or order by {expr}, which has type {found}");
             return Err(PlanError::new(Span::empty(), message));
         }
         let schema = self.schema(node);
         let count = schema.fields().len();
-        let mut more: Vec<&Expr> = Vec::new();
-        let mut places = Vec::with_capacity(exprs.len());
+        let mut computed: Vec<&Expr> = Vec::new();
+        let mut indices = Vec::with_capacity(exprs.len());
         for expr in exprs {
-            places.push(expr.as_column().unwrap_or_else(|| {
-                let known = more.iter().position(|other| *other == expr);
+            indices.push(expr.as_column().unwrap_or_else(|| {
+                let existing = computed.iter().position(|other| *other == expr);
                 count
-                    + known.unwrap_or_else(|| {
-                        more.push(expr);
-                        more.len() - 1
+                    + existing.unwrap_or_else(|| {
+                        computed.push(expr);
+                        computed.len() - 1
                     })
             }));
         }
-        if more.is_empty() {
-            return Ok((node, places));
+        if computed.is_empty() {
+            return Ok((node, indices));
         }
-        let own = (0..count).map(|column| (schema.field(column).name().clone(), Expr::column(&schema, column)));
-        let more = more.into_iter().map(|expr| (default_column_name(expr), expr.clone()));
-        let node = self.project(node, own.chain(more).collect(), &format!("{scope}.compute"))?;
-        Ok((node, places))
+        let passthrough = (0..count).map(|column| (schema.field(column).name().clone(), Expr::column(&schema, column)));
+        let computed = computed
+            .into_iter()
+            .map(|expr| (default_column_name(expr), expr.clone()));
+        let node = self.project(node, passthrough.chain(computed).collect(), &format!("{scope}.compute"))?;
+        Ok((node, indices))
     }
 
     pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, PlanError> {
@@ -399,7 +411,7 @@ impl Planner {
 
     /// Adds the nodes that a relation still defers: its row numbers and its window assignment.
     pub(super) fn materialize_deferred(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
-        self.numbered(&mut relation, scope)?;
+        self.materialize_row_number(&mut relation, scope)?;
         self.assign_windows(&mut relation, scope)?;
         Ok(relation)
     }
@@ -454,30 +466,30 @@ impl Planner {
     pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
         relation.table = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
-        let large =
+        let is_large =
             |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);
         let exprs: Vec<Expr> = relation
             .columns
             .iter()
             .map(|column| column.expr.clone())
-            .filter(|expr| large(expr))
+            .filter(|expr| is_large(expr))
             .collect();
         if exprs.is_empty() {
             return Ok(relation);
         }
-        let (node, places) = self.as_columns(relation.node, &exprs, scope)?;
+        let (node, indices) = self.materialize_columns(relation.node, &exprs, scope)?;
         let schema = self.schema(node);
         relation.node = node;
         relation.replace(|expr| {
-            let place = exprs.iter().position(|large| large == expr)?;
-            Some(Expr::column(&schema, places[place]))
+            let index = exprs.iter().position(|large| large == expr)?;
+            Some(Expr::column(&schema, indices[index]))
         });
         Ok(relation)
     }
 
     /// Applies column aliases, if there are any, to the visible columns.
     pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), PlanError> {
-        let shown = relation.shown().count();
+        let shown = relation.visible_columns().count();
         if let (Some(first), true) = (names.first(), names.len() != shown) {
             let message = format!(
                 "{} column names are given, but the query has {shown} columns",
@@ -494,17 +506,17 @@ impl Planner {
 
     /// Resolves a name in FROM.
     pub(super) fn table(&self, name: &Ident, ctes: &[(String, Relation)]) -> Result<Relation, PlanError> {
-        let is = |known: &str| known.eq_ignore_ascii_case(&name.value);
-        let known = ctes.iter().chain(&self.tables).any(|(known, _)| is(known));
-        if !known && self.sinks.iter().any(|sink| is(&sink.spec.name)) {
+        let has_name = |existing: &str| existing.eq_ignore_ascii_case(&name.value);
+        let existing = ctes.iter().chain(&self.tables).any(|(existing, _)| has_name(existing));
+        if !existing && self.sinks.iter().any(|sink| has_name(&sink.spec.name)) {
             let message = format!("cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query");
             return Err(PlanError::new(name.span, message));
         }
-        let known = ctes.iter().rev().chain(&self.tables);
+        let existing = ctes.iter().rev().chain(&self.tables);
         find(
             name,
             "source, table or view",
-            known.map(|(name, relation)| (name.as_str(), relation)),
+            existing.map(|(name, relation)| (name.as_str(), relation)),
         )
         .cloned()
     }
@@ -523,23 +535,23 @@ pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), PlanError
 /// Returns the maximal common subexpressions.
 fn common_subexpressions<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
     /// Beyond this, the search costs more than it saves.
-    const PARTS_MAX: usize = 500;
-    fn parts<'a>(expr: &'a Expr, seen: &mut Vec<&'a Expr>, twice: &mut Vec<Expr>) {
+    const SUBEXPRESSIONS_MAX: usize = 500;
+    fn visit<'a>(expr: &'a Expr, seen: &mut Vec<&'a Expr>, repeated: &mut Vec<Expr>) {
         let Some((_, arguments)) = expr.as_call() else { return };
-        if twice.contains(expr) {
+        if repeated.contains(expr) {
             return;
         }
         if seen.contains(&expr) {
-            return twice.push(expr.clone());
+            return repeated.push(expr.clone());
         }
-        if seen.len() < PARTS_MAX {
+        if seen.len() < SUBEXPRESSIONS_MAX {
             seen.push(expr);
-            arguments.iter().for_each(|argument| parts(argument, seen, twice));
+            arguments.iter().for_each(|argument| visit(argument, seen, repeated));
         }
     }
-    let (mut seen, mut twice) = (Vec::new(), Vec::new());
-    exprs.for_each(|expr| parts(expr, &mut seen, &mut twice));
-    twice
+    let (mut seen, mut repeated) = (Vec::new(), Vec::new());
+    exprs.for_each(|expr| visit(expr, &mut seen, &mut repeated));
+    repeated
 }
 
 /// Returns the name of a computed column without an alias: its text, truncated.
@@ -557,10 +569,10 @@ pub(super) fn all(conditions: Vec<Expr>) -> Option<Expr> {
     Some(conditions.fold(first, |all, next| Expr::and(all.clone(), next).unwrap_or(all)))
 }
 
-pub(super) fn conjuncts(condition: Expr, parts: &mut Vec<Expr>) {
+pub(super) fn conjuncts(condition: Expr, collected: &mut Vec<Expr>) {
     match condition.as_call() {
-        Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), parts)),
+        Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), collected)),
         _ if condition.as_literal() == Some(&Value::Boolean(true)) => {}
-        _ => parts.push(condition),
+        _ => collected.push(condition),
     }
 }

@@ -36,30 +36,34 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         ),
         FunctionArguments::None | FunctionArguments::Subquery(_) => (false, false, false),
     };
-    let (collects, aggregates, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
-    let picks = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
+    let (accepts_order, is_aggregate_call, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
+    let is_positional = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
     // The state of planner version 1 supports neither DISTINCT with OVER nor the other NULL treatment.
     let is_version_1 = compat::is_version_1();
-    let can_skip_nulls = picks || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
-    let can_keep_nulls = if picks {
+    let can_skip_nulls =
+        is_positional || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
+    let can_keep_nulls = if is_positional {
         !is_version_1
     } else {
-        !aggregates || name == "ARRAY_AGG"
+        !is_aggregate_call || name == "ARRAY_AGG"
     };
     let counts_distinct = name == "APPROX_COUNT_DISTINCT" || is_distinct && !["MIN", "MAX"].contains(&name);
-    let ignored = [
+    let unsupported = [
         (*parameters != FunctionArguments::None, "a second argument list"),
         (
-            !within_group.is_empty() && !collects,
+            !within_group.is_empty() && !accepts_order,
             "WITHIN GROUP, which is for functions such as PERCENTILE_CONT and LISTAGG",
         ),
-        (has_clauses && !collects, "ORDER BY or other clauses in its arguments"),
         (
-            filter.is_some() && !aggregates,
+            has_clauses && !accepts_order,
+            "ORDER BY or other clauses in its arguments",
+        ),
+        (
+            filter.is_some() && !is_aggregate_call,
             "FILTER, because it is not an aggregate function",
         ),
         (
-            is_distinct && !aggregates,
+            is_distinct && !is_aggregate_call,
             "DISTINCT, because it is not an aggregate function",
         ),
         (
@@ -79,10 +83,10 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
             "arguments; put the ordering in OVER",
         ),
     ];
-    match ignored.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !compat::is_stored_v1_job() => Err(PlanError::new(
+    match unsupported.iter().find(|(is_present, _)| *is_present) {
+        Some((_, modifier)) if !compat::is_stored_v1_job() => Err(PlanError::new(
             call.name.span(),
-            format!("{name} does not support {what}"),
+            format!("{name} does not support {modifier}"),
         )),
         _ => Ok(()),
     }

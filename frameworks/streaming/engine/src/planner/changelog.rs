@@ -26,7 +26,7 @@ pub(super) struct ChangelogSettings {
     /// releases.
     pub(super) updates: bool,
     /// The script position of each input of each sink.
-    pub(super) places: BTreeMap<String, Vec<Location>>,
+    pub(super) positions: BTreeMap<String, Vec<Location>>,
     /// The state TTL in milliseconds: the default, and the values for single sinks and views.
     pub(super) ttl_ms: Option<i64>,
     pub(super) ttls_ms: BTreeMap<String, i64>,
@@ -42,7 +42,10 @@ impl ChangelogSettings {
 /// Parses a positive duration such as `1 day` or `90 min` to milliseconds.
 pub(super) fn time_to_live(text: &str) -> Option<i64> {
     let text = text.trim();
-    let digits = text.len() - text.trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
+    let digits = text.len()
+        - text
+            .trim_start_matches(|character: char| character.is_ascii_digit())
+            .len();
     let (number, unit) = text.split_at(digits);
     let unit = match unit.trim().to_lowercase().as_str() {
         "s" | "second" | "seconds" => 1_000,
@@ -60,54 +63,57 @@ pub(super) fn apply(
     roots: &[usize],
     settings: &ChangelogSettings,
 ) -> Result<(Plan, Vec<usize>), PlanError> {
-    let mut planning = ChangelogPlanner {
-        old: Properties::of_all(&plan.nodes),
-        wanted: wanted(plan),
+    let mut planner = ChangelogPlanner {
+        old_properties: Properties::of_all(&plan.nodes),
+        feeds_changelog_sink: feeds_changelog_sink(plan),
         plan,
         settings,
         nodes: Vec::new(),
         properties: Vec::new(),
-        places: Vec::new(),
-        settled: HashMap::new(),
+        new_indices: Vec::new(),
+        final_rows: HashMap::new(),
         changelogs: HashMap::new(),
     };
-    for place in 0..plan.nodes.len() {
-        let made = planning.node(place)?;
-        planning.places.push(made);
+    for index in 0..plan.nodes.len() {
+        let added = planner.node(index)?;
+        planner.new_indices.push(added);
     }
     let root = |root: &usize| match settings.updates {
-        true => Ok(planning.places[*root]),
-        false => planning.append_only_input(*root, "the query"),
+        true => Ok(planner.new_indices[*root]),
+        false => planner.append_only_input(*root, "the query"),
     };
     let roots = roots.iter().map(root).collect::<Result<_, _>>()?;
-    Ok(pruned(planning.nodes, roots))
+    Ok(remove_unread_nodes(planner.nodes, roots))
 }
 
 /// Removes the nodes that no sink and no root reads.
-fn pruned(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
+fn remove_unread_nodes(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
     let mut is_read = vec![false; nodes.len()];
-    for (place, node) in nodes.iter().enumerate().rev() {
-        is_read[place] |= matches!(node.kind, Kind::Sink(_)) || roots.contains(&place);
-        if is_read[place] {
+    for (index, node) in nodes.iter().enumerate().rev() {
+        is_read[index] |= matches!(node.kind, Kind::Sink(_)) || roots.contains(&index);
+        if is_read[index] {
             node.inputs.iter().for_each(|input| is_read[*input] = true);
         }
     }
-    let (mut places, mut kept) = (Vec::with_capacity(nodes.len()), Vec::new());
+    let (mut new_indices, mut kept) = (Vec::with_capacity(nodes.len()), Vec::new());
     for (mut node, is_read) in nodes.into_iter().zip(is_read) {
-        places.push(kept.len());
+        new_indices.push(kept.len());
         if is_read {
-            node.inputs.iter_mut().for_each(|input| *input = places[*input]);
+            node.inputs.iter_mut().for_each(|input| *input = new_indices[*input]);
             kept.push(node);
         }
     }
-    (Plan { nodes: kept }, roots.iter().map(|root| places[*root]).collect())
+    (
+        Plan { nodes: kept },
+        roots.iter().map(|root| new_indices[*root]).collect(),
+    )
 }
 
 /// Marks the nodes that feed a sink that asks for every change, through nodes that all accept changes.
-fn wanted(plan: &Plan) -> Vec<bool> {
-    let mut wanted = vec![false; plan.nodes.len()];
-    for (place, node) in plan.nodes.iter().enumerate().rev() {
-        let passes = match &node.kind {
+fn feeds_changelog_sink(plan: &Plan) -> Vec<bool> {
+    let mut feeds_changelog_sink = vec![false; plan.nodes.len()];
+    for (index, node) in plan.nodes.iter().enumerate().rev() {
+        let propagates = match &node.kind {
             Kind::Sink(spec) => capabilities::asks_for_changes(&spec.options),
             Kind::Aggregate {
                 window: Window::Global | Window::All,
@@ -121,83 +127,93 @@ fn wanted(plan: &Plan) -> Vec<bool> {
             | Kind::Union
             | Kind::Latest { .. }
             | Kind::Join { .. }
-            | Kind::TableJoin { .. } => wanted[place],
+            | Kind::TableJoin { .. } => feeds_changelog_sink[index],
             _ => false,
         };
-        node.inputs.iter().for_each(|input| wanted[*input] |= passes);
+        node.inputs
+            .iter()
+            .for_each(|input| feeds_changelog_sink[*input] |= propagates);
     }
-    wanted
+    feeds_changelog_sink
 }
 
 struct ChangelogPlanner<'a> {
     plan: &'a Plan,
     settings: &'a ChangelogSettings,
     /// The properties of the nodes of the old plan.
-    old: Vec<Properties>,
-    wanted: Vec<bool>,
+    old_properties: Vec<Properties>,
+    feeds_changelog_sink: Vec<bool>,
     /// The new plan.
     nodes: Vec<Node>,
     properties: Vec<Properties>,
     /// The new index of each node of the old plan.
-    places: Vec<usize>,
+    new_indices: Vec<usize>,
     /// For each changelog node, the node that emits its final rows.
-    settled: HashMap<usize, usize>,
+    final_rows: HashMap<usize, usize>,
     /// For each old node, the node that emits its rows with deletes or retractions.
     changelogs: HashMap<usize, usize>,
 }
 
 impl<'a> ChangelogPlanner<'a> {
     /// Translates a node of the old plan and returns its new index.
-    fn node(&mut self, place: usize) -> Result<usize, PlanError> {
-        let node = self.plan.nodes[place].clone();
-        let never_settles = |input: &usize| self.is_changing(*input) && self.unbounded(*input).is_some();
-        let unwindowed = match self.settings.updates && node.inputs.iter().any(never_settles) {
-            true => self.unwindowed(&node),
+    fn node(&mut self, index: usize) -> Result<usize, PlanError> {
+        let node = self.plan.nodes[index].clone();
+        let is_unbounded_changelog =
+            |input: &usize| self.has_retractions(*input) && self.unbounded_source(*input).is_some();
+        let without_window = match self.settings.updates && node.inputs.iter().any(is_unbounded_changelog) {
+            true => self.without_window(&node),
             false => None,
         };
-        let (node, inputs) = unwindowed.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
-        let changes = node.inputs.iter().any(|input| self.is_changing(*input));
-        let is_unbounded = self.unbounded(place).is_some();
-        let answers = self.settings.updates && (is_unbounded || self.wanted[place]);
-        let ttl_ms = self.settings.ttl_ms(&node.name).filter(|_| answers && is_unbounded);
+        let (node, inputs) = without_window.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
+        let changes = node.inputs.iter().any(|input| self.has_retractions(*input));
+        let is_unbounded = self.unbounded_source(index).is_some();
+        let emits_updates = self.settings.updates && (is_unbounded || self.feeds_changelog_sink[index]);
+        let ttl_ms = self
+            .settings
+            .ttl_ms(&node.name)
+            .filter(|_| emits_updates && is_unbounded);
         match &node.kind {
-            Kind::Sink(_) => self.sink(place),
+            Kind::Sink(_) => self.sink(index),
             Kind::Filter(condition) if changes => {
-                self.check_deterministic(place, std::slice::from_ref(condition))?;
-                Ok(self.passing(node, inputs))
+                self.check_deterministic(index, std::slice::from_ref(condition))?;
+                Ok(self.add_passthrough(node, inputs))
             }
             Kind::Project(exprs) if changes => {
-                self.check_deterministic(place, exprs)?;
-                Ok(self.passing(node, inputs))
+                self.check_deterministic(index, exprs)?;
+                Ok(self.add_passthrough(node, inputs))
             }
-            Kind::Union if changes => Ok(self.passing(node, inputs)),
-            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.widened(&node)),
+            Kind::Union if changes => Ok(self.add_passthrough(node, inputs)),
+            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.add_widening(&node)),
             Kind::Aggregate {
                 window: Window::Global | Window::All,
                 aggregates,
                 ..
-            } if answers && (changes || ttl_ms.is_some() || !aggregates.is_empty()) => {
-                self.group(place, &node, inputs, ttl_ms)
+            } if emits_updates && (changes || ttl_ms.is_some() || !aggregates.is_empty()) => {
+                self.group(index, &node, inputs, ttl_ms)
             }
-            Kind::TopN { window: None, .. } if answers => Ok(self.top(&node, inputs, ttl_ms)),
-            Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), answers)),
-            Kind::Join { .. } if let Some(step) = self.bounded_join(&node, answers) => {
+            Kind::TopN { window: None, .. } if emits_updates => Ok(self.top_n(&node, inputs, ttl_ms)),
+            Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), emits_updates)),
+            Kind::Join { .. } if let Some(step) = self.bounded_join(&node, emits_updates) => {
                 let kind = Kind::Changing(Changing { step, ttl_ms: None });
                 let node = self.append_only(Node { kind, ..node })?;
                 Ok(self.add(node))
             }
-            Kind::Join { outer, .. } if *outer != JoinKind::Inner || (answers && (changes || ttl_ms.is_some())) => {
-                self.join(place, &node, inputs, ttl_ms)
+            Kind::Join { outer, .. }
+                if *outer != JoinKind::Inner || (emits_updates && (changes || ttl_ms.is_some())) =>
+            {
+                self.join(index, &node, inputs, ttl_ms)
             }
-            Kind::TableJoin { .. } if answers && self.is_changing(node.inputs[0]) => self.updating_lookup(place),
+            Kind::TableJoin { .. } if emits_updates && self.has_retractions(node.inputs[0]) => {
+                self.updating_lookup(index)
+            }
             Kind::TableJoin { .. } | Kind::VersionJoin { .. } => {
                 let stream = self.append_only_input(node.inputs[0], &node.name)?;
                 let inputs = vec![stream, self.changelog(node.inputs[1])];
                 Ok(self.add(Node { inputs, ..node }))
             }
-            Kind::Aggregate { lateness_ms: 1.., .. } if self.is_normalized(place) => {
+            Kind::Aggregate { lateness_ms: 1.., .. } if self.is_normalized(index) => {
                 let window = self.append_only(node)?;
-                Ok(self.retracting_window(place, window))
+                Ok(self.retracting_window(index, window))
             }
             // A side output belongs to the operator itself.
             Kind::Late => {
@@ -233,20 +249,20 @@ impl<'a> ChangelogPlanner<'a> {
         Ok(Node { inputs, ..node })
     }
 
-    fn unbounded(&self, old: usize) -> Option<&'a str> {
-        Some(&self.plan.nodes[self.old[old].unbounded?].name)
+    fn unbounded_source(&self, old: usize) -> Option<&'a str> {
+        Some(&self.plan.nodes[self.old_properties[old].unbounded?].name)
     }
 
-    fn retracts(&self, place: usize) -> bool {
-        self.properties[place].mode == UpdateMode::Retract
+    fn retracts(&self, index: usize) -> bool {
+        self.properties[index].mode == UpdateMode::Retract
     }
 
-    fn is_changing(&self, old: usize) -> bool {
-        self.retracts(self.places[old])
+    fn has_retractions(&self, old: usize) -> bool {
+        self.retracts(self.new_indices[old])
     }
 
     fn inputs(&self, old: &Node) -> Vec<usize> {
-        old.inputs.iter().map(|input| self.places[*input]).collect()
+        old.inputs.iter().map(|input| self.new_indices[*input]).collect()
     }
 
     fn add(&mut self, mut node: Node) -> usize {
@@ -259,12 +275,19 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     /// Adds a changelog node. The name suffix distinguishes state that is incompatible with the append-only node's.
-    fn changing(&mut self, old: &Node, inputs: Vec<usize>, suffix: &str, step: Step, ttl_ms: Option<i64>) -> usize {
-        let stays = matches!(step, Step::First { .. });
+    fn add_changelog_node(
+        &mut self,
+        old: &Node,
+        inputs: Vec<usize>,
+        suffix: &str,
+        step: Step,
+        ttl_ms: Option<i64>,
+    ) -> usize {
+        let is_append_only = matches!(step, Step::First { .. });
         self.add(Node {
             name: format!("{}{suffix}", old.name),
             inputs,
-            schema: match stays {
+            schema: match is_append_only {
                 true => Arc::clone(&old.schema),
                 false => changes::with(&old.schema),
             },
@@ -274,7 +297,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     /// Adds a stateless node that passes the operation column through.
-    fn passing(&mut self, old: Node, inputs: Vec<usize>) -> usize {
+    fn add_passthrough(&mut self, old: Node, inputs: Vec<usize>) -> usize {
         let kind = match old.kind {
             Kind::Project(mut exprs) => {
                 let input = &self.nodes[inputs[0]].schema;
@@ -293,11 +316,11 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     /// Adds a node that appends columns, and a projection that moves the operation column back to the end.
-    fn widened(&mut self, old: &Node) -> usize {
+    fn add_widening(&mut self, old: &Node) -> usize {
         let inputs = self.inputs(old);
         let operation = self.nodes[inputs[0]].schema.fields().len() - 1;
         let mut kind = old.kind.clone();
-        let place = match &mut kind {
+        let index = match &mut kind {
             Kind::Unnest { kept, .. } => {
                 kept.push(operation);
                 kept.len() - 1
@@ -305,12 +328,12 @@ impl<'a> ChangelogPlanner<'a> {
             _ => operation,
         };
         let mut fields: Vec<_> = old.schema.fields().iter().cloned().collect();
-        fields.insert(place, Arc::clone(&self.nodes[inputs[0]].schema.fields()[operation]));
+        fields.insert(index, Arc::clone(&self.nodes[inputs[0]].schema.fields()[operation]));
         let schema = Arc::new(Schema::new(fields));
         let count = schema.fields().len();
-        let columns = (0..place).chain(place + 1..count).chain([place]);
+        let columns = (0..index).chain(index + 1..count).chain([index]);
         let exprs = columns.map(|column| Expr::column(&schema, column)).collect();
-        let made = self.add(Node {
+        let added = self.add(Node {
             name: format!("{}.rows", old.name),
             inputs,
             schema,
@@ -319,7 +342,7 @@ impl<'a> ChangelogPlanner<'a> {
         });
         self.add(Node {
             name: old.name.clone(),
-            inputs: vec![made],
+            inputs: vec![added],
             schema: changes::with(&old.schema),
             event_time: None,
             kind: Kind::Project(exprs),
@@ -327,7 +350,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     /// Rejects non-deterministic expressions, whose value would differ when the row is retracted.
-    fn check_deterministic(&self, place: usize, exprs: &[Expr]) -> Result<(), PlanError> {
+    fn check_deterministic(&self, index: usize, exprs: &[Expr]) -> Result<(), PlanError> {
         match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
             Some(expr) => {
@@ -335,14 +358,14 @@ impl<'a> ChangelogPlanner<'a> {
                     "{expr} is non-deterministic and cannot be applied to updating rows; compute it on the \
                      source rows, before grouping or joining"
                 );
-                Err(PlanError::new(self.script_position(place), message))
+                Err(PlanError::new(self.script_position(index), message))
             }
         }
     }
 
     fn group(
         &mut self,
-        place: usize,
+        index: usize,
         node: &Node,
         inputs: Vec<usize>,
         ttl_ms: Option<i64>,
@@ -357,13 +380,13 @@ impl<'a> ChangelogPlanner<'a> {
         else {
             unreachable!("the caller matched an aggregate")
         };
-        if changes && let Some(wrong) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
+        if changes && let Some(unsupported) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
             let message = format!(
                 "{} without an event time depends on arrival order and cannot be applied to updating rows; use \
                  MIN_BY(x, by) or MAX_BY(x, by)",
-                wrong.function.name()
+                unsupported.function.name()
             );
-            return Err(PlanError::new(self.script_position(place), message));
+            return Err(PlanError::new(self.script_position(index), message));
         }
         if aggregates.is_empty() && !changes {
             let step = Step::First {
@@ -371,7 +394,7 @@ impl<'a> ChangelogPlanner<'a> {
                 columns: keys.clone(),
                 number: false,
             };
-            return Ok(self.changing(node, inputs, "-first", step, ttl_ms));
+            return Ok(self.add_changelog_node(node, inputs, "-first", step, ttl_ms));
         }
         let all = *window == Window::All;
         let step = Step::Group {
@@ -383,10 +406,10 @@ impl<'a> ChangelogPlanner<'a> {
             true => ("-changes", None),
             false => ("", ttl_ms.filter(|_| !all)),
         };
-        Ok(self.changing(node, inputs, suffix, step, ttl_ms))
+        Ok(self.add_changelog_node(node, inputs, suffix, step, ttl_ms))
     }
 
-    fn top(&mut self, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> usize {
+    fn top_n(&mut self, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> usize {
         let changes = self.retracts(inputs[0]);
         let Kind::TopN {
             partition,
@@ -399,7 +422,7 @@ impl<'a> ChangelogPlanner<'a> {
             unreachable!("the caller matched a top-N node")
         };
         if let ([(time, Descending(false))], 1, false) = (&order[..], *n, changes)
-            && self.is_arrival(node.inputs[0], *time)
+            && self.is_arrival_time(node.inputs[0], *time)
         {
             let columns = (0..self.plan.nodes[node.inputs[0]].schema.fields().len()).collect();
             let step = Step::First {
@@ -407,7 +430,7 @@ impl<'a> ChangelogPlanner<'a> {
                 columns,
                 number: *number,
             };
-            return self.changing(node, inputs, "-first", step, ttl_ms);
+            return self.add_changelog_node(node, inputs, "-first", step, ttl_ms);
         }
         let step = Step::Top {
             partition: partition.clone(),
@@ -416,26 +439,26 @@ impl<'a> ChangelogPlanner<'a> {
             number: *number,
         };
         match changes {
-            true => self.changing(node, inputs, "-changes", step, None),
-            false => self.changing(node, inputs, "", step, ttl_ms),
+            true => self.add_changelog_node(node, inputs, "-changes", step, None),
+            false => self.add_changelog_node(node, inputs, "", step, ttl_ms),
         }
     }
 
-    fn is_arrival(&self, old: usize, column: usize) -> bool {
+    fn is_arrival_time(&self, old: usize, column: usize) -> bool {
         let node = &self.plan.nodes[old];
         match &node.kind {
             Kind::Project(exprs) => match (exprs[column].as_call(), exprs[column].as_column()) {
                 (Some((Function::Now, _)), _) => true,
-                (_, Some(column)) => self.is_arrival(node.inputs[0], column),
+                (_, Some(column)) => self.is_arrival_time(node.inputs[0], column),
                 _ => false,
             },
-            Kind::Filter(_) => self.is_arrival(node.inputs[0], column),
+            Kind::Filter(_) => self.is_arrival_time(node.inputs[0], column),
             _ => false,
         }
     }
 
     /// Plans a join that needs no retractions, because the end of a bounded input decides which rows are unmatched.
-    fn bounded_join(&self, node: &Node, answers: bool) -> Option<Step> {
+    fn bounded_join(&self, node: &Node, emits_updates: bool) -> Option<Step> {
         let Kind::Join {
             left_keys,
             right_keys,
@@ -446,12 +469,12 @@ impl<'a> ChangelogPlanner<'a> {
             return None;
         };
         let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
-        let bounded = match [0, 1].map(|side| self.unbounded(node.inputs[side]).is_some()) {
-            [true, false] if !self.is_changing(node.inputs[0]) => [false, true],
-            [false, true] if !self.is_changing(node.inputs[1]) => [true, false],
+        let bounded = match [0, 1].map(|side| self.unbounded_source(node.inputs[side]).is_some()) {
+            [true, false] if !self.has_retractions(node.inputs[0]) => [false, true],
+            [false, true] if !self.has_retractions(node.inputs[1]) => [true, false],
             // The side that keeps its event time must not hold back the watermark.
             [false, false] if let Some(time) = node.event_time => [time >= width, time < width],
-            [false, false] if !answers => [true, true],
+            [false, false] if !emits_updates => [true, true],
             _ => return None,
         };
         let is_decided = (0..2).all(|side| !outer.is_outer(side) || bounded[1 - side]);
@@ -463,7 +486,7 @@ impl<'a> ChangelogPlanner<'a> {
         })
     }
 
-    fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, PlanError> {
+    fn join(&mut self, index: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, PlanError> {
         let Kind::Join {
             left_keys,
             right_keys,
@@ -473,40 +496,40 @@ impl<'a> ChangelogPlanner<'a> {
         else {
             unreachable!("the caller matched a join")
         };
-        self.check_deterministic(place, condition.as_slice())?;
-        let stays = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.retracts(*input));
+        self.check_deterministic(index, condition.as_slice())?;
+        let is_append_only = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.retracts(*input));
         let step = Step::Join {
             left_keys: left_keys.clone(),
             right_keys: right_keys.clone(),
             outer: *outer,
             condition: condition.clone(),
         };
-        let made = self.changing(node, inputs, "-changes", step, ttl_ms);
-        if stays {
-            self.nodes[made].schema = Arc::clone(&node.schema);
-            self.properties[made] = Properties::of_next(&self.nodes, &self.properties[..made]);
+        let added = self.add_changelog_node(node, inputs, "-changes", step, ttl_ms);
+        if is_append_only {
+            self.nodes[added].schema = Arc::clone(&node.schema);
+            self.properties[added] = Properties::of_next(&self.nodes, &self.properties[..added]);
         }
-        Ok(made)
+        Ok(added)
     }
 
     /// Returns the output of an old node for an append-only consumer. A changelog is reduced to its final rows if it is
     /// bounded, and rejected otherwise.
     fn append_only_input(&mut self, old: usize, consumer: &str) -> Result<usize, PlanError> {
-        let place = self.places[old];
-        if !self.retracts(place) {
-            return Ok(place);
+        let index = self.new_indices[old];
+        if !self.retracts(index) {
+            return Ok(index);
         }
-        if let Some(source) = self.unbounded(old) {
-            let message = self.append_only_error(place, source, consumer);
+        if let Some(source) = self.unbounded_source(old) {
+            let message = self.append_only_error(index, source, consumer);
             return Err(PlanError::new(self.script_position(old), message));
         }
-        if let Some(known) = self.settled.get(&place) {
-            return Ok(*known);
+        if let Some(cached) = self.final_rows.get(&index) {
+            return Ok(*cached);
         }
-        let node = &self.nodes[place];
-        let settled = Node {
+        let node = &self.nodes[index];
+        let final_rows = Node {
             name: format!("{}.settled", node.name),
-            inputs: vec![place],
+            inputs: vec![index],
             schema: changes::without(&node.schema),
             event_time: self.plan.nodes[old].event_time,
             kind: Kind::Changing(Changing {
@@ -514,27 +537,31 @@ impl<'a> ChangelogPlanner<'a> {
                 ttl_ms: None,
             }),
         };
-        let made = self.add(settled);
-        self.settled.insert(place, made);
-        Ok(made)
+        let added = self.add(final_rows);
+        self.final_rows.insert(index, added);
+        Ok(added)
     }
 
-    fn sink(&mut self, place: usize) -> Result<usize, PlanError> {
-        let node = self.plan.nodes[place].clone();
+    fn sink(&mut self, index: usize) -> Result<usize, PlanError> {
+        let node = self.plan.nodes[index].clone();
         let Kind::Sink(spec) = &node.kind else {
             unreachable!("the caller matched a sink")
         };
         let accepts = capabilities::accepts(&spec.schema, &spec.options);
-        let asks = capabilities::asks_for_changes(&spec.options);
+        let wants_changes = capabilities::asks_for_changes(&spec.options);
         let mut inputs = Vec::with_capacity(node.inputs.len());
         for (port, &old) in node.inputs.iter().enumerate() {
-            let input = self.places[old];
-            let at = self.settings.places.get(&spec.name).and_then(|places| places.get(port));
+            let input = self.new_indices[old];
+            let at = self
+                .settings
+                .positions
+                .get(&spec.name)
+                .and_then(|positions| positions.get(port));
             let at = at.copied().unwrap_or(Location::new(0, 0));
-            let source = self.unbounded(old);
+            let source = self.unbounded_source(old);
             inputs.push(match (&accepts, source) {
                 _ if !self.retracts(input) => input,
-                (_, None) if !asks => self.append_only_input(old, &spec.name)?,
+                (_, None) if !wants_changes => self.append_only_input(old, &spec.name)?,
                 (Accepts::Rows, source) => {
                     let message = self.append_only_error(input, source.unwrap_or("its input"), &spec.name);
                     return Err(PlanError::new(at, message));
@@ -543,14 +570,14 @@ impl<'a> ChangelogPlanner<'a> {
                     self.check_unique_key(input, keys, &spec.name)
                         .map_err(|message| PlanError::new(at, message))?;
                     let adjacent = self.properties[input].adjacent.as_ref();
-                    let in_order = adjacent.is_some_and(|own| own.iter().all(|key| keys.contains(key)));
-                    self.deliver(&spec.name, input, Some(keys.clone()), in_order)
+                    let in_order = adjacent.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));
+                    self.add_delivery(&spec.name, input, Some(keys.clone()), in_order)
                 }
                 (Accepts::Changes, _) => match self.properties[input].adjacent.clone() {
-                    Some(keys) => self.deliver(&spec.name, input, Some(keys), true),
+                    Some(keys) => self.add_delivery(&spec.name, input, Some(keys), true),
                     None => {
                         let keys = self.properties[input].keys.first().cloned();
-                        self.deliver(&spec.name, input, keys, false)
+                        self.add_delivery(&spec.name, input, keys, false)
                     }
                 },
             });
@@ -558,13 +585,13 @@ impl<'a> ChangelogPlanner<'a> {
         Ok(self.add(Node { inputs, ..node }))
     }
 
-    fn deliver(&mut self, sink: &str, input: usize, keys: Option<Vec<usize>>, in_order: bool) -> usize {
+    fn add_delivery(&mut self, sink: &str, input: usize, keys: Option<Vec<usize>>, in_order: bool) -> usize {
         let step = Step::Deliver { keys, in_order };
         let old = Node {
             name: format!("{sink}.changes"),
             ..self.nodes[input].clone()
         };
-        self.changing(&old, vec![input], "", step, None)
+        self.add_changelog_node(&old, vec![input], "", step, None)
     }
 
     fn check_unique_key(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
@@ -574,9 +601,9 @@ impl<'a> ChangelogPlanner<'a> {
         let schema = &self.nodes[input].schema;
         let names = |columns: &[usize]| listed(columns.iter().map(|column| schema.field(*column).name()));
         let hint = match self.properties[input].keys.first() {
-            Some(own) => {
-                let own = names(own);
-                format!("its rows are unique by {own}, so use key = '{own}'")
+            Some(unique_key) => {
+                let unique_key = names(unique_key);
+                format!("its rows are unique by {unique_key}, so use key = '{unique_key}'")
             }
             None => {
                 "it has no unique key, so select the GROUP BY columns, or the keys of both sides of a join".to_owned()
@@ -588,8 +615,8 @@ impl<'a> ChangelogPlanner<'a> {
         ))
     }
 
-    fn append_only_error(&self, place: usize, source: &str, consumer: &str) -> String {
-        let mut node = &self.nodes[place];
+    fn append_only_error(&self, index: usize, source: &str, consumer: &str) -> String {
+        let mut node = &self.nodes[index];
         while matches!(
             node.kind,
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union
@@ -608,7 +635,7 @@ impl<'a> ChangelogPlanner<'a> {
             let input = &self.nodes[node.inputs[0]].schema;
             listed(columns.iter().map(|column| input.field(*column).name()))
         };
-        let (what, hint) = match step {
+        let (operation, hint) = match step {
             None => (
                 "a window with lateness".to_owned(),
                 "remove the lateness to make window results final",
@@ -639,14 +666,17 @@ impl<'a> ChangelogPlanner<'a> {
                 "group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
             ),
         };
-        let schema = &self.nodes[place].schema;
-        let key = self.properties[place].keys.iter().find(|own| !own.is_empty());
+        let schema = &self.nodes[index].schema;
+        let key = self.properties[index]
+            .keys
+            .iter()
+            .find(|unique_key| !unique_key.is_empty());
         let key = key.map_or_else(
             || "id".to_owned(),
-            |own| listed(own.iter().map(|column| schema.field(*column).name())),
+            |unique_key| listed(unique_key.iter().map(|column| schema.field(*column).name())),
         );
         format!(
-            "{consumer} requires append-only input, but {what} over the unbounded source {source} produces \
+            "{consumer} requires append-only input, but {operation} over the unbounded source {source} produces \
              updates; {hint}; or write to a sink that accepts updates: one with operation = 'op', which adds a \
              column with the kind of change, or kafka with key = '{key}'"
         )
@@ -656,13 +686,17 @@ impl<'a> ChangelogPlanner<'a> {
     fn script_position(&self, old: usize) -> Location {
         let mut reached = vec![false; self.plan.nodes.len()];
         reached[old] = true;
-        for (place, node) in self.plan.nodes.iter().enumerate().skip(old + 1) {
+        for (index, node) in self.plan.nodes.iter().enumerate().skip(old + 1) {
             let Some(port) = node.inputs.iter().position(|input| reached[*input]) else {
                 continue;
             };
-            reached[place] = true;
+            reached[index] = true;
             if let Kind::Sink(spec) = &node.kind
-                && let Some(at) = self.settings.places.get(&spec.name).and_then(|places| places.get(port))
+                && let Some(at) = self
+                    .settings
+                    .positions
+                    .get(&spec.name)
+                    .and_then(|positions| positions.get(port))
             {
                 return *at;
             }

@@ -12,45 +12,46 @@ use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window, an
 /// Optimizes a plan. `roots` are the nodes whose output is needed besides the sinks; their new indexes are returned.
 pub(super) fn trim(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
     let mut roots: BTreeSet<usize> = roots.iter().copied().collect();
-    merge(&mut plan, &roots);
+    merge_duplicates(&mut plan, &roots);
     let plan = push(plan, &mut roots);
     let mut pruning = Pruning::new(&plan, &roots);
-    for place in 0..plan.nodes.len() {
-        if pruning.wanted[place] {
-            pruning.node(&plan, place);
+    for index in 0..plan.nodes.len() {
+        if pruning.is_used[index] {
+            pruning.node(&plan, index);
         }
     }
-    let roots = roots.iter().map(|root| pruning.places[*root]).collect();
+    let roots = roots.iter().map(|root| pruning.new_indices[*root]).collect();
     (Plan { nodes: pruning.nodes }, roots)
 }
 
 /// Merges identical nodes of one statement. Nodes of different statements stay separate, so that changing one statement
 /// does not affect the state of the others.
-fn merge(plan: &mut Plan, roots: &BTreeSet<usize>) {
+fn merge_duplicates(plan: &mut Plan, roots: &BTreeSet<usize>) {
     let statement = |node: &Node| node.name.split('.').next().map(str::to_owned);
-    for place in 0..plan.nodes.len() {
-        let node = &plan.nodes[place];
-        let fixed = matches!(node.kind, Kind::Source(_) | Kind::Sink(_) | Kind::Late | Kind::Rejected)
+    for index in 0..plan.nodes.len() {
+        let node = &plan.nodes[index];
+        let is_pinned = matches!(node.kind, Kind::Source(_) | Kind::Sink(_) | Kind::Late | Kind::Rejected)
             || matches!(node.kind, Kind::Aggregate { late: true, .. });
-        if fixed || roots.contains(&place) {
+        if is_pinned || roots.contains(&index) {
             continue;
         }
-        let written = plan
+        let feeds_sink = plan
             .nodes
             .iter()
-            .any(|user| matches!(user.kind, Kind::Sink(_)) && user.inputs.contains(&place));
-        let same = plan.nodes[..place].iter().position(|other| {
+            .any(|consumer| matches!(consumer.kind, Kind::Sink(_)) && consumer.inputs.contains(&index));
+        let duplicate = plan.nodes[..index].iter().position(|other| {
             other.inputs == node.inputs
                 && other.kind == node.kind
                 && statement(other) == statement(node)
-                && (!written || other.schema == node.schema)
+                && (!feeds_sink || other.schema == node.schema)
         });
-        if let Some(same) = same {
-            for user in &mut plan.nodes {
-                user.inputs
+        if let Some(duplicate) = duplicate {
+            for consumer in &mut plan.nodes {
+                consumer
+                    .inputs
                     .iter_mut()
-                    .filter(|input| **input == place)
-                    .for_each(|input| *input = same);
+                    .filter(|input| **input == index)
+                    .for_each(|input| *input = duplicate);
             }
         }
     }
@@ -60,30 +61,30 @@ type Columns = BTreeSet<usize>;
 
 struct Pruning {
     /// The columns of each node that are used.
-    needs: Vec<Columns>,
+    required: Vec<Columns>,
     /// True for each node whose output is used at all.
-    wanted: Vec<bool>,
+    is_used: Vec<bool>,
     /// True for each node whose event time is used downstream.
-    timed: Vec<bool>,
+    uses_event_time: Vec<bool>,
     /// The new plan.
     nodes: Vec<Node>,
     /// The new index of each node.
-    places: Vec<usize>,
+    new_indices: Vec<usize>,
     /// The remaining columns of each node, in order.
-    left: Vec<Vec<usize>>,
+    retained: Vec<Vec<usize>>,
 }
 
-fn columns_of(expr: &Expr, columns: &mut Columns) {
+fn collect_columns(expr: &Expr, columns: &mut Columns) {
     expr.each_column(&mut |column| {
         columns.insert(column);
     });
 }
 
 fn index_of(columns: &[usize], column: usize) -> usize {
-    columns.iter().position(|known| *known == column).unwrap_or(0)
+    columns.iter().position(|other| *other == column).unwrap_or(0)
 }
 
-fn chosen(node: &Node, columns: &[usize]) -> SchemaRef {
+fn select_columns(node: &Node, columns: &[usize]) -> SchemaRef {
     let fields = columns.iter().map(|column| Arc::clone(&node.schema.fields()[*column]));
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
@@ -92,33 +93,33 @@ impl Pruning {
     fn new(plan: &Plan, roots: &BTreeSet<usize>) -> Pruning {
         let count = plan.nodes.len();
         let mut pruning = Pruning {
-            needs: vec![Columns::new(); count],
-            wanted: vec![false; count],
-            timed: vec![false; count],
+            required: vec![Columns::new(); count],
+            is_used: vec![false; count],
+            uses_event_time: vec![false; count],
             nodes: Vec::new(),
-            places: vec![0; count],
-            left: vec![Vec::new(); count],
+            new_indices: vec![0; count],
+            retained: vec![Vec::new(); count],
         };
-        for (place, node) in plan.nodes.iter().enumerate().rev() {
-            if matches!(node.kind, Kind::Sink(_)) || roots.contains(&place) {
-                pruning.wanted[place] = true;
-                pruning.needs[place] = (0..node.schema.fields().len()).collect();
+        for (index, node) in plan.nodes.iter().enumerate().rev() {
+            if matches!(node.kind, Kind::Sink(_)) || roots.contains(&index) {
+                pruning.is_used[index] = true;
+                pruning.required[index] = (0..node.schema.fields().len()).collect();
             }
-            if pruning.wanted[place] {
-                pruning.inputs(plan, place);
+            if pruning.is_used[index] {
+                pruning.inputs(plan, index);
             }
         }
         pruning
     }
 
     /// Propagates the requirements of a node to its inputs.
-    fn inputs(&mut self, plan: &Plan, place: usize) {
-        let node = &plan.nodes[place];
-        if let (true, Some(time)) = (self.timed[place], node.event_time) {
-            self.needs[place].insert(time);
+    fn inputs(&mut self, plan: &Plan, index: usize) {
+        let node = &plan.nodes[index];
+        if let (true, Some(time)) = (self.uses_event_time[index], node.event_time) {
+            self.required[index].insert(time);
         }
-        let own = self.needs[place].clone();
-        let timed = self.timed[place]
+        let outputs = self.required[index].clone();
+        let uses_event_time = self.uses_event_time[index]
             || match &node.kind {
                 Kind::Aggregate { window, .. } => window.time().is_some(),
                 Kind::IntervalJoin { .. } | Kind::WindowJoin { .. } | Kind::VersionJoin { .. } => true,
@@ -126,35 +127,35 @@ impl Pruning {
                 Kind::Over { due, .. } => { *due }.column().is_some(),
                 _ => false,
             };
-        let needs = needs_of(plan, node, &own);
-        for (port, (&input, needs)) in node.inputs.iter().zip(needs).enumerate() {
-            self.wanted[input] = true;
-            let aside = match node.kind {
+        let required = required_columns(plan, node, &outputs);
+        for (port, (&input, required)) in node.inputs.iter().zip(required).enumerate() {
+            self.is_used[input] = true;
+            let is_side_input = match node.kind {
                 Kind::Late | Kind::Rejected => true,
                 // A stream does not wait for the table that it is joined with.
                 Kind::TableJoin { .. } | Kind::VersionJoin { .. } => port == 1,
                 _ => false,
             };
-            self.timed[input] |= timed && !aside;
-            self.needs[input].extend(needs);
+            self.uses_event_time[input] |= uses_event_time && !is_side_input;
+            self.required[input].extend(required);
         }
         // Late rows have the columns of the aggregate's input.
         if let Kind::Late = node.kind {
             let aggregate = node.inputs[0];
             let input = plan.nodes[aggregate].inputs[0];
-            self.needs[input].extend(own);
+            self.required[input].extend(outputs);
         }
     }
 
-    fn moved(&self, node: usize, column: usize) -> usize {
-        index_of(&self.left[node], column)
+    fn remap(&self, node: usize, column: usize) -> usize {
+        index_of(&self.retained[node], column)
     }
 
-    fn add(&mut self, place: usize, old: &Node, schema: SchemaRef, left: Vec<usize>, kind: Kind) {
+    fn add(&mut self, index: usize, old: &Node, schema: SchemaRef, retained: Vec<usize>, kind: Kind) {
         let event_time = old
             .event_time
-            .and_then(|time| left.iter().position(|column| *column == time));
-        let inputs = old.inputs.iter().map(|input| self.places[*input]).collect();
+            .and_then(|time| retained.iter().position(|column| *column == time));
+        let inputs = old.inputs.iter().map(|input| self.new_indices[*input]).collect();
         self.nodes.push(Node {
             name: old.name.clone(),
             inputs,
@@ -162,19 +163,19 @@ impl Pruning {
             event_time,
             kind,
         });
-        self.places[place] = self.nodes.len() - 1;
-        self.left[place] = left;
+        self.new_indices[index] = self.nodes.len() - 1;
+        self.retained[index] = retained;
     }
 
-    fn node(&mut self, plan: &Plan, place: usize) {
-        let node = &plan.nodes[place];
+    fn node(&mut self, plan: &Plan, index: usize) {
+        let node = &plan.nodes[index];
         let Some(&first) = node.inputs.first() else {
-            return self.source(place, node);
+            return self.source(index, node);
         };
-        let expr = |pruning: &Pruning, expr: &Expr| expr.moved(&|column| pruning.moved(first, column));
+        let expr = |pruning: &Pruning, expr: &Expr| expr.moved(&|column| pruning.remap(first, column));
         let window = |pruning: &Pruning, mut window: Window| {
             if let Some(time) = window.time_mut() {
-                *time = pruning.moved(first, *time);
+                *time = pruning.remap(first, *time);
             }
             window
         };
@@ -184,57 +185,63 @@ impl Pruning {
             }
             Kind::Sink(_) | Kind::Rejected => {
                 let all = (0..node.schema.fields().len()).collect();
-                self.add(place, node, Arc::clone(&node.schema), all, node.kind.clone());
+                self.add(index, node, Arc::clone(&node.schema), all, node.kind.clone());
             }
             Kind::Filter(condition) => {
-                let left = self.left[first].clone();
+                let retained = self.retained[first].clone();
                 let kind = Kind::Filter(expr(self, condition));
-                self.add(place, node, chosen(node, &left), left, kind);
+                self.add(index, node, select_columns(node, &retained), retained, kind);
             }
             Kind::Late => {
                 let input = plan.nodes[first].inputs[0];
-                let left = self.left[input].clone();
-                self.add(place, node, chosen(node, &left), left, Kind::Late);
+                let retained = self.retained[input].clone();
+                self.add(index, node, select_columns(node, &retained), retained, Kind::Late);
             }
             Kind::Project(exprs) => {
-                let left: Vec<usize> = self.needs[place].iter().copied().collect();
-                let kept = left.iter().map(|column| expr(self, &exprs[*column])).collect();
-                self.add(place, node, chosen(node, &left), left, Kind::Project(kept));
+                let retained: Vec<usize> = self.required[index].iter().copied().collect();
+                let kept = retained.iter().map(|column| expr(self, &exprs[*column])).collect();
+                self.add(
+                    index,
+                    node,
+                    select_columns(node, &retained),
+                    retained,
+                    Kind::Project(kept),
+                );
             }
-            Kind::Assign(of) => {
+            Kind::Assign(original) => {
                 let count = node.schema.fields().len();
-                let mut left = self.left[first].clone();
-                left.extend([count - 2, count - 1]);
-                let kind = Kind::Assign(window(self, *of));
-                self.add(place, node, chosen(node, &left), left, kind);
+                let mut retained = self.retained[first].clone();
+                retained.extend([count - 2, count - 1]);
+                let kind = Kind::Assign(window(self, *original));
+                self.add(index, node, select_columns(node, &retained), retained, kind);
             }
             Kind::Unnest {
                 column, outer, number, ..
             } => {
                 // Drop unused columns: the array would otherwise be copied once for each element.
                 let width = plan.nodes[first].schema.fields().len();
-                let kept = self.needs[place].iter().copied().filter(|column| *column < width);
-                let mut left: Vec<usize> = kept.collect();
-                let kept = left.iter().map(|column| self.moved(first, *column)).collect();
-                left.extend(width..node.schema.fields().len());
+                let kept = self.required[index].iter().copied().filter(|column| *column < width);
+                let mut retained: Vec<usize> = kept.collect();
+                let kept = retained.iter().map(|column| self.remap(first, *column)).collect();
+                retained.extend(width..node.schema.fields().len());
                 let kind = Kind::Unnest {
-                    column: self.moved(first, *column),
+                    column: self.remap(first, *column),
                     kept,
                     outer: *outer,
                     number: *number,
                 };
-                self.add(place, node, chosen(node, &left), left, kind);
+                self.add(index, node, select_columns(node, &retained), retained, kind);
             }
             Kind::Aggregate {
-                window: of,
+                window: original,
                 keys,
                 aggregates,
                 lateness_ms,
                 late,
             } => {
                 let kind = Kind::Aggregate {
-                    window: window(self, *of),
-                    keys: keys.iter().map(|key| self.moved(first, *key)).collect(),
+                    window: window(self, *original),
+                    keys: keys.iter().map(|key| self.remap(first, *key)).collect(),
                     aggregates: aggregates
                         .iter()
                         .map(|aggregate| self.aggregate(first, aggregate))
@@ -243,69 +250,72 @@ impl Pruning {
                     late: *late,
                 };
                 let all = (0..node.schema.fields().len()).collect();
-                self.add(place, node, Arc::clone(&node.schema), all, kind);
+                self.add(index, node, Arc::clone(&node.schema), all, kind);
             }
             Kind::Union => {
-                let wanted: Vec<usize> = self.needs[place].iter().copied().collect();
+                let columns: Vec<usize> = self.required[index].iter().copied().collect();
                 let inputs = node
                     .inputs
                     .iter()
-                    .map(|input| self.narrow(plan, *input, &wanted, node))
+                    .map(|input| self.narrow(plan, *input, &columns, node))
                     .collect();
-                self.add(place, node, chosen(node, &wanted), wanted, Kind::Union);
+                self.add(index, node, select_columns(node, &columns), columns, Kind::Union);
                 self.nodes.last_mut().expect("a node was just added").inputs = inputs;
             }
-            Kind::TopN { .. } | Kind::Over { .. } | Kind::Latest { .. } => self.keyed(plan, place, node),
-            any_join!(_, _, _, _) => self.join(plan, place, node),
+            Kind::TopN { .. } | Kind::Over { .. } | Kind::Latest { .. } => self.prune_stateful(plan, index, node),
+            any_join!(_, _, _, _) => self.join(plan, index, node),
         }
     }
 
     fn aggregate(&self, input: usize, aggregate: &Aggregate) -> Aggregate {
         Aggregate {
-            argument: aggregate.argument.map(|column| self.moved(input, column)),
-            filter: aggregate.filter.map(|column| self.moved(input, column)),
+            argument: aggregate.argument.map(|column| self.remap(input, column)),
+            filter: aggregate.filter.map(|column| self.remap(input, column)),
             ..aggregate.clone()
         }
     }
 
     /// Returns a node with exactly these columns of an input, adding a projection if necessary.
-    fn narrow(&mut self, plan: &Plan, input: usize, wanted: &[usize], user: &Node) -> usize {
-        if self.left[input] == wanted {
-            return self.places[input];
+    fn narrow(&mut self, plan: &Plan, input: usize, columns: &[usize], consumer: &Node) -> usize {
+        if self.retained[input] == columns {
+            return self.new_indices[input];
         }
-        let place = self.places[input];
-        let schema = Arc::clone(&self.nodes[place].schema);
-        let exprs: Vec<Expr> = wanted
+        let index = self.new_indices[input];
+        let schema = Arc::clone(&self.nodes[index].schema);
+        let exprs: Vec<Expr> = columns
             .iter()
-            .map(|column| Expr::column(&schema, self.moved(input, *column)))
+            .map(|column| Expr::column(&schema, self.remap(input, *column)))
             .collect();
-        let fields: Vec<Field> = wanted
+        let fields: Vec<Field> = columns
             .iter()
-            .map(|column| schema.field(self.moved(input, *column)).clone())
+            .map(|column| schema.field(self.remap(input, *column)).clone())
             .collect();
         let event_time = plan.nodes[input].event_time;
-        let port = index_of(&user.inputs, input);
-        let mut name = format!("{}.{}", user.name, ["left", "right"].get(port).unwrap_or(&"more"));
+        let port = index_of(&consumer.inputs, input);
+        let mut name = format!("{}.{}", consumer.name, ["left", "right"].get(port).unwrap_or(&"more"));
         while self.nodes.iter().any(|node| node.name == name) {
             name.push('+');
         }
         self.nodes.push(Node {
             name,
-            inputs: vec![place],
+            inputs: vec![index],
             schema: Arc::new(Schema::new(fields)),
-            event_time: event_time.and_then(|time| wanted.iter().position(|column| *column == time)),
+            event_time: event_time.and_then(|time| columns.iter().position(|column| *column == time)),
             kind: Kind::Project(exprs),
         });
         self.nodes.len() - 1
     }
 
     /// Prunes a node that stores its input rows, which are narrowed first.
-    fn keyed(&mut self, plan: &Plan, place: usize, node: &Node) {
+    fn prune_stateful(&mut self, plan: &Plan, index: usize, node: &Node) {
         let input = node.inputs[0];
-        let mut left: Vec<usize> = needs_of(plan, node, &self.needs[place]).remove(0).into_iter().collect();
-        let narrow = self.narrow(plan, input, &left, node);
-        let at = |column: usize| index_of(&left, column);
-        let remap = |column: &mut usize| *column = at(*column);
+        let mut retained: Vec<usize> = required_columns(plan, node, &self.required[index])
+            .remove(0)
+            .into_iter()
+            .collect();
+        let narrow = self.narrow(plan, input, &retained, node);
+        let new_position = |column: usize| index_of(&retained, column);
+        let remap = |column: &mut usize| *column = new_position(*column);
         let width = node.schema.fields().len();
         let mut kind = node.kind.clone();
         let appended = match &mut kind {
@@ -318,7 +328,7 @@ impl Pruning {
             } => {
                 partition.iter_mut().for_each(remap);
                 order.iter_mut().for_each(|(column, _)| remap(column));
-                *window = window.map(|(start, end)| (at(start), at(end)));
+                *window = window.map(|(start, end)| (new_position(start), new_position(end)));
                 usize::from(*number)
             }
             Kind::Over {
@@ -330,7 +340,7 @@ impl Pruning {
                 partition.iter_mut().for_each(remap);
                 order.iter_mut().for_each(|(column, _)| remap(column));
                 due.column().into_iter().for_each(remap);
-                *calls = calls.iter().map(|call| call.moved(&at)).collect();
+                *calls = calls.iter().map(|call| call.moved(&new_position)).collect();
                 width - plan.nodes[input].schema.fields().len()
             }
             Kind::Latest { keys } => {
@@ -339,27 +349,33 @@ impl Pruning {
             }
             _ => 0,
         };
-        left.extend(width - appended..width);
-        self.add(place, node, chosen(node, &left), left, kind);
+        retained.extend(width - appended..width);
+        self.add(index, node, select_columns(node, &retained), retained, kind);
         self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
     }
 
-    fn join(&mut self, plan: &Plan, place: usize, node: &Node) {
+    fn join(&mut self, plan: &Plan, index: usize, node: &Node) {
         let first = plan.nodes[node.inputs[0]].schema.fields().len();
-        let needs = needs_of(plan, node, &self.needs[place]);
-        let sides: Vec<Vec<usize>> = needs.into_iter().map(|needs| needs.into_iter().collect()).collect();
+        let required = required_columns(plan, node, &self.required[index]);
+        let sides: Vec<Vec<usize>> = required
+            .into_iter()
+            .map(|required| required.into_iter().collect())
+            .collect();
         let inputs = vec![
             self.narrow(plan, node.inputs[0], &sides[0], node),
             self.narrow(plan, node.inputs[1], &sides[1], node),
         ];
-        let left: Vec<usize> = sides[0]
+        let retained: Vec<usize> = sides[0]
             .iter()
             .copied()
             .chain(sides[1].iter().map(|column| column + first))
             .collect();
-        let at = |side: usize, column: usize| index_of(&sides[side], column);
-        let all =
-            |side: usize, columns: &mut Vec<usize>| columns.iter_mut().for_each(|column| *column = at(side, *column));
+        let new_position = |side: usize, column: usize| index_of(&sides[side], column);
+        let all = |side: usize, columns: &mut Vec<usize>| {
+            columns
+                .iter_mut()
+                .for_each(|column| *column = new_position(side, *column))
+        };
         let mut kind = node.kind.clone();
         match &mut kind {
             Kind::IntervalJoin {
@@ -367,58 +383,58 @@ impl Pruning {
             }
             | Kind::VersionJoin {
                 left_time, right_time, ..
-            } => (*left_time, *right_time) = (at(0, *left_time), at(1, *right_time)),
+            } => (*left_time, *right_time) = (new_position(0, *left_time), new_position(1, *right_time)),
             Kind::WindowJoin {
                 left_window,
                 right_window,
                 ..
             } => {
-                *left_window = (at(0, left_window.0), at(0, left_window.1));
-                *right_window = (at(1, right_window.0), at(1, right_window.1));
+                *left_window = (new_position(0, left_window.0), new_position(0, left_window.1));
+                *right_window = (new_position(1, right_window.0), new_position(1, right_window.1));
             }
             _ => {}
         }
         if let any_join!(left_keys, right_keys, _, condition) = &mut kind {
             all(0, left_keys);
             all(1, right_keys);
-            let moved = |column: usize| index_of(&left, column);
+            let moved = |column: usize| index_of(&retained, column);
             *condition = condition.as_ref().map(|condition| condition.moved(&moved));
         }
-        self.add(place, node, chosen(node, &left), left, kind);
+        self.add(index, node, select_columns(node, &retained), retained, kind);
         self.nodes.last_mut().expect("a node was just added").inputs = inputs;
     }
 
-    fn source(&mut self, place: usize, node: &Node) {
+    fn source(&mut self, index: usize, node: &Node) {
         let Kind::Source(spec) = &node.kind else { return };
-        let plain = spec.schema.fields().len();
-        let watermark = spec.watermark.filter(|_| self.timed[place]);
-        let mut needs = self.needs[place].clone();
-        needs.extend(watermark.map(|watermark| watermark.column));
-        needs.extend(&spec.primary_key);
+        let physical_count = spec.schema.fields().len();
+        let watermark = spec.watermark.filter(|_| self.uses_event_time[index]);
+        let mut required = self.required[index].clone();
+        required.extend(watermark.map(|watermark| watermark.column));
+        required.extend(&spec.primary_key);
         for (number, (_, expr)) in spec.computed.iter().enumerate().rev() {
-            if needs.contains(&(plain + number)) {
-                columns_of(expr, &mut needs);
+            if required.contains(&(physical_count + number)) {
+                collect_columns(expr, &mut required);
             }
         }
         // Keep one column, of fixed width if possible, so that rows can still be counted.
-        if needs.iter().all(|column| *column >= plain) {
-            let small = spec
+        if required.iter().all(|column| *column >= physical_count) {
+            let fixed_width = spec
                 .schema
                 .fields()
                 .iter()
                 .position(|field| field.data_type().primitive_width().is_some());
-            needs.insert(small.unwrap_or(0));
+            required.insert(fixed_width.unwrap_or(0));
         }
-        let left: Vec<usize> = needs.into_iter().collect();
-        let at = |column: usize| index_of(&left, column);
+        let retained: Vec<usize> = required.into_iter().collect();
+        let new_position = |column: usize| index_of(&retained, column);
         let computed = spec
             .computed
             .iter()
             .enumerate()
-            .filter(|(number, _)| left.contains(&(plain + number)));
+            .filter(|(number, _)| retained.contains(&(physical_count + number)));
         let mut options = spec.options.clone();
         for (column, field) in spec.schema.fields().iter().enumerate() {
-            if !left.contains(&column) {
+            if !retained.contains(&column) {
                 // Drop the generator options of a pruned column.
                 let prefix = format!("fields.{}.", field.name());
                 options.retain(|key, _| !key.starts_with(&prefix));
@@ -428,38 +444,50 @@ impl Pruning {
             name: spec.name.clone(),
             options,
             schema: Arc::clone(&spec.schema),
-            used: left.iter().copied().filter(|column| *column < plain).collect(),
+            used: retained
+                .iter()
+                .copied()
+                .filter(|column| *column < physical_count)
+                .collect(),
             computed: computed
-                .map(|(_, (name, expr))| (name.clone(), expr.moved(&at)))
+                .map(|(_, (name, expr))| (name.clone(), expr.moved(&new_position)))
                 .collect(),
             watermark: watermark.map(|watermark| Watermark {
-                column: at(watermark.column),
+                column: new_position(watermark.column),
                 ..watermark
             }),
-            primary_key: spec.primary_key.iter().map(|column| at(*column)).collect(),
+            primary_key: spec.primary_key.iter().map(|column| new_position(*column)).collect(),
         };
-        self.add(place, node, chosen(node, &left), left, Kind::Source(trimmed));
-        if !self.timed[place] {
+        self.add(
+            index,
+            node,
+            select_columns(node, &retained),
+            retained,
+            Kind::Source(trimmed),
+        );
+        if !self.uses_event_time[index] {
             self.nodes.last_mut().expect("a node was just added").event_time = None;
         }
     }
 }
 
-/// Returns the columns that a node needs from each input to produce the columns `own`.
-fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
-    let mut needs = vec![Columns::new(); node.inputs.len()];
+/// Returns the columns that a node needs from each input to produce the columns `outputs`.
+fn required_columns(plan: &Plan, node: &Node, outputs: &Columns) -> Vec<Columns> {
+    let mut required = vec![Columns::new(); node.inputs.len()];
     let width = |port: usize| plan.nodes[node.inputs[port]].schema.fields().len();
     match &node.kind {
         Kind::Source(_) | Kind::Late | Kind::Rejected | Kind::Changing(_) => {}
-        Kind::Sink(_) | Kind::Union => needs.iter_mut().for_each(|needs| needs.clone_from(own)),
+        Kind::Sink(_) | Kind::Union => required.iter_mut().for_each(|required| required.clone_from(outputs)),
         Kind::Filter(condition) => {
-            needs[0].clone_from(own);
-            columns_of(condition, &mut needs[0]);
+            required[0].clone_from(outputs);
+            collect_columns(condition, &mut required[0]);
         }
-        Kind::Project(exprs) => own.iter().for_each(|column| columns_of(&exprs[*column], &mut needs[0])),
+        Kind::Project(exprs) => outputs
+            .iter()
+            .for_each(|column| collect_columns(&exprs[*column], &mut required[0])),
         Kind::Assign(window) => {
-            needs[0].extend(own.iter().filter(|column| **column < width(0)));
-            needs[0].extend(window.time());
+            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(window.time());
         }
         Kind::Over {
             partition,
@@ -467,15 +495,15 @@ fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
             due,
             calls,
         } => {
-            needs[0].extend(own.iter().filter(|column| **column < width(0)));
-            needs[0].extend(partition);
-            needs[0].extend(order.iter().map(|(column, _)| column));
-            needs[0].extend({ *due }.column().map(|column| *column));
-            needs[0].extend(calls.iter().flat_map(|call| call.columns()));
+            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(partition);
+            required[0].extend(order.iter().map(|(column, _)| column));
+            required[0].extend({ *due }.column().map(|column| *column));
+            required[0].extend(calls.iter().flat_map(|call| call.columns()));
         }
         Kind::Unnest { column, .. } => {
-            needs[0].extend(own.iter().filter(|column| **column < width(0)));
-            needs[0].insert(*column);
+            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].insert(*column);
         }
         Kind::Aggregate {
             window,
@@ -483,10 +511,10 @@ fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
             aggregates,
             ..
         } => {
-            needs[0].extend(keys);
-            needs[0].extend(window.time());
+            required[0].extend(keys);
+            required[0].extend(window.time());
             for aggregate in aggregates {
-                needs[0].extend(aggregate.argument.iter().chain(&aggregate.filter));
+                required[0].extend(aggregate.argument.iter().chain(&aggregate.filter));
             }
         }
         Kind::TopN {
@@ -495,10 +523,10 @@ fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
             window,
             ..
         } => {
-            needs[0].extend(own.iter().filter(|column| **column < width(0)));
-            needs[0].extend(partition);
-            needs[0].extend(order.iter().map(|(column, _)| column));
-            needs[0].extend(window.iter().flat_map(|(start, end)| [start, end]));
+            required[0].extend(outputs.iter().filter(|column| **column < width(0)));
+            required[0].extend(partition);
+            required[0].extend(order.iter().map(|(column, _)| column));
+            required[0].extend(window.iter().flat_map(|(start, end)| [start, end]));
         }
         Kind::IntervalJoin {
             left_time, right_time, ..
@@ -506,35 +534,37 @@ fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
         | Kind::VersionJoin {
             left_time, right_time, ..
         } => {
-            needs[0].insert(*left_time);
-            needs[1].insert(*right_time);
+            required[0].insert(*left_time);
+            required[1].insert(*right_time);
         }
         Kind::WindowJoin {
             left_window,
             right_window,
             ..
         } => {
-            needs[0].extend([left_window.0, left_window.1]);
-            needs[1].extend([right_window.0, right_window.1]);
+            required[0].extend([left_window.0, left_window.1]);
+            required[1].extend([right_window.0, right_window.1]);
         }
         Kind::Latest { keys } => {
-            needs[0].clone_from(own);
-            needs[0].extend(keys);
+            required[0].clone_from(outputs);
+            required[0].extend(keys);
         }
         Kind::Join { .. } | Kind::TableJoin { .. } => {}
     }
     if let any_join!(left_keys, right_keys, _, condition) = &node.kind {
-        let mut both = own.clone();
-        condition.iter().for_each(|condition| columns_of(condition, &mut both));
+        let mut both = outputs.clone();
+        condition
+            .iter()
+            .for_each(|condition| collect_columns(condition, &mut both));
         let first = width(0);
-        needs[0].extend(both.iter().filter(|column| **column < first));
-        needs[1].extend(
+        required[0].extend(both.iter().filter(|column| **column < first));
+        required[1].extend(
             both.iter()
                 .filter(|column| **column >= first)
                 .map(|column| column - first),
         );
-        needs[0].extend(left_keys);
-        needs[1].extend(right_keys);
+        required[0].extend(left_keys);
+        required[1].extend(right_keys);
     }
-    needs
+    required
 }

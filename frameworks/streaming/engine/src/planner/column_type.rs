@@ -8,8 +8,8 @@ use crate::expr::{INTERVAL, list_of};
 pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     let decimal = |precision: u64, scale: i64| {
         let fits = (1..=38).contains(&precision) && (0..=precision as i64).contains(&scale);
-        let made = DataType::Decimal128(precision.min(38) as u8, scale.clamp(0, 38) as i8);
-        fits.then_some(made).ok_or_else(|| {
+        let decimal_type = DataType::Decimal128(precision.min(38) as u8, scale.clamp(0, 38) as i8);
+        fits.then_some(decimal_type).ok_or_else(|| {
             "DECIMAL precision must be between 1 and 38, and its scale between 0 and the precision".to_owned()
         })
     };
@@ -50,11 +50,11 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
             | ArrayElemTypeDef::Qualified(element, _),
         ) => list_of(self::data_type(element)?),
         SqlType::Struct(fields, _) => {
-            let field = |(place, field): (usize, &StructField)| {
+            let field = |(index, field): (usize, &StructField)| {
                 let name = field
                     .field_name
                     .as_ref()
-                    .map_or_else(|| format!("f{place}"), |name| name.value.clone());
+                    .map_or_else(|| format!("f{index}"), |name| name.value.clone());
                 Ok(Field::new(name, self::data_type(&field.field_type)?, true))
             };
             let fields = fields
@@ -75,6 +75,6 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     })
 }
 
-pub(super) fn storable(data_type: &DataType) -> bool {
+pub(super) fn is_storable(data_type: &DataType) -> bool {
     *data_type != INTERVAL && *data_type != DataType::Null
 }

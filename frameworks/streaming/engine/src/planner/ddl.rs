@@ -8,9 +8,9 @@ use sqlparser::tokenizer::{Location, Span};
 
 use super::binder::Binder;
 use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
-use super::column_type::{data_type, storable};
+use super::column_type::{data_type, is_storable};
 use super::error::PlanError;
-use super::parse::{ColumnKind, Declaration, Setting, find, plain_name};
+use super::parse::{ColumnKind, Declaration, Setting, find, validated_name};
 use super::relation::{Column, Relation, Windows};
 use super::{flink_options, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
@@ -22,21 +22,21 @@ impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
         let declaration = &flink_options::translated(declaration, flink_options::Role::Source)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
-        let name = plain_name(&declaration.name)?;
+        let name = validated_name(&declaration.name)?;
         let mut fields: Vec<Field> = Vec::new();
         let mut columns: Vec<Column> = Vec::new();
-        for (place, column) in declaration.columns.iter().enumerate() {
-            let before = declaration.columns[..place].iter();
-            check_unique_column(&column.name, before.map(|column| column.name.value.as_str()))?;
+        for (index, column) in declaration.columns.iter().enumerate() {
+            let earlier = declaration.columns[..index].iter();
+            check_unique_column(&column.name, earlier.map(|column| column.name.value.as_str()))?;
             if let ColumnKind::Plain {
-                data_type: written,
+                data_type: sql_type,
                 not_null,
                 at,
             } = &column.kind
             {
-                let data_type = data_type(written).map_err(|message| PlanError::new(*at, message))?;
-                let (place, name) = (fields.len(), &column.name.value);
-                let expr = Expr::column_of(place, name, data_type.clone(), !not_null);
+                let data_type = data_type(sql_type).map_err(|message| PlanError::new(*at, message))?;
+                let (index, name) = (fields.len(), &column.name.value);
+                let expr = Expr::column_of(index, name, data_type.clone(), !not_null);
                 columns.push(Column {
                     hidden: column.hidden,
                     ..Column::new(name, expr)
@@ -51,20 +51,20 @@ impl Planner {
             ));
         }
         // A computed column may use all physical columns and the computed columns before it.
-        let mut all = Vec::new();
-        let mut plain = columns.into_iter();
-        let mut seen: Vec<Column> = plain.clone().collect();
+        let mut all_columns = Vec::new();
+        let mut physical = columns.into_iter();
+        let mut in_scope: Vec<Column> = physical.clone().collect();
         for column in &declaration.columns {
-            all.push(match &column.kind {
-                ColumnKind::Plain { .. } => plain.next().expect("every physical column was bound above"),
+            all_columns.push(match &column.kind {
+                ColumnKind::Plain { .. } => physical.next().expect("every physical column was bound above"),
                 ColumnKind::Computed(ast) => {
-                    let made = Column::new(&column.name.value, Binder::new(&seen).bind(ast)?);
-                    if !storable(made.expr.data_type()) {
-                        let found = type_name(made.expr.data_type());
+                    let computed = Column::new(&column.name.value, Binder::new(&in_scope).bind(ast)?);
+                    if !is_storable(computed.expr.data_type()) {
+                        let found = type_name(computed.expr.data_type());
                         return Err(PlanError::new(ast.span(), format!("a column cannot have type {found}")));
                     }
-                    seen.push(made.clone());
-                    made
+                    in_scope.push(computed.clone());
+                    computed
                 }
             });
         }
@@ -80,16 +80,20 @@ impl Planner {
         };
         let mut output = schema;
         if let Some(watermark) = &declaration.watermark {
-            let (place, delay_ms) = watermark_of(watermark, &all)?;
-            let time = all[place].expr.clone();
+            let (index, delay_ms) = watermark_of(watermark, &all_columns)?;
+            let time = all_columns[index].expr.clone();
             let column = time.as_column().unwrap_or_else(|| {
                 // A computed event time is evaluated in the source, which generates the watermarks.
                 let mut fields: Vec<_> = output.fields().iter().cloned().collect();
-                fields.push(Arc::new(Field::new(&all[place].name, EVENT_TIME, time.nullable())));
+                fields.push(Arc::new(Field::new(
+                    &all_columns[index].name,
+                    EVENT_TIME,
+                    time.nullable(),
+                )));
                 output = Arc::new(Schema::new(fields));
-                spec.computed.push((all[place].name.clone(), time.clone()));
+                spec.computed.push((all_columns[index].name.clone(), time.clone()));
                 let column = output.fields().len() - 1;
-                for other in &mut all {
+                for other in &mut all_columns {
                     other.expr = other
                         .expr
                         .replaced(&mut |expr| (*expr == time).then(|| Expr::column(&output, column)));
@@ -98,9 +102,11 @@ impl Planner {
             });
             spec.watermark = Some(Watermark { column, delay_ms });
         }
-        volatile::store_at_source(&mut spec, &mut output, &mut all);
+        volatile::store_at_source(&mut spec, &mut output, &mut all_columns);
         for key in &declaration.primary_key {
-            let columns = all.iter().map(|column| (column.name.as_str(), column.expr.as_column()));
+            let columns = all_columns
+                .iter()
+                .map(|column| (column.name.as_str(), column.expr.as_column()));
             let column = find(key, "column", columns.collect::<Vec<_>>())?;
             let column = column
                 .ok_or_else(|| PlanError::new(key.span, "a computed column cannot be part of the primary key"))?;
@@ -134,7 +140,7 @@ impl Planner {
         });
         let relation = Relation {
             node: self.nodes.len() - 1,
-            columns: all,
+            columns: all_columns,
             windows: Windows::None,
             ranking: None,
             table,
@@ -151,11 +157,11 @@ impl Planner {
             check_unique_column(&column.name, fields.iter().map(|field| field.name().as_str()))?;
             match &column.kind {
                 ColumnKind::Plain {
-                    data_type: written,
+                    data_type: sql_type,
                     not_null,
                     at,
                 } => {
-                    let data_type = data_type(written).map_err(|message| PlanError::new(*at, message))?;
+                    let data_type = data_type(sql_type).map_err(|message| PlanError::new(*at, message))?;
                     fields.push(Field::new(&column.name.value, data_type, !not_null));
                 }
                 ColumnKind::Computed(ast) => {
@@ -180,22 +186,22 @@ impl Planner {
             let key = STATE_TTL.to_owned();
             self.set_state_ttl(Some(&declaration.name.value), &Setting { key, value, at })?;
         }
-        let open = fields.is_empty();
+        let infers_columns = fields.is_empty();
         let schema = Arc::new(Schema::new(fields));
-        if !open {
+        if !infers_columns {
             self.connectors
                 .check_sink(&schema, &options)
                 .map_err(|error| option_error(declaration, &error))?;
         }
         self.sinks.push(Sink {
             spec: SinkSpec {
-                name: plain_name(&declaration.name)?,
+                name: validated_name(&declaration.name)?,
                 options,
                 schema,
             },
-            open,
+            infers_columns,
             inputs: Vec::new(),
-            places: Vec::new(),
+            positions: Vec::new(),
         });
         Ok(())
     }
@@ -208,8 +214,8 @@ fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result
         return Err(PlanError::new(declaration.name.span, message));
     }
     let fields = spec.schema.fields().iter().enumerate();
-    let mut needed = fields.filter(|(place, field)| !field.is_nullable() && !spec.primary_key.contains(place));
-    match needed.next() {
+    let mut not_null_fields = fields.filter(|(index, field)| !field.is_nullable() && !spec.primary_key.contains(index));
+    match not_null_fields.next() {
         None => Ok(()),
         Some((_, field)) => {
             let message = format!(
@@ -221,8 +227,8 @@ fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result
     }
 }
 
-fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), PlanError> {
-    match before.any(|known| known == name.value) {
+fn check_unique_column<'a>(name: &Ident, mut earlier: impl Iterator<Item = &'a str>) -> Result<(), PlanError> {
+    match earlier.any(|other| other == name.value) {
         true => Err(PlanError::new(
             name.span,
             format!("column `{name}` is declared more than once"),
@@ -234,12 +240,15 @@ fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a st
 /// The value and position of an option that the planner handles itself.
 type PlannerOption = Option<(String, Location)>;
 
-/// Collects the options of a WITH clause and rejects duplicates. Returns an option in `own` separately.
-fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, PlannerOption), PlanError> {
-    let (mut options, mut taken) = (BTreeMap::new(), None);
+/// Collects the options of a WITH clause and rejects duplicates. Returns an option in `planner_keys` separately.
+fn options(
+    declaration: &Declaration,
+    planner_keys: &[&str],
+) -> Result<(BTreeMap<String, String>, PlannerOption), PlanError> {
+    let (mut options, mut planner_option) = (BTreeMap::new(), None);
     for setting in &declaration.options {
-        if own.contains(&setting.key.as_str()) {
-            taken = Some((setting.value.clone(), setting.at));
+        if planner_keys.contains(&setting.key.as_str()) {
+            planner_option = Some((setting.value.clone(), setting.at));
         } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
             return Err(PlanError::new(
                 setting.at,
@@ -247,7 +256,7 @@ fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, 
             ));
         }
     }
-    Ok((options, taken))
+    Ok((options, planner_option))
 }
 
 /// Checks and removes `idle_ms`, which the dataflow handles, and returns the connector's options.
@@ -276,9 +285,9 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let names = columns
         .iter()
         .enumerate()
-        .map(|(place, column)| (column.name.as_str(), place));
-    let place = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
-    let time = &columns[place].expr;
+        .map(|(index, column)| (column.name.as_str(), index));
+    let index = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
+    let time = &columns[index].expr;
     if *time.data_type() != EVENT_TIME {
         let message = format!(
             "the watermark column must be a TIMESTAMP, found {}",
@@ -289,7 +298,7 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let expr = Binder::new(columns).bind(&watermark.expr)?;
     let delay = match expr.as_call() {
         _ if expr == *time => Some(0),
-        Some((Function::Subtract, [of, by])) if of == time => match by.as_literal() {
+        Some((Function::Subtract, [operand, interval])) if operand == time => match interval.as_literal() {
             Some(Value::Interval(ms)) if *ms >= 0 => Some(*ms),
             _ => None,
         },
@@ -299,6 +308,6 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let message =
         format!("the watermark must be {name}, or {name} minus a constant delay, as in {name} - INTERVAL '4' SECOND");
     delay
-        .map(|delay| (place, delay))
+        .map(|delay| (index, delay))
         .ok_or_else(|| PlanError::new(watermark.expr.span(), message))
 }

@@ -15,7 +15,7 @@ use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{Column, Relation, inlined, uses};
-use super::select::{Ctes, has_limit, limit, offset, order_of};
+use super::select::{Ctes, has_limit, limit, offset, order_by_keys};
 use super::subquery_domain::{Dependent, outer_column};
 use super::subquery_lookup::Lookup;
 use super::subquery_predicate::{all_of, conjuncts, numbered};
@@ -184,7 +184,7 @@ impl Planner {
     ) -> Result<Keyed, PlanError> {
         match &plan.rows {
             Rows::Keyed(rows) => Ok(rows.as_ref().clone()),
-            Rows::Dependent(dependent) => self.over_domain(dependent, relation, outer, scope),
+            Rows::Dependent(dependent) => self.plan_over_domain(dependent, relation, outer, scope),
             Rows::Lookup(_) => unreachable!("a lookup joins its table directly"),
         }
     }
@@ -211,7 +211,7 @@ impl Planner {
         let SetExpr::Select(select) = &*query.body else {
             return Ok(None);
         };
-        let ctes = &self.with(query.with.as_ref(), ctes, scope)?;
+        let ctes = &self.plan_ctes(query.with.as_ref(), ctes, scope)?;
         let Some(inner) = self.inner_columns(select, ctes, scope) else {
             return Ok(None);
         };
@@ -226,10 +226,10 @@ impl Planner {
         if usage == Usage::Exists && is_version_1 {
             select.projection.clear();
         }
-        let order = order_of(query)?;
+        let order = order_by_keys(query)?;
         let is_global = self.add_keys(&mut select, order, &keys, !is_version_1, ctes, scope)?;
         let relation = self.select(&select, order, ctes, scope)?;
-        let mut rows = self.limited(relation, query, keys.len(), is_global, scope)?;
+        let mut rows = self.limit_per_key(relation, query, keys.len(), is_global, scope)?;
         rows.is_null_safe = false;
         if is_global {
             // An aggregate without GROUP BY has a row even for a key without rows. Only a scalar subquery can add it after the join.
@@ -256,8 +256,8 @@ impl Planner {
         };
         // A comma join of streams cannot be planned without its WHERE, so plan each table alone.
         columns(&select.from).ok().or_else(|| {
-            let each = select.from.chunks(1).map(|from| columns(from).ok());
-            Some(each.collect::<Option<Vec<_>>>()?.concat())
+            let per_table = select.from.chunks(1).map(|from| columns(from).ok());
+            Some(per_table.collect::<Option<Vec<_>>>()?.concat())
         })
     }
 
@@ -272,7 +272,7 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<bool, PlanError> {
-        let is_plain = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
+        let is_simple = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
         let names = (0..keys.len()).map(|key| Ident::with_quote('"', key_name(key)));
         let items = keys.iter().cloned().zip(names.clone());
         select
@@ -293,8 +293,8 @@ impl Planner {
         }
         let is_global = match &select.group_by {
             // Avoid a dry run, which doubles the work at each level of nesting.
-            GroupByExpr::Expressions(by, _) if by.is_empty() && is_plain => return Ok(false),
-            GroupByExpr::Expressions(by, _) if by.is_empty() => {
+            GroupByExpr::Expressions(group_keys_ast, _) if group_keys_ast.is_empty() && is_simple => return Ok(false),
+            GroupByExpr::Expressions(group_keys_ast, _) if group_keys_ast.is_empty() => {
                 // The keys are plain columns, so selecting them fails exactly if the SELECT aggregates.
                 match self.dry_run(|planner| planner.select(select, order, ctes, scope)) {
                     Ok(_) => return Ok(false),
@@ -302,21 +302,23 @@ impl Planner {
                     Err(_) => true,
                 }
             }
-            GroupByExpr::Expressions(by, _) if partitions && by.iter().any(is_grouping_sets) => {
+            GroupByExpr::Expressions(group_keys_ast, _)
+                if partitions && group_keys_ast.iter().any(is_grouping_sets) =>
+            {
                 let message =
                     "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL";
                 return Err(PlanError::new(select.span(), message));
             }
             _ => false,
         };
-        if let GroupByExpr::Expressions(by, _) = &mut select.group_by {
-            by.extend(group_keys(keys));
+        if let GroupByExpr::Expressions(group_keys_ast, _) = &mut select.group_by {
+            group_keys_ast.extend(group_keys(keys));
         }
         Ok(is_global)
     }
 
     /// Applies the LIMIT of a subquery to the rows of each key.
-    pub(super) fn limited(
+    pub(super) fn limit_per_key(
         &mut self,
         relation: Relation,
         query: &Query,
@@ -326,7 +328,7 @@ impl Planner {
     ) -> Result<Keyed, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         if has_limit(query) {
-            relation = self.first_rows(relation, query, order_of(query)?, keys, scope)?;
+            relation = self.apply_limit(relation, query, order_by_keys(query)?, keys, scope)?;
         }
         Ok(Keyed {
             is_unique: is_global || limit(query) == Some(1),
@@ -425,10 +427,10 @@ fn take_equalities(select: &mut Select, inner: &[Column], outer: &[Column]) -> V
     let Some(condition) = select.selection.take() else {
         return Vec::new();
     };
-    let both = scoped(outer, inner);
+    let all_columns = scoped(outer, inner);
     let is_inner = |ast: &Ast| Binder::new(inner).bind(ast).is_ok();
     let as_outer = |ast: &Ast| {
-        let bound = Binder::new(&both).bind(ast);
+        let bound = Binder::new(&all_columns).bind(ast);
         let is_mixed = bound.is_ok_and(|expr| uses(&expr, |column| column >= outer.len()));
         Binder::new(outer)
             .bind(ast)

@@ -53,16 +53,19 @@ const LOOKBEHIND_TOKENS: usize = 4;
 
 /// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.
 pub(super) fn with_dialect_hint(error: PlanError, tokens: &[TokenWithSpan]) -> PlanError {
-    let before = |token: &&TokenWithSpan| place(token.span.start) <= place(error.at);
-    let words = tokens.iter().take_while(before).filter_map(|token| match &token.token {
-        Token::Whitespace(_) => None,
-        Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_ascii_uppercase()),
-        _ => Some(String::new()),
-    });
+    let precedes_error = |token: &&TokenWithSpan| line_and_column(token.span.start) <= line_and_column(error.at);
+    let words = tokens
+        .iter()
+        .take_while(precedes_error)
+        .filter_map(|token| match &token.token {
+            Token::Whitespace(_) => None,
+            Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_ascii_uppercase()),
+            _ => Some(String::new()),
+        });
     let words: Vec<String> = words.collect();
     let last = words.iter().rev().take(LOOKBEHIND_TOKENS);
     let hint = last
-        .filter_map(|word| HINTS.iter().find(|(known, _)| known == word))
+        .filter_map(|word| HINTS.iter().find(|(keyword, _)| keyword == word))
         .next();
     match hint {
         Some((_, hint)) => PlanError::new(error.at, format!("{}; {hint}", error.message)),
@@ -70,6 +73,6 @@ pub(super) fn with_dialect_hint(error: PlanError, tokens: &[TokenWithSpan]) -> P
     }
 }
 
-fn place(location: Location) -> (u64, u64) {
+fn line_and_column(location: Location) -> (u64, u64) {
     (location.line, location.column)
 }

@@ -5,44 +5,44 @@ use crate::expr::{Comparison, Expr, Function};
 
 /// The branches of an OR, each as its conjuncts. Any other condition has one branch.
 pub(super) fn branches(condition: &Expr) -> Vec<Vec<Expr>> {
-    let (mut found, mut open) = (Vec::new(), vec![condition]);
-    while let Some(expr) = open.pop() {
+    let (mut result, mut stack) = (Vec::new(), vec![condition]);
+    while let Some(expr) = stack.pop() {
         match expr.as_call() {
-            Some((Function::Or, both)) => open.extend(both.iter().rev()),
+            Some((Function::Or, both)) => stack.extend(both.iter().rev()),
             _ => {
                 let mut parts = Vec::new();
                 conjuncts(expr.clone(), &mut parts);
-                found.push(parts);
+                result.push(parts);
             }
         }
     }
-    found
+    result
 }
 
 /// Rewrites each `(a AND b) OR (a AND c)` to the two conjuncts `a` and `b OR c`, so that `a` can be a join key.
 pub(super) fn factored(conditions: Vec<Expr>) -> Vec<Expr> {
-    let mut found = Vec::with_capacity(conditions.len());
+    let mut result = Vec::with_capacity(conditions.len());
     for condition in conditions {
         let mut branches = branches(&condition);
-        let has = |parts: &[Expr], part: &Expr| parts.iter().any(|other| is_same(part, other));
-        let is_common = |part: &&Expr| branches.iter().all(|branch| has(branch, part));
+        let contains = |parts: &[Expr], part: &Expr| parts.iter().any(|other| is_same(part, other));
+        let is_common = |part: &&Expr| branches.iter().all(|branch| contains(branch, part));
         let common: Vec<Expr> = branches[0].iter().filter(is_common).cloned().collect();
         if branches.len() == 1 || common.is_empty() {
-            found.push(condition);
+            result.push(condition);
             continue;
         }
         for branch in &mut branches {
-            branch.retain(|part| !has(&common, part));
+            branch.retain(|part| !contains(&common, part));
         }
-        found.extend(common);
-        found.extend(any(branches));
+        result.extend(common);
+        result.extend(any(branches));
     }
-    found
+    result
 }
 
-/// Returns the weaker condition that keeps only the `chosen` conjuncts of each branch, or `None` if a branch has none.
-pub(super) fn implied(branches: &[Vec<Expr>], chosen: impl Fn(&Expr) -> bool) -> Option<Expr> {
-    let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| chosen(part)).cloned().collect();
+/// Returns the weaker condition that keeps only the `keep` conjuncts of each branch, or `None` if a branch has none.
+pub(super) fn implied(branches: &[Vec<Expr>], keep: impl Fn(&Expr) -> bool) -> Option<Expr> {
+    let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| keep(part)).cloned().collect();
     any(branches.iter().map(kept).collect())
 }
 
@@ -54,10 +54,10 @@ fn any(branches: Vec<Vec<Expr>>) -> Option<Expr> {
 }
 
 /// Returns true if two conditions are equal, ignoring the order of the operands of `=`.
-fn is_same(one: &Expr, other: &Expr) -> bool {
+fn is_same(left: &Expr, other: &Expr) -> bool {
     const EQUAL: Function = Function::Compare(Comparison::Equal);
-    match (one.as_call(), other.as_call()) {
+    match (left.as_call(), other.as_call()) {
         (Some((&EQUAL, [a, b])), Some((&EQUAL, [c, d]))) => (a, b) == (c, d) || (a, b) == (d, c),
-        _ => one == other,
+        _ => left == other,
     }
 }

@@ -26,22 +26,22 @@ const CONTEXT_CHARS: usize = 100;
 impl fmt::Display for SqlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let before = self.column - 1;
-        let from = before.saturating_sub(CONTEXT_CHARS);
+        let first_shown = before.saturating_sub(CONTEXT_CHARS);
         let shown = |character: char| if character.is_control() { ' ' } else { character };
         let text: String = self
             .text
             .chars()
-            .skip(from)
+            .skip(first_shown)
             .take(2 * CONTEXT_CHARS)
             .map(shown)
             .collect();
         writeln!(f, "line {}, column {}: {}", self.line, self.column, self.message)?;
         writeln!(f, "  {}", text.trim_end())?;
-        write!(f, "  {:width$}^", "", width = before - from)
+        write!(f, "  {:width$}^", "", width = before - first_shown)
     }
 }
 
-/// An error at a position. [`PlanError::shown`] adds the line's text.
+/// An error at a position. [`PlanError::with_script`] adds the line's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PlanError {
     pub(super) message: String,
@@ -72,7 +72,7 @@ impl PlanError {
         self
     }
 
-    pub(super) fn shown(self, script: &str) -> SqlError {
+    pub(super) fn with_script(self, script: &str) -> SqlError {
         let lines = script.split('\n').count();
         let line = (self.at.line as usize).clamp(1, lines);
         let text = script.split('\n').nth(line - 1).unwrap_or_default();

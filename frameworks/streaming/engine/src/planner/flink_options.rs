@@ -25,7 +25,7 @@ enum Translation {
     /// It is not a Flink option.
     Unchanged,
     /// It has no equivalent. Holds the error message.
-    Refused(String),
+    Unsupported(String),
 }
 
 /// Options that are only renamed.
@@ -103,53 +103,55 @@ const LEGACY_IGNORED: [&str; 6] = [
 /// Returns the declaration with native options.
 pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, PlanError> {
     let declaration = &rename_legacy_options(declaration);
-    let mut made = declaration.clone();
-    made.options.clear();
+    let mut native = declaration.clone();
+    native.options.clear();
     let value_of = |key: &str| {
-        let known = declaration.options.iter().find(|setting| setting.key == key);
-        known.map(|setting| setting.value.as_str())
+        let entry = declaration.options.iter().find(|setting| setting.key == key);
+        entry.map(|setting| setting.value.as_str())
     };
-    let of_flink = matches!(value_of("connector"), Some("filesystem" | "datagen" | "upsert-kafka"));
+    let is_flink_connector = matches!(value_of("connector"), Some("filesystem" | "datagen" | "upsert-kafka"));
     for setting in &declaration.options {
-        let options = match option(&setting.key, &setting.value, role, &value_of) {
+        let options = match translate_option(&setting.key, &setting.value, role, &value_of) {
             Translation::Unchanged => vec![(setting.key.clone(), setting.value.clone())],
             Translation::Ignored => Vec::new(),
             Translation::Options(options) => options
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
-            Translation::Refused(message) => return Err(PlanError::new(setting.at, message)),
+            Translation::Unsupported(message) => return Err(PlanError::new(setting.at, message)),
         };
         let at = setting.at;
         let options = options.into_iter().map(|(key, value)| Setting { key, value, at });
-        made.options.extend(options);
+        native.options.extend(options);
     }
-    if of_flink && role == Role::Source {
-        defaults(declaration, &mut made);
+    if is_flink_connector && role == Role::Source {
+        add_flink_defaults(declaration, &mut native);
     }
-    let is = |key: &str, value: &str| {
-        let mut options = made.options.iter();
+    let has_option = |key: &str, value: &str| {
+        let mut options = native.options.iter();
         options.any(|setting| setting.key == key && (value.is_empty() || setting.value == value))
     };
-    if role == Role::Sink && is("connector", "kafka") && !is("key", "") {
+    if role == Role::Sink && has_option("connector", "kafka") && !has_option("key", "") {
         // The primary key becomes the record key, so that the topic holds the latest row of each key.
-        let names: Vec<String> = made.primary_key.drain(..).map(|name| name.value).collect();
-        if let (false, Some(at)) = (names.is_empty(), made.options.first().map(|setting| setting.at)) {
+        let names: Vec<String> = native.primary_key.drain(..).map(|name| name.value).collect();
+        if let (false, Some(at)) = (names.is_empty(), native.options.first().map(|setting| setting.at)) {
             let (key, value) = ("key".to_owned(), names.join(","));
-            made.options.push(Setting { key, value, at });
+            native.options.push(Setting { key, value, at });
         }
     }
-    Ok(made)
+    Ok(native)
 }
 
 /// Renames the options of Flink before 1.11, such as `connector.type` and `format.field-delimiter`.
 fn rename_legacy_options(declaration: &Declaration) -> Declaration {
-    let mut made = declaration.clone();
-    if !made.options.iter().any(|setting| setting.key == "connector.type") {
-        return made;
+    let mut native = declaration.clone();
+    if !native.options.iter().any(|setting| setting.key == "connector.type") {
+        return native;
     }
-    made.options.retain(|setting| !LEGACY_IGNORED.contains(&&*setting.key));
-    for setting in &mut made.options {
+    native
+        .options
+        .retain(|setting| !LEGACY_IGNORED.contains(&&*setting.key));
+    for setting in &mut native.options {
         setting.key = match setting.key.split_once('.') {
             Some((name @ ("connector" | "format"), "type")) => name.to_owned(),
             Some(("connector", name @ ("startup-mode" | "startup-timestamp-millis"))) => {
@@ -161,28 +163,28 @@ fn rename_legacy_options(declaration: &Declaration) -> Declaration {
             _ => continue,
         };
     }
-    made
+    native
 }
 
 /// Adds Flink's defaults where they differ from the native ones.
-fn defaults(declaration: &Declaration, made: &mut Declaration) {
-    let Some(at) = made.options.first().map(|setting| setting.at) else {
+fn add_flink_defaults(declaration: &Declaration, native: &mut Declaration) {
+    let Some(at) = native.options.first().map(|setting| setting.at) else {
         return;
     };
     let has = |key: &str| declaration.options.iter().any(|setting| setting.key == key);
     let mut add = |key: String, value: &str| {
         let value = value.to_owned();
-        made.options.push(Setting { key, value, at });
+        native.options.push(Setting { key, value, at });
     };
     if has("path") && !has("bounded") {
-        let follows = has("source.monitor-interval");
-        add("bounded".to_owned(), if follows { "false" } else { "true" });
+        let is_monitored = has("source.monitor-interval");
+        add("bounded".to_owned(), if is_monitored { "false" } else { "true" });
     }
-    let generated = declaration
+    let is_datagen = declaration
         .options
         .iter()
         .any(|setting| setting.key == "connector" && setting.value == "datagen");
-    if !generated {
+    if !is_datagen {
         return;
     }
     if !has("rows-per-second") && !has("rate") {
@@ -202,99 +204,99 @@ fn defaults(declaration: &Declaration, made: &mut Declaration) {
     }
 }
 
-fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Translation {
-    let one = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
+fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Translation {
+    let single = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
     let connector = value_of("connector").unwrap_or_default();
     let startup = value_of("scan.startup.mode");
-    if let Some((_, name)) = RENAMED.iter().find(|(known, _)| *known == key) {
+    if let Some((_, name)) = RENAMED.iter().find(|(entry, _)| *entry == key) {
         return match *name {
-            "format" => one("format", format(value)),
-            "isolation" | "compression" => one(name, &value.to_ascii_lowercase()),
-            name => one(name, value),
+            "format" => single("format", format(value)),
+            "isolation" | "compression" => single(name, &value.to_ascii_lowercase()),
+            name => single(name, value),
         };
     }
-    let is_without = |known: &&&str| match known.ends_with(['.', '-']) {
-        true => key.starts_with(**known),
-        false => key == **known,
+    let matches_key = |entry: &&&str| match entry.ends_with(['.', '-']) {
+        true => key.starts_with(**entry),
+        false => key == **entry,
     };
-    if IGNORED.iter().find(is_without).is_some() {
+    if IGNORED.iter().find(matches_key).is_some() {
         return Translation::Ignored;
     }
     match key {
         "connector" => match value {
-            "filesystem" | "single_file" => one("connector", "files"),
-            "datagen" => one("connector", "generator"),
-            "upsert-kafka" => one("connector", "kafka"),
+            "filesystem" | "single_file" => single("connector", "files"),
+            "datagen" => single("connector", "generator"),
+            "upsert-kafka" => single("connector", "kafka"),
             _ => Translation::Unchanged,
         },
-        "format" => one("format", format(value)),
+        "format" => single("format", format(value)),
         "path" => {
             let path = value.strip_prefix("file://").unwrap_or(value);
             // A directory means all files in it.
             let all = role == Role::Source && path.ends_with('/') && connector == "filesystem";
-            one("path", &format!("{path}{}", if all { "*" } else { "" }))
+            single("path", &format!("{path}{}", if all { "*" } else { "" }))
         }
         PARTITIONED_BY if role == Role::Source => Translation::Ignored,
         // Arroyo uses this option to distinguish sources from sinks.
         "type" if matches!(value, "source" | "sink" | "lookup") => Translation::Ignored,
         "scan.startup.mode" | "source.offset" => match value {
-            "earliest-offset" | "earliest" | "group-offsets" | "group" => one("start", "earliest"),
-            "latest-offset" | "latest" => one("start", "latest"),
+            "earliest-offset" | "earliest" | "group-offsets" | "group" => single("start", "earliest"),
+            "latest-offset" | "latest" => single("start", "latest"),
             "timestamp" => Translation::Ignored,
-            _ => Translation::Refused(
+            _ => Translation::Unsupported(
                 "unsupported startup mode; use start = 'earliest', 'latest' or a timestamp".to_owned(),
             ),
         },
         "properties.auto.offset.reset" | "auto.offset.reset" => match startup {
             Some(_) => Translation::Ignored,
-            None => one("start", value),
+            None => single("start", value),
         },
         "scan.bounded.mode" => match value {
-            "latest-offset" => one("end", "latest"),
+            "latest-offset" => single("end", "latest"),
             "unbounded" => Translation::Ignored,
-            _ => Translation::Refused(
+            _ => Translation::Unsupported(
                 "unsupported bounded mode; use end = 'latest', or omit the option for an unbounded source".to_owned(),
             ),
         },
-        "source.monitor-interval" => one("bounded", "false"),
+        "source.monitor-interval" => single("bounded", "false"),
         "sink.delivery-guarantee" | "sink.commit_mode" => match value {
-            "exactly-once" | "exactly_once" => one("guarantee", "exactly-once"),
-            _ => one("guarantee", "at-least-once"),
+            "exactly-once" | "exactly_once" => single("guarantee", "exactly-once"),
+            _ => single("guarantee", "at-least-once"),
         },
         "sink.rolling-policy.file-size" => match bytes(value) {
-            Some(bytes) => one("roll_bytes", &bytes.to_string()),
-            None => Translation::Refused(
+            Some(bytes) => single("roll_bytes", &bytes.to_string()),
+            None => Translation::Unsupported(
                 "invalid file size; use a number of bytes, as in roll_bytes = '134217728'".to_owned(),
             ),
         },
         "sink.rolling-policy.rollover-interval" => match milliseconds(value) {
-            Some(ms) => one("roll_ms", &ms.to_string()),
-            None => {
-                Translation::Refused("invalid rollover interval; use milliseconds, as in roll_ms = '60000'".to_owned())
-            }
+            Some(ms) => single("roll_ms", &ms.to_string()),
+            None => Translation::Unsupported(
+                "invalid rollover interval; use milliseconds, as in roll_ms = '60000'".to_owned(),
+            ),
         },
         "scan.topic-partition-discovery.interval" => match milliseconds(value) {
-            Some(ms) if ms > 0 => one("look_ms", &ms.to_string()),
+            Some(ms) if ms > 0 => single("look_ms", &ms.to_string()),
             _ => Translation::Ignored,
         },
         _ if key.starts_with("sink.rolling-policy.") => Translation::Ignored,
-        "key.fields" if role == Role::Sink => one("key", &value.replace(';', ",")),
+        "key.fields" if role == Role::Sink => single("key", &value.replace(';', ",")),
         "key.format" | "key.fields" | "key.fields-prefix" => Translation::Ignored,
         "csv.disable-quote-character" | "value.csv.disable-quote-character" => match value {
-            "true" => one("quote", ""),
+            "true" => single("quote", ""),
             _ => Translation::Ignored,
         },
         "hostname" => match value_of("port") {
-            Some(port) => one("address", &format!("tcp://{value}:{port}")),
+            Some(port) => single("address", &format!("tcp://{value}:{port}")),
             None => Translation::Unchanged,
         },
         "port" if value_of("hostname").is_some() => Translation::Ignored,
         "properties.security.protocol" => match value.to_ascii_uppercase().as_str() {
-            "SSL" | "SASL_SSL" => one("tls", "true"),
+            "SSL" | "SASL_SSL" => single("tls", "true"),
             _ => Translation::Ignored,
         },
-        "properties.sasl.mechanism" => one("sasl", &value.to_ascii_lowercase()),
-        "properties.sasl.jaas.config" => login(value),
+        "properties.sasl.mechanism" => single("sasl", &value.to_ascii_lowercase()),
+        "properties.sasl.jaas.config" => translate_jaas(value),
         _ => Translation::Unchanged,
     }
 }
@@ -309,15 +311,15 @@ fn format(name: &str) -> &str {
 
 /// Extracts the user and the password from a JAAS line such as `...ScramLoginModule required username="ada"
 /// password="...";`.
-fn login(text: &str) -> Translation {
+fn translate_jaas(text: &str) -> Translation {
     let value = |key: &str| {
-        let (_, behind) = text.split_once(&format!("{key}="))?;
-        let quote = behind.chars().next().filter(|quote| ['"', '\''].contains(quote))?;
-        Some(behind[1..].split_once(quote)?.0.to_owned())
+        let (_, rest) = text.split_once(&format!("{key}="))?;
+        let quote = rest.chars().next().filter(|quote| ['"', '\''].contains(quote))?;
+        Some(rest[1..].split_once(quote)?.0.to_owned())
     };
     match (value("username"), value("password")) {
         (Some(user), Some(password)) => Translation::Options(vec![("sasl.user", user), ("sasl.password", password)]),
-        _ => Translation::Refused(
+        _ => Translation::Unsupported(
             "the JAAS configuration has no username and password; use sasl = 'plain', sasl.user and \
          sasl.password_file"
                 .to_owned(),
@@ -325,14 +327,14 @@ fn login(text: &str) -> Translation {
     }
 }
 
-fn with_unit(text: &str) -> Option<(u64, String)> {
+fn split_unit(text: &str) -> Option<(u64, String)> {
     let digits = text.trim().bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.trim().split_at(digits);
     Some((number.parse().ok()?, unit.trim().to_ascii_lowercase()))
 }
 
 fn bytes(text: &str) -> Option<u64> {
-    let (number, unit) = with_unit(text)?;
+    let (number, unit) = split_unit(text)?;
     let shift = match unit.as_str() {
         "" | "b" | "bytes" => 0,
         "k" | "kb" | "kibibytes" => 10,
@@ -344,7 +346,7 @@ fn bytes(text: &str) -> Option<u64> {
 }
 
 fn milliseconds(text: &str) -> Option<u64> {
-    let (number, unit) = with_unit(text)?;
+    let (number, unit) = split_unit(text)?;
     let factor = match unit.as_str() {
         "" | "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1,
         "s" | "sec" | "secs" | "second" | "seconds" => 1_000,
@@ -361,14 +363,14 @@ pub(super) const STATE_TTL: &str = "table.exec.state.ttl";
 
 /// Checks `SET 'key' = 'value'`. Such settings are ignored, so one that would change the results is rejected.
 pub(super) fn session(key: &str, value: &str) -> Result<(), String> {
-    let same = match key {
+    let is_default = match key {
         "auto.offset.reset" => value == "earliest",
         "table.local-time-zone" => ["UTC", "Etc/UTC", "GMT"].contains(&value),
         "execution.runtime-mode" => value.eq_ignore_ascii_case("streaming"),
         _ => true,
     };
     match key {
-        _ if same => Ok(()),
+        _ if is_default => Ok(()),
         "auto.offset.reset" => Err("this setting is not supported; set start = 'latest' on the source".to_owned()),
         "table.local-time-zone" => Err(format!(
             "the session time zone is always UTC; use ts AT TIME ZONE '{value}' for local time, and zone => \
@@ -409,15 +411,15 @@ mod tests {
         let [Statement::Source(declaration)] = &script.statements[..] else {
             panic!("{statement} declares no table");
         };
-        let made = translated(declaration, role).map_err(|error| error.message)?;
-        let options = made.options.iter();
+        let native = translated(declaration, role).map_err(|error| error.message)?;
+        let options = native.options.iter();
         Ok(options
             .map(|setting| format!("{}={}", setting.key, setting.value))
             .collect())
     }
 
     #[test]
-    fn options_of_flink_are_those_that_are_meant() {
+    fn flink_options_are_translated() {
         let kafka = "CREATE TABLE t (a INT) WITH ('connector' = 'kafka', 'topic' = 'a', 'properties.bootstrap.servers' = 'k:1',
             'properties.group.id' = 'g', 'scan.startup.mode' = 'latest-offset', 'format' = 'json', 'json.ignore-parse-errors' = 'true',
             'properties.security.protocol' = 'SASL_SSL', 'properties.sasl.mechanism' = 'SCRAM-SHA-256',
@@ -442,8 +444,8 @@ mod tests {
         let last = "CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b) NOT ENFORCED) WITH ('connector' = 'upsert-kafka', 'topic' = 'a')";
         let sink = options(last, Role::Sink).unwrap();
         assert_eq!(sink.join(" "), "connector=kafka topic=a key=a,b");
-        let made = "CREATE TABLE t (a INT, at TIMESTAMP(3)) WITH ('connector' = 'datagen', 'number-of-rows' = '5')";
-        let source = options(made, Role::Source).unwrap();
+        let native = "CREATE TABLE t (a INT, at TIMESTAMP(3)) WITH ('connector' = 'datagen', 'number-of-rows' = '5')";
+        let source = options(native, Role::Source).unwrap();
         assert_eq!(
             source.join(" "),
             "connector=generator rows=5 rate=10000 fields.at.kind=now"
@@ -451,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_something_else_is_refused_with_what_to_write() {
+    fn unsupported_options_are_rejected_with_a_hint() {
         let at = "CREATE TABLE t (a INT) WITH ('connector' = 'kafka', 'scan.startup.mode' = 'specific-offsets')";
         assert!(options(at, Role::Source).unwrap_err().contains("start = 'earliest'"));
         assert!(

@@ -10,8 +10,8 @@ use super::error::PlanError;
 use super::join::Joined;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
-use super::scalar_subquery::queries_in;
-use super::select::{Ctes, plain_text, row_number_limit};
+use super::scalar_subquery::find_subqueries;
+use super::select::{Ctes, row_number_limit, unquoted_name};
 use super::table_factor::{Alias, Factor, Rows, join_of};
 use super::unnest::Unnested;
 use super::volatile::is_volatile;
@@ -22,47 +22,47 @@ use crate::plan::{Descending, JoinKind, Kind};
 /// The tables of one FROM that are planned so far.
 #[derive(Default)]
 struct FromList<'a> {
-    parts: Vec<FromItem<'a>>,
+    items: Vec<FromItem<'a>>,
     /// The part of WHERE that may be applied as soon as its columns are available.
-    early: Option<&'a Ast>,
+    early_filter: Option<&'a Ast>,
 }
 
 impl Planner {
     /// Plans the FROM and WHERE of a SELECT.
     pub(super) fn from(&mut self, select: &Select, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
-        let (partners, selection) = match &select.selection {
+        let (predicates, selection) = match &select.selection {
             Some(condition) => subquery_predicate::split_subquery_predicates(condition),
             None => (Vec::new(), None),
         };
-        let mut parts = self.parts_of(&select.from, selection.as_ref(), ctes, scope)?;
-        let (selection, mut asking) = without_queries(selection.clone(), &parts);
-        let split = split_join_conditions(&parts);
-        for (place, plain, queries) in &split {
-            parts[*place].constraint = plain.as_ref().map_or(Constraint::None, Constraint::On);
-            asking.extend(queries.iter().cloned());
+        let mut items = self.plan_items(&select.from, selection.as_ref(), ctes, scope)?;
+        let (selection, mut with_subqueries) = split_subquery_conjuncts(selection.clone(), &items);
+        let split = split_join_conditions(&items);
+        for (index, plain, queries) in &split {
+            items[*index].constraint = plain.as_ref().map_or(Constraint::None, Constraint::On);
+            with_subqueries.extend(queries.iter().cloned());
         }
-        let mut relation = match parts.len() {
+        let mut relation = match items.len() {
             0 => {
                 let relation = self.one_row(scope)?;
                 self.filter_single(relation, selection.as_ref(), scope)?
             }
             1 => {
-                let relation = parts.remove(0).relation;
+                let relation = items.remove(0).relation;
                 self.filter_single(relation, selection.as_ref(), scope)?
             }
-            _ => self.joined(parts, selection.as_ref(), scope)?,
+            _ => self.join_all(items, selection.as_ref(), scope)?,
         };
-        for partner in &partners {
-            relation = self.filter_by_predicate(relation, partner, ctes, scope)?;
+        for predicate in &predicates {
+            relation = self.filter_by_predicate(relation, predicate, ctes, scope)?;
         }
-        for condition in &asking {
-            relation = self.filter_by_queries(relation, condition, ctes, scope)?;
+        for condition in &with_subqueries {
+            relation = self.filter_with_subqueries(relation, condition, ctes, scope)?;
         }
         Ok(relation)
     }
 
     /// Plans the tables of a comma list, and how each is joined.
-    fn parts_of<'a>(
+    fn plan_items<'a>(
         &mut self,
         list: &'a [TableWithJoins],
         selection: Option<&'a Ast>,
@@ -72,33 +72,33 @@ impl Planner {
         let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
-            parts: Vec::new(),
-            early: selection.filter(|_| !is_padded && !compat::is_version_1()),
+            items: Vec::new(),
+            early_filter: selection.filter(|_| !is_padded && !compat::is_version_1()),
         };
         for item in list {
             let TableWithJoins { relation, joins } = item;
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
-            if !tables.parts.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
+            if !tables.items.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
                 let joined = self.nested(item, ctes, scope)?;
-                tables.parts.push(FromItem::listed(joined, relation.span()));
+                tables.items.push(FromItem::listed(joined, relation.span()));
                 continue;
             }
-            self.add_part(&mut tables, &Factor::of(relation)?, None, ctes, scope)?;
+            self.add_item(&mut tables, &Factor::of(relation)?, None, ctes, scope)?;
             for join in joins {
                 let factor = Factor::of(&join.relation)?;
-                self.add_part(&mut tables, &factor, Some(join_of(join)?), ctes, scope)?;
+                self.add_item(&mut tables, &factor, Some(join_of(join)?), ctes, scope)?;
             }
         }
-        Ok(tables.parts)
+        Ok(tables.items)
     }
 
     fn nested(&mut self, joins: &TableWithJoins, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
-        let parts = self.parts_of(std::slice::from_ref(joins), None, ctes, scope)?;
-        self.joined(parts, None, scope)
+        let items = self.plan_items(std::slice::from_ref(joins), None, ctes, scope)?;
+        self.join_all(items, None, scope)
     }
 
     /// Adds a FROM item. `join` is `None` for the first item and after a comma.
-    fn add_part<'a>(
+    fn add_item<'a>(
         &mut self,
         tables: &mut FromList<'a>,
         factor: &Factor<'_>,
@@ -106,28 +106,28 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<(), PlanError> {
-        let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
+        let (alias, span, follows_comma) = (factor.alias.as_ref(), factor.span, join.is_none());
         let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
-        let (mut versions, mut lateral) = (None, Vec::new());
+        let (mut as_of_time, mut lateral) = (None, Vec::new());
         let relation = match factor.rows {
             Rows::Unnest { array, number } => {
                 let array = Unnested { array, alias, number };
-                return self.join_elements(tables, &array, (outer, constraint), span, scope);
+                return self.join_unnest(tables, &array, (outer, constraint), span, scope);
             }
             Rows::Named { name, as_of: time } => {
                 let relation = self.table(name, ctes)?;
                 if let Some(time) = time {
-                    let before = if is_listed {
+                    let preceding = if follows_comma {
                         Vec::new()
                     } else {
-                        columns_of(&tables.parts)
+                        columns_of(&tables.items)
                     };
-                    versions = as_of(time, &before, &relation)?;
+                    as_of_time = as_of(time, &preceding, &relation)?;
                 }
                 relation
             }
             Rows::Function { name, arguments } => {
-                self.windows(&plain_text(name), arguments, name.span(), ctes, scope)?
+                self.windows(&unquoted_name(name), arguments, name.span(), ctes, scope)?
             }
             Rows::Joins(joins) => self.nested(joins, ctes, scope)?,
             Rows::Query { query, lateral: false } => {
@@ -141,19 +141,19 @@ impl Planner {
                 relation.named("")
             }
         };
-        tables.parts.push(FromItem {
+        tables.items.push(FromItem {
             relation: self.aliased(relation, alias)?,
             outer,
             constraint,
-            is_listed,
-            versions,
+            follows_comma,
+            as_of_time,
             lateral,
             span,
         });
         Ok(())
     }
 
-    fn join_elements(
+    fn join_unnest(
         &mut self,
         tables: &mut FromList<'_>,
         array: &Unnested<'_>,
@@ -161,8 +161,8 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<(), PlanError> {
-        let before = self.joined_so_far(tables, span, scope)?;
-        let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
+        let preceding = self.join_preceding(tables, span, scope)?;
+        let mut relation = self.unnest(preceding, array, outer == JoinKind::Left, scope)?;
         let condition = match constraint {
             Constraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
             _ => None,
@@ -180,7 +180,7 @@ impl Planner {
                 return Err(PlanError::new(span, message));
             }
         }
-        tables.parts.push(FromItem::listed(relation, span));
+        tables.items.push(FromItem::listed(relation, span));
         Ok(())
     }
 
@@ -195,23 +195,23 @@ impl Planner {
         if let Ok(relation) = self.attempt(|planner| planner.query(query, ctes, scope)) {
             return Ok((relation, Vec::new()));
         }
-        let outer = subquery_predicate::numbered(&columns_of(&tables.parts), 0);
+        let outer = subquery_predicate::numbered(&columns_of(&tables.items), 0);
         let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
         let mut rows = match plan.rows {
             decorrelation::Rows::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
-                let before = self.joined_so_far(tables, query.span(), scope)?;
-                let outer = subquery_predicate::numbered(&before.columns, 0);
+                let preceding = self.join_preceding(tables, query.span(), scope)?;
+                let outer = subquery_predicate::numbered(&preceding.columns, 0);
                 plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
-                let joined = Joined::new(before.clone());
+                let joined = Joined::new(preceding.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
-                let rows = self.keyed_rows(&plan, &before, &values, scope)?;
-                tables.parts.push(FromItem::listed(before, query.span()));
+                let rows = self.keyed_rows(&plan, &preceding, &values, scope)?;
+                tables.items.push(FromItem::listed(preceding, query.span()));
                 rows
             }
         };
-        let columns = subquery_predicate::numbered(&rows.relation.columns, columns_of(&tables.parts).len());
+        let columns = subquery_predicate::numbered(&rows.relation.columns, columns_of(&tables.items).len());
         let columns: Vec<Expr> = columns.into_iter().map(|column| column.expr).collect();
         let on = rows.condition(&plan.outer, &columns);
         let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
@@ -220,14 +220,16 @@ impl Planner {
     }
 
     /// Removes the tables planned so far and joins them. Without tables, the result is one row.
-    fn joined_so_far(&mut self, tables: &mut FromList<'_>, span: Span, scope: &str) -> Result<Relation, PlanError> {
-        let mut parts = std::mem::take(&mut tables.parts);
-        let joined = match parts.len() {
+    fn join_preceding(&mut self, tables: &mut FromList<'_>, span: Span, scope: &str) -> Result<Relation, PlanError> {
+        let mut items = std::mem::take(&mut tables.items);
+        let joined = match items.len() {
             0 => self.one_row(scope)?,
-            1 => parts.remove(0).relation,
+            1 => items.remove(0).relation,
             _ => {
-                let early = tables.early.and_then(|condition| known_part(condition, &parts));
-                self.joined(parts, early.as_ref(), scope)?
+                let early_filter = tables
+                    .early_filter
+                    .and_then(|condition| applicable_conjuncts(condition, &items));
+                self.join_all(items, early_filter.as_ref(), scope)?
             }
         };
         self.materialize_deferred(joined, scope)
@@ -245,11 +247,11 @@ impl Planner {
         if let Some(ast) = condition {
             conjuncts(Binder::new(&relation.columns).condition(ast)?, &mut conditions);
         }
-        self.restricted(relation, conditions, span, scope)
+        self.apply_filters(relation, conditions, span, scope)
     }
 
     /// Filters a relation. An upper bound on a deferred ROW_NUMBER becomes a top-N node.
-    pub(super) fn restricted(
+    pub(super) fn apply_filters(
         &mut self,
         mut relation: Relation,
         mut conditions: Vec<Expr>,
@@ -265,7 +267,7 @@ impl Planner {
             let Some(rows) = rows else {
                 relation.ranking = Some(ranking);
                 rewrite_along(&mut relation, &mut conditions, |relation| {
-                    self.numbered(relation, scope)
+                    self.materialize_row_number(relation, scope)
                 })?;
                 relation.node = self.filter(relation.node, conditions, scope)?;
                 return Ok(relation);
@@ -278,18 +280,18 @@ impl Planner {
                 self.rank(relation, ranking.partition, ranking.order, rows, scope)
             })?;
         }
-        let windowed = |condition: &Expr| uses(condition, |column| column >= WINDOW_START);
-        let (mut inside, outside): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(windowed);
-        if !outside.is_empty() {
-            relation.node = self.filter(relation.node, outside, scope)?;
+        let uses_bounds = |condition: &Expr| uses(condition, |column| column >= WINDOW_START);
+        let (mut on_bounds, on_rows): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(uses_bounds);
+        if !on_rows.is_empty() {
+            relation.node = self.filter(relation.node, on_rows, scope)?;
             relation.table.clear();
         }
-        if !inside.is_empty() {
-            rewrite_along(&mut relation, &mut inside, |relation| {
+        if !on_bounds.is_empty() {
+            rewrite_along(&mut relation, &mut on_bounds, |relation| {
                 self.assign_windows(relation, scope)
             })
             .map_err(|error| error.or_at(span))?;
-            relation.node = self.filter(relation.node, inside, scope)?;
+            relation.node = self.filter(relation.node, on_bounds, scope)?;
         }
         Ok(relation)
     }
@@ -310,9 +312,12 @@ impl Planner {
                 .chain(order.iter().map(|(expr, _)| expr.clone()))
                 .collect();
             rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            let by = moved.split_off(moved.len() - order.len());
+            let sort_keys = moved.split_off(moved.len() - order.len());
             partition = moved;
-            order.iter_mut().zip(by).for_each(|((expr, _), moved)| *expr = moved);
+            order
+                .iter_mut()
+                .zip(sort_keys)
+                .for_each(|((expr, _), moved)| *expr = moved);
         }
         let mut window = None;
         if let Windows::Columns(bounds) = relation.windows {
@@ -329,12 +334,12 @@ impl Planner {
             .chain(order.iter().map(|(expr, _)| expr))
             .cloned()
             .collect();
-        let (input, places) = self.as_columns(relation.node, &exprs, scope)?;
-        let (partition, by) = places.split_at(partition.len());
-        let by = by
+        let (input, indices) = self.materialize_columns(relation.node, &exprs, scope)?;
+        let (partition, sort_keys) = indices.split_at(partition.len());
+        let sort_keys = sort_keys
             .iter()
             .zip(&order)
-            .map(|(place, (_, descending))| (*place, *descending))
+            .map(|(index, (_, descending))| (*index, *descending))
             .collect();
         let number = relation
             .columns
@@ -349,7 +354,7 @@ impl Planner {
         }
         let kind = Kind::TopN {
             partition: partition.to_vec(),
-            order: by,
+            order: sort_keys,
             n,
             window,
             number,
@@ -380,8 +385,8 @@ impl Planner {
         };
         let end = Expr::column(&self.schema(node), bounds.end);
         let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)))?;
-        let (node, places) = self.as_columns(node, &[start], scope)?;
-        Ok((node, places[0]))
+        let (node, indices) = self.materialize_columns(node, &[start], scope)?;
+        Ok((node, indices[0]))
     }
 
     fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, PlanError> {
@@ -419,15 +424,15 @@ impl Planner {
             }
         };
         let mut relation = self.materialize_deferred(relation, scope)?;
-        let changing = self
+        let is_changelog = self
             .changing_windows(&name, &arguments[1..], &mut relation, span, scope)
             .map_err(|error| error.or_at(span))?;
-        let unusual = changing
+        let has_bound_columns = is_changelog
             || self
                 .variable_length_windows(&name, &arguments[1..], &mut relation, span, scope)
                 .map_err(|error| error.or_at(span))?;
         let (start, end) = match &relation.windows {
-            Windows::Columns(bounds) if unusual => {
+            Windows::Columns(bounds) if has_bound_columns => {
                 let schema = self.schema(relation.node);
                 let start = bounds
                     .start
@@ -440,7 +445,7 @@ impl Planner {
                 (window_start(), window_end())
             }
         };
-        if changing {
+        if is_changelog {
             // Over a changelog, the window bounds are ordinary grouping keys.
             relation.windows = Windows::None;
         }
@@ -465,68 +470,68 @@ impl Planner {
     }
 }
 
-fn columns_of(parts: &[FromItem<'_>]) -> Vec<Column> {
-    let columns = parts.iter().flat_map(|part| part.relation.columns.iter().cloned());
+fn columns_of(items: &[FromItem<'_>]) -> Vec<Column> {
+    let columns = items.iter().flat_map(|item| item.relation.columns.iter().cloned());
     columns.collect()
 }
 
-/// Returns the conjuncts that use only the tables in `parts` and are safe to evaluate twice.
-fn known_part(condition: &Ast, parts: &[FromItem<'_>]) -> Option<Ast> {
-    let columns = subquery_predicate::numbered(&columns_of(parts), 0);
+/// Returns the conjuncts that use only the tables in `items` and are safe to evaluate twice.
+fn applicable_conjuncts(condition: &Ast, items: &[FromItem<'_>]) -> Option<Ast> {
+    let columns = subquery_predicate::numbered(&columns_of(items), 0);
     let mut conditions = Vec::new();
     subquery_predicate::conjuncts(condition, &mut conditions);
-    let is_known = |part: &&Ast| {
+    let is_applicable = |item: &&Ast| {
         Binder::new(&columns)
-            .condition(part)
+            .condition(item)
             .is_ok_and(|expr| !is_volatile(&expr))
     };
-    subquery_predicate::all_of(conditions.into_iter().filter(is_known).cloned())
+    subquery_predicate::all_of(conditions.into_iter().filter(is_applicable).cloned())
 }
 
 /// Takes the conjuncts with subqueries out of a condition.
-fn without_queries(condition: Option<Ast>, parts: &[FromItem<'_>]) -> (Option<Ast>, Vec<Ast>) {
-    let columns = columns_of(parts);
+fn split_subquery_conjuncts(condition: Option<Ast>, items: &[FromItem<'_>]) -> (Option<Ast>, Vec<Ast>) {
+    let columns = columns_of(items);
     let mut conditions = Vec::new();
     condition
         .iter()
         .for_each(|condition| subquery_predicate::conjuncts(condition, &mut conditions));
-    let has_queries = |part: &&Ast| !queries_in(&columns, |binder| binder.condition(part)).is_empty();
-    let (asking, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.into_iter().partition(has_queries);
-    let asking: Vec<Ast> = asking.into_iter().cloned().collect();
-    match asking.is_empty() {
-        true => (condition, asking),
-        false => (subquery_predicate::all_of(plain.into_iter().cloned()), asking),
+    let has_queries = |item: &&Ast| !find_subqueries(&columns, |binder| binder.condition(item)).is_empty();
+    let (with_subqueries, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.into_iter().partition(has_queries);
+    let with_subqueries: Vec<Ast> = with_subqueries.into_iter().cloned().collect();
+    match with_subqueries.is_empty() {
+        true => (condition, with_subqueries),
+        false => (subquery_predicate::all_of(plain.into_iter().cloned()), with_subqueries),
     }
 }
 
 /// Finds inner joins whose ON has subqueries. Returns the index of each, the rest of its condition, and the conjuncts
 /// that move to WHERE.
-fn split_join_conditions(parts: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
+fn split_join_conditions(items: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
     // A condition cannot move across a RIGHT or FULL join, which pads the preceding rows with NULLs.
-    let pads_left = |part: &FromItem<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
-    let first = parts.iter().rposition(pads_left).unwrap_or(0);
-    let split = |(place, part): (usize, &FromItem<'_>)| {
-        let (JoinKind::Inner, Constraint::On(on)) = (part.outer, &part.constraint) else {
+    let pads_left = |item: &FromItem<'_>| matches!(item.outer, JoinKind::Right | JoinKind::Full);
+    let first = items.iter().rposition(pads_left).unwrap_or(0);
+    let split = |(index, item): (usize, &FromItem<'_>)| {
+        let (JoinKind::Inner, Constraint::On(on)) = (item.outer, &item.constraint) else {
             return None;
         };
-        let (plain, queries) = without_queries(Some((*on).clone()), &parts[..=place]);
-        (!queries.is_empty()).then_some((place, plain, queries))
+        let (plain, queries) = split_subquery_conjuncts(Some((*on).clone()), &items[..=index]);
+        (!queries.is_empty()).then_some((index, plain, queries))
     };
-    parts.iter().enumerate().skip(first).filter_map(split).collect()
+    items.iter().enumerate().skip(first).filter_map(split).collect()
 }
 
-/// Binds FOR SYSTEM_TIME AS OF against the preceding columns `before`. Returns `None` for processing time.
-fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
+/// Binds FOR SYSTEM_TIME AS OF against the preceding columns `preceding`. Returns `None` for processing time.
+fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
     // Number the preceding columns consecutively, as in the join's output.
-    let time = Binder::new(&subquery_predicate::numbered(before, 0)).bind(moment)?;
+    let time = Binder::new(&subquery_predicate::numbered(preceding, 0)).bind(time_ast)?;
     // A column that is computed as PROCTIME() also means processing time.
-    let meant = time.as_column().and_then(|place| before.get(place));
-    match meant.map_or(&time, |column| &column.expr).as_call() {
+    let source_column = time.as_column().and_then(|index| preceding.get(index));
+    match source_column.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
         _ if compat::is_stored_v1_job() => Ok(None),
-        _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
+        _ if !table.table.is_empty() && !preceding.is_empty() => Ok(Some(time)),
         _ => Err(PlanError::new(
-            moment.span(),
+            time_ast.span(),
             "FOR SYSTEM_TIME AS OF an event time requires a TABLE with a primary key and a WATERMARK, on the \
              right side of a JOIN",
         )),

@@ -37,7 +37,7 @@ pub(super) struct Keys {
 }
 
 /// The grouping sets of a SELECT. A plain GROUP BY, or none, is one set.
-pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
+pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
     let (by, modifiers) = match &select.group_by {
         GroupByExpr::Expressions(by, modifiers) => (&by[..], modifiers),
         GroupByExpr::All(modifiers) => (&[][..], modifiers),
@@ -52,9 +52,9 @@ pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
             format!("too many grouping sets; the maximum is {SETS_MAX}"),
         )
     };
-    let (mut always, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
+    let (mut common_keys, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
     for ast in by {
-        let several: Vec<Vec<Ast>> = match ast {
+        let alternatives: Vec<Vec<Ast>> = match ast {
             Ast::GroupingSets(sets) => sets.clone(),
             Ast::Rollup(parts) if parts.len() >= SETS_MAX => return Err(too_many()),
             Ast::Rollup(parts) => (0..=parts.len()).rev().map(|count| parts[..count].concat()).collect(),
@@ -67,20 +67,20 @@ pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
                 (0..1 << parts.len()).map(set).collect()
             }
             Ast::Tuple(keys) if !compat::is_version_1() => {
-                always.extend(keys.iter().cloned());
+                common_keys.extend(keys.iter().cloned());
                 continue;
             }
             key => {
-                always.push(key.clone());
+                common_keys.push(key.clone());
                 continue;
             }
         };
-        if sets.len() * several.len() > SETS_MAX {
+        if sets.len() * alternatives.len() > SETS_MAX {
             return Err(too_many());
         }
         let product = sets
             .iter()
-            .flat_map(|set: &Vec<Ast>| several.iter().map(move |more| [&set[..], more].concat()));
+            .flat_map(|set: &Vec<Ast>| alternatives.iter().map(move |extra| [&set[..], extra].concat()));
         (sets, is_explicit) = (product.collect(), true);
     }
     let mut all: Vec<Ast> = Vec::new();
@@ -90,7 +90,7 @@ pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
         }
     }
     let set = |set: Vec<Ast>| GroupingSet {
-        keys: [always.clone(), set].concat(),
+        keys: [common_keys.clone(), set].concat(),
         all: all.clone(),
         is_explicit,
     };
@@ -157,66 +157,66 @@ impl Planner {
     fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let schema = self.schema(relation.node);
         let width = schema.fields().len();
-        let kept = (0..width).map(|place| (schema.field(place).name().clone(), Expr::column(&schema, place)));
+        let kept = (0..width).map(|index| (schema.field(index).name().clone(), Expr::column(&schema, index)));
         let mut exprs: Vec<(String, Expr)> = kept.collect();
-        let (mut seen, mut moved) = (HashSet::new(), Vec::new());
+        let (mut seen, mut separated) = (HashSet::new(), Vec::new());
         for column in &mut relation.columns {
-            let is_own = column.expr.as_column().is_some_and(|place| seen.insert(place));
+            let is_first_use = column.expr.as_column().is_some_and(|index| seen.insert(index));
             // The bounds of windows are recognized by their expressions too.
-            let stays = |place: usize| match &relation.windows {
-                Windows::Columns(bounds) if place == bounds.end || Some(place) == bounds.start => true,
-                _ => place >= width,
+            let is_window_bound = |index: usize| match &relation.windows {
+                Windows::Columns(bounds) if index == bounds.end || Some(index) == bounds.start => true,
+                _ => index >= width,
             };
-            if !is_own && !uses(&column.expr, stays) {
+            if !is_first_use && !uses(&column.expr, is_window_bound) {
                 exprs.push((column.name.clone(), column.expr.clone()));
-                moved.push(column);
+                separated.push(column);
             }
         }
-        if !moved.is_empty() {
+        if !separated.is_empty() {
             relation.node = self.project(relation.node, exprs, &format!("{scope}.keys"))?;
             let schema = self.schema(relation.node);
-            for (place, column) in (width..).zip(moved) {
-                column.expr = Expr::column(&schema, place);
+            for (index, column) in (width..).zip(separated) {
+                column.expr = Expr::column(&schema, index);
             }
         }
         Ok(())
     }
 
     /// Groups the rows of a relation. An aggregate that is one of the `selected` columns takes its name.
-    pub(super) fn grouped(
+    pub(super) fn group_with_aggregates(
         &mut self,
         relation: &Relation,
         keys: Keys,
         selected: &[Column],
-        wanted: Vec<AggregateCall>,
+        calls: Vec<AggregateCall>,
         scope: &str,
     ) -> Result<Grouped, PlanError> {
-        let refuse = |message: String| PlanError::new(Span::empty(), message);
+        let plan_error = |message: String| PlanError::new(Span::empty(), message);
         let (mut named, mut constants): (Vec<NamedAggregate>, _) = (Vec::new(), Vec::new());
-        for (place, wanted) in wanted.into_iter().enumerate() {
-            if let Some(key) = wanted.argument.as_ref().filter(|_| wanted.is_grouping) {
+        for (index, call) in calls.into_iter().enumerate() {
+            if let Some(key) = call.argument.as_ref().filter(|_| call.is_grouping) {
                 let is_present = keys.by.iter().flatten().any(|by| by == key);
                 if !is_present && !keys.all.contains(key) {
-                    return Err(refuse(format!(
+                    return Err(plan_error(format!(
                         "arguments of GROUPING must be GROUP BY keys, but {key} is not"
                     )));
                 }
-                constants.push((place, Expr::literal(Value::BigInt((!is_present).into()))));
+                constants.push((index, Expr::literal(Value::BigInt((!is_present).into()))));
                 continue;
             }
-            let is_it = |column: &&Column| !column.hidden && column.expr.as_column() == Some(AGGREGATES + place);
-            let name = selected.iter().find(is_it).map(|column| column.name.clone());
-            named.push((name.unwrap_or_else(|| wanted.function.name().to_lowercase()), wanted));
+            let selects_call = |column: &&Column| !column.hidden && column.expr.as_column() == Some(AGGREGATES + index);
+            let name = selected.iter().find(selects_call).map(|column| column.name.clone());
+            named.push((name.unwrap_or_else(|| call.function.name().to_lowercase()), call));
         }
         if keys.by.is_none() && named.is_empty() && !compat::is_version_1() {
             // The global group exists even for empty input, which requires at least one aggregate.
-            let count = AggregateCall::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
+            let count = AggregateCall::new("COUNT", Vec::new(), false, None).map_err(plan_error)?;
             named.push(("count".to_owned(), count));
         }
         let mut grouped = self.group(relation, keys.by, &named, scope)?;
         keys.all.into_iter().for_each(|key| grouped.omit_key(key));
-        for (place, constant) in constants {
-            grouped.aggregates.insert(place, constant);
+        for (index, constant) in constants {
+            grouped.aggregates.insert(index, constant);
         }
         Ok(grouped)
     }
@@ -245,7 +245,7 @@ fn selected_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
 
 /// A key: an expression over the columns, or the name or number of a selected one.
 fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanError> {
-    let place = match ast {
+    let index = match ast {
         Ast::Identifier(name) => {
             if let Ok(column) = relation::column(&relation.columns, std::slice::from_ref(name)) {
                 return Ok(column.expr.clone());
@@ -257,10 +257,10 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
         }
         _ => whole_number(ast).map(|number| number.wrapping_sub(1)),
     };
-    let selected = place.and_then(|place| expr_of(select.projection.get(place)?));
-    let is_behind_star =
-        place.is_some_and(|place| select.projection.iter().take(place).any(|item| expr_of(item).is_none()));
-    if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !compat::is_stored_v1_job() {
+    let selected = index.and_then(|index| expr_of(select.projection.get(index)?));
+    let follows_star =
+        index.is_some_and(|index| select.projection.iter().take(index).any(|item| expr_of(item).is_none()));
+    if whole_number(ast).is_some() && (selected.is_none() || follows_star) && !compat::is_stored_v1_job() {
         let message =
             format!("GROUP BY position {ast} is not in the select list, or follows a *; name the column instead");
         return Err(PlanError::new(ast.span(), message));

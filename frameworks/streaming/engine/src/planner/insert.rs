@@ -7,7 +7,7 @@ use sqlparser::ast::{Ident, Query};
 use sqlparser::tokenizer::{Location, Span};
 
 use super::builder::{Planner, Sink};
-use super::column_type::storable;
+use super::column_type::is_storable;
 use super::error::PlanError;
 use super::parse::find;
 use super::relation::{Column, Relation, Windows};
@@ -19,17 +19,17 @@ use crate::plan::{Kind, SinkSpec};
 
 impl Planner {
     pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), PlanError> {
-        let place = self.sink_of(sink)?;
-        let scope = self.insert_scope(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
+        let index = self.find_sink(sink)?;
+        let scope = self.insert_scope(&self.sinks[index].spec.name, self.sinks[index].inputs.len());
         let relation = self.query(query, &[], &scope)?;
-        self.insert(relation, place, columns, sink, &scope)
+        self.insert(relation, index, columns, sink, &scope)
     }
 
     /// Returns the prefix for the node names of an INSERT: the sink's name, with a number from the second INSERT on.
-    fn insert_scope(&self, sink: &str, before: usize) -> String {
-        match before {
+    fn insert_scope(&self, sink: &str, earlier_inserts: usize) -> String {
+        match earlier_inserts {
             0 => sink.to_owned(),
-            before => format!("{sink}.{}", before + 1),
+            earlier_inserts => format!("{sink}.{}", earlier_inserts + 1),
         }
     }
 
@@ -54,20 +54,20 @@ impl Planner {
                 options,
                 schema: Arc::new(Schema::empty()),
             },
-            open: true,
+            infers_columns: true,
             inputs: Vec::new(),
-            places: Vec::new(),
+            positions: Vec::new(),
         });
         let sink = Ident::with_span(Span::new(at, at), name);
         self.write(&sink, &[], &query)
     }
 
-    pub(super) fn sink_of(&self, name: &Ident) -> Result<usize, PlanError> {
+    pub(super) fn find_sink(&self, name: &Ident) -> Result<usize, PlanError> {
         let sinks = self
             .sinks
             .iter()
             .enumerate()
-            .map(|(place, sink)| (sink.spec.name.as_str(), place));
+            .map(|(index, sink)| (sink.spec.name.as_str(), index));
         find(name, "sink", sinks)
     }
 
@@ -83,42 +83,42 @@ impl Planner {
         let relation = self
             .materialize_deferred(relation, scope)
             .map_err(|error| error.or_at(at.span))?;
-        let shown: Vec<Column> = relation.shown().cloned().collect();
-        if self.sinks[sink].open {
-            self.infer_sink_schema(sink, &shown, names, at)?;
+        let visible: Vec<Column> = relation.visible_columns().cloned().collect();
+        if self.sinks[sink].infers_columns {
+            self.infer_sink_schema(sink, &visible, names, at)?;
         }
         let schema = Arc::clone(&self.sinks[sink].spec.schema);
-        let mut given: Vec<Option<&Column>> = vec![None; schema.fields().len()];
+        let mut assigned: Vec<Option<&Column>> = vec![None; schema.fields().len()];
         if names.is_empty() {
-            if shown.len() != given.len() {
-                let (sink, columns) = (&self.sinks[sink].spec.name, given.len());
+            if visible.len() != assigned.len() {
+                let (sink, columns) = (&self.sinks[sink].spec.name, assigned.len());
                 let message = format!(
                     "sink `{sink}` has {columns} columns, but the query returns {}",
-                    shown.len()
+                    visible.len()
                 );
                 return Err(PlanError::new(at.span, message));
             }
-            given = shown.iter().map(Some).collect();
+            assigned = visible.iter().map(Some).collect();
         } else {
-            if names.len() != shown.len() {
+            if names.len() != visible.len() {
                 let message = format!(
                     "INSERT names {} columns, but the query returns {}",
                     names.len(),
-                    shown.len()
+                    visible.len()
                 );
                 return Err(PlanError::new(at.span, message));
             }
-            for (name, column) in names.iter().zip(&shown) {
+            for (name, column) in names.iter().zip(&visible) {
                 let fields = schema
                     .fields()
                     .iter()
                     .enumerate()
-                    .map(|(place, field)| (field.name().as_str(), place));
-                given[find(name, "column", fields)?] = Some(column);
+                    .map(|(index, field)| (field.name().as_str(), index));
+                assigned[find(name, "column", fields)?] = Some(column);
             }
         }
         let mut exprs = Vec::new();
-        for (field, column) in schema.fields().iter().zip(given) {
+        for (field, column) in schema.fields().iter().zip(assigned) {
             let expr = match column {
                 Some(column) => self
                     .assignment_cast(relation.node, column, field)
@@ -134,7 +134,7 @@ impl Planner {
         }
         let node = self.project(relation.node, exprs, &format!("{scope}.select"))?;
         self.sinks[sink].inputs.push(node);
-        self.sinks[sink].places.push(at.span.start);
+        self.sinks[sink].positions.push(at.span.start);
         Ok(())
     }
 
@@ -142,18 +142,18 @@ impl Planner {
     fn infer_sink_schema(
         &mut self,
         sink: usize,
-        shown: &[Column],
+        visible: &[Column],
         names: &[Ident],
         at: &Ident,
     ) -> Result<(), PlanError> {
         let mut fields: Vec<Field> = Vec::new();
-        for (place, column) in shown.iter().enumerate() {
-            let name = names.get(place).map_or(&column.name, |name| &name.value);
+        for (index, column) in visible.iter().enumerate() {
+            let name = names.get(index).map_or(&column.name, |name| &name.value);
             if fields.iter().any(|field| field.name() == name) {
                 let message = format!("duplicate column name `{name}`; rename one with AS");
                 return Err(PlanError::new(at.span, message));
             }
-            if !storable(column.expr.data_type()) {
+            if !is_storable(column.expr.data_type()) {
                 let found = type_name(column.expr.data_type());
                 return Err(PlanError::new(
                     at.span,
@@ -167,7 +167,7 @@ impl Planner {
         }
         let sink = &mut self.sinks[sink];
         sink.spec.schema = Arc::new(Schema::new(fields));
-        sink.open = false;
+        sink.infers_columns = false;
         self.connectors
             .check_sink(&sink.spec.schema, &sink.spec.options)
             .map_err(|error| PlanError::new(at.span, format!("{}: {error}", sink.spec.name)))
@@ -176,25 +176,25 @@ impl Planner {
     /// Writes late rows or dead letters to a sink. Columns are matched by name. A sink without declared columns takes
     /// all.
     pub(super) fn write_side_output(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), PlanError> {
-        let place = self.sink_of(sink)?;
+        let index = self.find_sink(sink)?;
         let mut relation = relation;
-        if !self.sinks[place].open {
-            let fields = self.sinks[place].spec.schema.fields().clone();
-            let mut chosen = Vec::new();
+        if !self.sinks[index].infers_columns {
+            let fields = self.sinks[index].spec.schema.fields().clone();
+            let mut selected = Vec::new();
             for field in &fields {
                 let name = Ident::with_span(sink.span, field.name().clone());
-                chosen.push(super::relation::column(&relation.columns, &[name])?.clone());
+                selected.push(super::relation::column(&relation.columns, &[name])?.clone());
             }
-            relation.columns = chosen;
+            relation.columns = selected;
         }
-        self.insert(relation, place, &[], sink, scope)
+        self.insert(relation, index, &[], sink, scope)
     }
 
     pub(super) fn dead_letter(&mut self, source: usize, sink: &Ident) -> Result<(), PlanError> {
         let schema = rejected_schema();
         let name = format!("{}.rejected", self.nodes[source].name);
         let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;
-        let column = |place: usize| Column::new(schema.field(place).name(), Expr::column(&schema, place));
+        let column = |index: usize| Column::new(schema.field(index).name(), Expr::column(&schema, index));
         let relation = Relation::new(node, (0..schema.fields().len()).map(column).collect(), Windows::None);
         self.write_side_output(relation, sink, &name)
     }

@@ -55,7 +55,7 @@ struct JoinCondition {
     /// The equi-join keys, as pairs of a left and a right expression.
     keys: Vec<(Expr, Expr)>,
     /// The residual conditions, over the columns of both sides.
-    rest: Vec<Expr>,
+    residual: Vec<Expr>,
     /// True if no pair can match.
     never_holds: bool,
 }
@@ -79,10 +79,10 @@ impl Planner {
         scope: &str,
     ) -> Result<Joined, PlanError> {
         let mut right = Joined::new(right);
-        let count = left.exprs.len();
+        let left_count = left.exprs.len();
         if !is_lookup_join(&left, &right, outer, &on) {
-            self.last_rows(&mut left)?;
-            self.last_rows(&mut right)?;
+            self.latest_rows(&mut left)?;
+            self.latest_rows(&mut right)?;
         }
         if !left.table.is_empty() {
             return self.join_swapped(left, right, on, span, scope);
@@ -90,13 +90,13 @@ impl Planner {
         // Materialize the padded side first. Evaluated after the join, its expressions would see NULLs instead of being
         // NULL.
         if matches!(outer, JoinKind::Left | JoinKind::Full) {
-            self.computed(&mut right, scope)?;
+            self.materialize_side(&mut right, scope)?;
         }
         if matches!(outer, JoinKind::Right | JoinKind::Full) {
-            self.computed(&mut left, scope)?;
+            self.materialize_side(&mut left, scope)?;
         }
-        let mut condition = self.condition(&mut left, &mut right, outer, on, scope)?;
-        if let Some(call) = volatile::copied(&condition.rest).first() {
+        let mut condition = self.analyze_condition(&mut left, &mut right, outer, on, scope)?;
+        if let Some(call) = volatile::copied(&condition.residual).first() {
             let message =
                 format!("{call} would be evaluated twice in this join condition; select it in a subquery first");
             return Err(PlanError::new(span, message));
@@ -104,23 +104,23 @@ impl Planner {
         let joined = if right.table.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
             match windows {
-                Some((one, other)) => self.window_join(&mut left, &mut right, (one, other), outer, condition, scope)?,
+                Some((lhs, rhs)) => self.window_join(&mut left, &mut right, (lhs, rhs), outer, condition, scope)?,
                 None => self.time_join(&mut left, &mut right, outer, condition, span, scope)?,
             }
         } else {
             self.table_join(&mut left, &mut right, outer, condition, span, scope)?
         };
         let schema = self.schema(joined.0);
-        let first = self.schema(left.node).fields().len();
-        let fresh = |expr: &Expr| expr.replaced(&mut |part| Some(Expr::column(&schema, part.as_column()?)));
-        let mut exprs: Vec<Expr> = left.exprs.iter().map(fresh).collect();
+        let left_width = self.schema(left.node).fields().len();
+        let rebind = |expr: &Expr| expr.replaced(&mut |conjunct| Some(Expr::column(&schema, conjunct.as_column()?)));
+        let mut exprs: Vec<Expr> = left.exprs.iter().map(rebind).collect();
         exprs.extend(
             right
                 .exprs
                 .iter()
-                .map(|expr| fresh(&expr.moved(&|column| column + first))),
+                .map(|expr| rebind(&expr.moved(&|column| column + left_width))),
         );
-        debug_assert_eq!(exprs.len(), count + right.exprs.len());
+        debug_assert_eq!(exprs.len(), left_count + right.exprs.len());
         Ok(Joined {
             node: joined.0,
             exprs,
@@ -130,7 +130,7 @@ impl Planner {
     }
 
     /// Replaces the upserts of a table by its latest row per key.
-    fn last_rows(&mut self, side: &mut Joined) -> Result<(), PlanError> {
+    fn latest_rows(&mut self, side: &mut Joined) -> Result<(), PlanError> {
         if side.table.is_empty() {
             return Ok(());
         }
@@ -150,13 +150,13 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<Joined, PlanError> {
-        let (first, second) = (left.exprs.len(), right.exprs.len());
+        let (left_width, right_width) = (left.exprs.len(), right.exprs.len());
         let on = on.iter().map(|expr| {
             expr.moved(&|column| {
-                if column < first {
-                    column + second
+                if column < left_width {
+                    column + right_width
                 } else {
-                    column - first
+                    column - left_width
                 }
             })
         });
@@ -169,24 +169,24 @@ impl Planner {
         };
         let on = on.collect();
         let mut joined = self.join(right, table, JoinKind::Inner, on, span, scope)?;
-        joined.exprs.rotate_left(second);
+        joined.exprs.rotate_left(right_width);
         Ok(joined)
     }
 
-    fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
-        let (node, places) = self.as_columns(side.node, &side.exprs, scope)?;
+    fn materialize_side(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
+        let (node, indices) = self.materialize_columns(side.node, &side.exprs, scope)?;
         if node != side.node && compat::is_version_1() {
             side.table.clear();
         }
         let schema = self.schema(node);
         side.node = node;
-        side.exprs = places.into_iter().map(|place| Expr::column(&schema, place)).collect();
+        side.exprs = indices.into_iter().map(|index| Expr::column(&schema, index)).collect();
         Ok(())
     }
 
     /// Splits a condition into keys and residual conditions. A conjunct over one side is pushed down, unless that
     /// side's unmatched rows are kept.
-    fn condition(
+    fn analyze_condition(
         &mut self,
         left: &mut Joined,
         right: &mut Joined,
@@ -194,69 +194,70 @@ impl Planner {
         on: Vec<Expr>,
         scope: &str,
     ) -> Result<JoinCondition, PlanError> {
-        let count = left.exprs.len();
-        let is_left = |expr: &Expr| !uses(expr, |column| column >= count);
-        let is_right = |expr: &Expr| !uses(expr, |column| column < count);
-        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - count));
-        let (mut condition, mut rest) = (JoinCondition::default(), Vec::new());
-        let (mut of_left, mut of_right) = (Vec::new(), Vec::new());
+        let left_count = left.exprs.len();
+        let is_left = |expr: &Expr| !uses(expr, |column| column >= left_count);
+        let is_right = |expr: &Expr| !uses(expr, |column| column < left_count);
+        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - left_count));
+        let (mut condition, mut residual) = (JoinCondition::default(), Vec::new());
+        let (mut left_exprs, mut right_exprs) = (Vec::new(), Vec::new());
         condition.never_holds = on.iter().any(join_keys::never_holds);
-        for part in on {
+        for conjunct in on {
             // A random condition is evaluated for each pair.
-            if volatile::is_random(&part) && join_keys::equated(&part).is_none() && !compat::is_version_1() {
-                rest.push(part);
-            } else if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
-                of_left.push(left.over(&part));
-            } else if is_right(&part) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty() {
-                of_right.push(over_right(right, &part));
+            if volatile::is_random(&conjunct) && join_keys::equated(&conjunct).is_none() && !compat::is_version_1() {
+                residual.push(conjunct);
+            } else if is_left(&conjunct) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
+                left_exprs.push(left.over(&conjunct));
+            } else if is_right(&conjunct) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty()
+            {
+                right_exprs.push(over_right(right, &conjunct));
             } else {
-                match keys_of(left, right, &part) {
+                match equi_keys(left, right, &conjunct) {
                     Some(keys) => condition.keys.extend(keys),
-                    None => rest.push(part),
+                    None => residual.push(conjunct),
                 }
             }
         }
-        left.node = self.filter(left.node, of_left, scope)?;
-        right.node = self.filter(right.node, of_right, scope)?;
-        condition.rest = rest;
+        left.node = self.filter(left.node, left_exprs, scope)?;
+        right.node = self.filter(right.node, right_exprs, scope)?;
+        condition.residual = residual;
         Ok(condition)
     }
 
     /// Rewrites residual conditions over the join's output.
-    fn rest(&self, left: &Joined, right: &Joined, rest: &[Expr]) -> Vec<Expr> {
-        let (count, first) = (left.exprs.len(), self.schema(left.node).fields().len());
-        let each = rest.iter().map(|part| {
-            part.replaced(&mut |expr| {
+    fn rewrite_residual(&self, left: &Joined, right: &Joined, residual: &[Expr]) -> Vec<Expr> {
+        let (left_count, left_width) = (left.exprs.len(), self.schema(left.node).fields().len());
+        let rewritten = residual.iter().map(|conjunct| {
+            conjunct.replaced(&mut |expr| {
                 let column = expr.as_column()?;
-                Some(match column.checked_sub(count) {
+                Some(match column.checked_sub(left_count) {
                     None => left.exprs[column].clone(),
-                    Some(column) => right.exprs[column].moved(&|column| column + first),
+                    Some(column) => right.exprs[column].moved(&|column| column + left_width),
                 })
             })
         });
-        each.collect()
+        rewritten.collect()
     }
 
     /// Materializes the keys as columns on both sides.
-    fn keys(
+    fn materialize_keys(
         &mut self,
         left: &mut Joined,
         right: &mut Joined,
         keys: &[(Expr, Expr)],
         scope: &str,
     ) -> Result<(Vec<usize>, Vec<usize>), PlanError> {
-        let (of_left, of_right): (Vec<Expr>, Vec<Expr>) = keys.iter().cloned().unzip();
-        let (left_node, left_keys) = self.as_columns(left.node, &of_left, scope)?;
-        let (right_node, right_keys) = self.as_columns(right.node, &of_right, scope)?;
+        let (left_exprs, right_exprs): (Vec<Expr>, Vec<Expr>) = keys.iter().cloned().unzip();
+        let (left_node, left_keys) = self.materialize_columns(left.node, &left_exprs, scope)?;
+        let (right_node, right_keys) = self.materialize_columns(right.node, &right_exprs, scope)?;
         (left.node, right.node) = (left_node, right_node);
         Ok((left_keys, right_keys))
     }
 
     /// Returns the join's schema. Columns of a padded side become nullable.
-    fn both(&self, left: &Joined, right: &Joined, outer: JoinKind) -> Arc<Schema> {
-        let side = |side: &Joined, may_miss: bool| {
+    fn join_schema(&self, left: &Joined, right: &Joined, outer: JoinKind) -> Arc<Schema> {
+        let side = |side: &Joined, is_padded: bool| {
             let schema = self.schema(side.node);
-            let field = |field: &Arc<Field>| field.as_ref().clone().with_nullable(may_miss || field.is_nullable());
+            let field = |field: &Arc<Field>| field.as_ref().clone().with_nullable(is_padded || field.is_nullable());
             schema.fields().iter().map(field).collect::<Vec<Field>>()
         };
         let mut fields = side(left, matches!(outer, JoinKind::Right | JoinKind::Full));
@@ -266,56 +267,56 @@ impl Planner {
 
     /// Returns the window bounds of both sides if the condition equates them, and removes those keys.
     fn same_window(&self, left: &Joined, right: &Joined, condition: &mut JoinCondition) -> Option<(Bounds, Bounds)> {
-        let (one, other) = (left.bounds()?, right.bounds()?);
-        let pair = |is_one: &dyn Fn(&Expr) -> bool, is_other: &dyn Fn(&Expr) -> bool| {
+        let (lhs, rhs) = (left.bounds()?, right.bounds()?);
+        let pair = |is_left: &dyn Fn(&Expr) -> bool, is_right: &dyn Fn(&Expr) -> bool| {
             condition
                 .keys
                 .iter()
-                .position(|(left, right)| is_one(left) && is_other(right))
+                .position(|(left, right)| is_left(left) && is_right(right))
         };
-        let ends = pair(&|expr| expr.as_column() == Some(one.end), &|expr| {
-            expr.as_column() == Some(other.end)
+        let ends = pair(&|expr| expr.as_column() == Some(lhs.end), &|expr| {
+            expr.as_column() == Some(rhs.end)
         });
-        let starts = pair(&|expr| one.is_start(expr), &|expr| other.is_start(expr));
-        let same = one.shape == other.shape && one.shape != super::relation::Shape::Session;
+        let starts = pair(&|expr| lhs.is_start(expr), &|expr| rhs.is_start(expr));
+        let same = lhs.shape == rhs.shape && lhs.shape != super::relation::Shape::Session;
         match (starts, ends) {
             (Some(_), Some(_)) => {}
             (Some(_), None) | (None, Some(_)) if same => {}
             _ => return None,
         }
-        let mut place = 0;
+        let mut index = 0;
         condition.keys.retain(|_| {
-            place += 1;
-            Some(place - 1) != starts && Some(place - 1) != ends
+            index += 1;
+            Some(index - 1) != starts && Some(index - 1) != ends
         });
-        Some((one, other))
+        Some((lhs, rhs))
     }
 
     fn window_join(
         &mut self,
         left: &mut Joined,
         right: &mut Joined,
-        (one, other): (Bounds, Bounds),
+        (lhs, rhs): (Bounds, Bounds),
         outer: JoinKind,
         condition: JoinCondition,
         scope: &str,
     ) -> Result<(usize, Windows), PlanError> {
-        let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
-        let (node, left_start) = self.window_start(left.node, one, scope)?;
+        let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;
+        let (node, left_start) = self.window_start(left.node, lhs, scope)?;
         left.node = node;
-        let (node, right_start) = self.window_start(right.node, other, scope)?;
+        let (node, right_start) = self.window_start(right.node, rhs, scope)?;
         right.node = node;
-        let schema = self.both(left, right, outer);
-        let first = self.schema(left.node).fields().len();
+        let schema = self.join_schema(left, right, outer);
+        let left_width = self.schema(left.node).fields().len();
         let windows = match outer {
             JoinKind::Inner | JoinKind::Left => Windows::Columns(Bounds {
                 start: Some(left_start),
-                ..one
+                ..lhs
             }),
             JoinKind::Right => Windows::Columns(Bounds {
-                start: Some(right_start + first),
-                end: other.end + first,
-                shape: other.shape,
+                start: Some(right_start + left_width),
+                end: rhs.end + left_width,
+                shape: rhs.shape,
             }),
             JoinKind::Full => Windows::None,
         };
@@ -326,10 +327,10 @@ impl Planner {
         let kind = Kind::WindowJoin {
             left_keys,
             right_keys,
-            left_window: (left_start, one.end),
-            right_window: (right_start, other.end),
+            left_window: (left_start, lhs.end),
+            right_window: (right_start, rhs.end),
             outer,
-            condition: all(self.rest(left, right, &condition.rest)),
+            condition: all(self.rewrite_residual(left, right, &condition.residual)),
         };
         let inputs = vec![left.node, right.node];
         let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
@@ -359,20 +360,20 @@ impl Planner {
             };
             keys.push(condition.keys.remove(found));
         }
-        let (left_keys, right_keys) = self.keys(left, right, &keys, scope)?;
-        let first = self.schema(left.node).fields().len();
-        let mut rest = self.rest(left, right, &condition.rest);
-        for (one, other) in condition.keys {
-            let other = other.moved(&|column| column + first);
-            rest.extend(Expr::compare(Comparison::Equal, one, other).ok());
+        let (left_keys, right_keys) = self.materialize_keys(left, right, &keys, scope)?;
+        let left_width = self.schema(left.node).fields().len();
+        let mut residual = self.rewrite_residual(left, right, &condition.residual);
+        for (lhs, rhs) in condition.keys {
+            let rhs = rhs.moved(&|column| column + left_width);
+            residual.extend(Expr::compare(Comparison::Equal, lhs, rhs).ok());
         }
         let kind = Kind::TableJoin {
             left_keys,
             right_keys,
             outer,
-            condition: all(rest),
+            condition: all(residual),
         };
-        let (schema, event_time) = (self.both(left, right, outer), self.nodes[left.node].event_time);
+        let (schema, event_time) = (self.join_schema(left, right, outer), self.nodes[left.node].event_time);
         let inputs = vec![left.node, right.node];
         let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
         Ok((node, left.windows.clone()))
@@ -395,7 +396,7 @@ impl Planner {
                 "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()",
             ));
         }
-        let Some(from) = self.nodes[right.node].event_time else {
+        let Some(table_time) = self.nodes[right.node].event_time else {
             let message =
                 "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it";
             return Err(PlanError::new(span, message));
@@ -425,7 +426,7 @@ impl Planner {
             left_keys,
             right_keys,
             left_time,
-            right_time: from,
+            right_time: table_time,
             outer,
             condition,
         };
@@ -440,15 +441,15 @@ impl Planner {
         scope: &str,
     ) -> Result<usize, PlanError> {
         let keys: Vec<(Expr, Expr)> = branches.iter().flat_map(|branch| branch.keys.clone()).collect();
-        let (mut left_keys, mut right_keys) = self.keys(left, right, &keys, scope)?;
-        let schema = self.both(left, right, JoinKind::Inner);
+        let (mut left_keys, mut right_keys) = self.materialize_keys(left, right, &keys, scope)?;
+        let schema = self.join_schema(left, right, JoinKind::Inner);
         let mut joins = Vec::with_capacity(branches.len());
         for branch in branches {
             let kind = Kind::Join {
                 left_keys: left_keys.drain(..branch.keys.len()).collect(),
                 right_keys: right_keys.drain(..branch.keys.len()).collect(),
                 outer: JoinKind::Inner,
-                condition: all(self.rest(left, right, &branch.rest)),
+                condition: all(self.rewrite_residual(left, right, &branch.residual)),
             };
             let inputs = vec![left.node, right.node];
             joins.push(self.push(&format!("{scope}.join"), inputs, Arc::clone(&schema), None, kind)?);
@@ -463,11 +464,11 @@ impl Planner {
         right: &Joined,
         times: (usize, usize),
         mut time_bounds: TimeBounds,
-        rest: &[Expr],
+        residual: &[Expr],
     ) -> bool {
-        let first = self.schema(left.node).fields().len();
-        for part in self.rest(left, right, rest) {
-            time_bounds.tighten(&part, times.0, times.1 + first);
+        let left_width = self.schema(left.node).fields().len();
+        for conjunct in self.rewrite_residual(left, right, residual) {
+            time_bounds.tighten(&conjunct, times.0, times.1 + left_width);
         }
         time_bounds.lower_ms.is_some() && time_bounds.upper_ms.is_some()
     }
@@ -480,10 +481,10 @@ impl Planner {
         span: Span,
     ) -> Result<(), PlanError> {
         match (self.growing_source(left.node), self.growing_source(right.node)) {
-            (Some(one), Some(other)) if !condition.never_holds => Err(PlanError::new(
+            (Some(lhs), Some(rhs)) if !condition.never_holds => Err(PlanError::new(
                 span,
                 format!(
-                    "cross join of the unbounded sources `{one}` and `{other}` is not supported; add an \
+                    "cross join of the unbounded sources `{lhs}` and `{rhs}` is not supported; add an \
                      equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side \
                      a TABLE, a bounded source or an aggregate"
                 ),
@@ -504,9 +505,9 @@ impl Planner {
     ) -> Result<(usize, Windows), PlanError> {
         let times = self.nodes[left.node].event_time.zip(self.nodes[right.node].event_time);
         let mut time_bounds = TimeBounds::default();
-        if let Some((one, other)) = times {
+        if let Some((lhs, rhs)) = times {
             condition.keys.retain(|(left, right)| {
-                let same = left.as_column() == Some(one) && right.as_column() == Some(other);
+                let same = left.as_column() == Some(lhs) && right.as_column() == Some(rhs);
                 if same {
                     time_bounds.at_least(0);
                     time_bounds.at_most(0);
@@ -514,28 +515,29 @@ impl Planner {
                 !same
             });
         }
-        let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, time_bounds, &condition.rest));
+        let is_interval =
+            times.is_some_and(|times| self.is_interval(left, right, times, time_bounds, &condition.residual));
         let is_keyless = condition.keys.is_empty();
         if is_keyless && !is_interval {
             if outer == JoinKind::Inner
-                && let Some(branches) = keyed_branches(left, right, &condition.rest)
+                && let Some(branches) = keyed_branches(left, right, &condition.residual)
             {
                 return Ok((self.union_join(left, right, &branches, scope)?, Windows::None));
             }
             self.check_keyless(left, right, &condition, span)?;
             condition.keys.push(join_keys::constant(!condition.never_holds));
         }
-        let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
-        let first = self.schema(left.node).fields().len();
-        let rest = self.rest(left, right, &condition.rest);
-        let schema = self.both(left, right, outer);
+        let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;
+        let left_width = self.schema(left.node).fields().len();
+        let residual = self.rewrite_residual(left, right, &condition.residual);
+        let schema = self.join_schema(left, right, outer);
         let inputs = vec![left.node, right.node];
         let name = format!("{scope}.join");
         let mut others = Vec::new();
-        if let Some((one, other)) = times {
-            others = rest
+        if let Some((lhs, rhs)) = times {
+            others = residual
                 .iter()
-                .filter(|part| !time_bounds.tighten(part, one, other + first))
+                .filter(|conjunct| !time_bounds.tighten(conjunct, lhs, rhs + left_width))
                 .cloned()
                 .collect();
         }
@@ -548,7 +550,7 @@ impl Planner {
                     "the time bounds of this join contradict each other, so no rows can match",
                 ));
             }
-            let (by_left, by_right) = (Some(left_time), Some(right_time + first));
+            let (by_left, by_right) = (Some(left_time), Some(right_time + left_width));
             let event_time = match outer {
                 // Keep the event time of the side whose watermark is delayed less.
                 JoinKind::Inner if upper_ms.max(0) > lower_ms.saturating_neg().max(0) => by_right,
@@ -572,18 +574,18 @@ impl Planner {
             left_keys,
             right_keys,
             outer,
-            condition: all(rest),
+            condition: all(residual),
         };
-        let (event_time, windows) = match self.timed_side([left.node, right.node], outer, is_keyless) {
+        let (event_time, windows) = match self.event_time_side([left.node, right.node], outer, is_keyless) {
             None => (None, Windows::None),
             Some(0) => (self.nodes[left.node].event_time, left.windows.clone()),
             Some(_) => {
                 let bounds = right.bounds().map(|bounds| Bounds {
-                    start: bounds.start.map(|start| start + first),
-                    end: bounds.end + first,
+                    start: bounds.start.map(|start| start + left_width),
+                    end: bounds.end + left_width,
                     ..bounds
                 });
-                let event_time = self.nodes[right.node].event_time.map(|time| time + first);
+                let event_time = self.nodes[right.node].event_time.map(|time| time + left_width);
                 (event_time, bounds.map_or(Windows::None, Windows::Columns))
             }
         };
@@ -592,7 +594,7 @@ impl Planner {
 
     /// Returns the side that keeps its event time because the other is bounded: see [`crate::plan::Step::BoundedJoin`].
     /// If both are bounded and there is a key, neither side counts as the stream.
-    fn timed_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
+    fn event_time_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
         let is_bounded = nodes.map(|node| self.is_bounded(node));
         (0..2).filter(|_| !compat::is_version_1()).find(|&side| {
             self.nodes[nodes[side]].event_time.is_some()
@@ -604,40 +606,41 @@ impl Planner {
 }
 
 /// Returns the key pairs for a condition that equates an expression of each side.
-fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
-    let count = left.exprs.len();
-    let (one, other) = join_keys::equated(condition)?;
-    let is_split =
-        |(one, other): &(&Expr, &Expr)| !uses(one, |column| column >= count) && !uses(other, |column| column < count);
-    let (one, other) = [(one, other), (other, one)].into_iter().find(is_split)?;
-    let (one, other) = (left.over(one), right.over(&other.moved(&|column| column - count)));
+fn equi_keys(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
+    let left_count = left.exprs.len();
+    let (lhs, rhs) = join_keys::equated(condition)?;
+    let is_split = |(lhs, rhs): &(&Expr, &Expr)| {
+        !uses(lhs, |column| column >= left_count) && !uses(rhs, |column| column < left_count)
+    };
+    let (lhs, rhs) = [(lhs, rhs), (rhs, lhs)].into_iter().find(is_split)?;
+    let (lhs, rhs) = (left.over(lhs), right.over(&rhs.moved(&|column| column - left_count)));
     match condition.as_call()? {
-        (Function::Compare(_), _) => Some(vec![(one, other)]),
-        _ if right.table.is_empty() && !compat::is_version_1() => join_keys::null_safe(one, other),
+        (Function::Compare(_), _) => Some(vec![(lhs, rhs)]),
+        _ if right.table.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),
         _ => None,
     }
 }
 
 /// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
-fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<JoinCondition>> {
-    if compat::is_version_1() || rest.iter().any(volatile::is_volatile) {
+fn keyed_branches(left: &Joined, right: &Joined, residual: &[Expr]) -> Option<Vec<JoinCondition>> {
+    if compat::is_version_1() || residual.iter().any(volatile::is_volatile) {
         return None;
     }
-    let has_key = |branch: &Vec<Expr>| branch.iter().any(|part| keys_of(left, right, part).is_some());
-    let (place, branches) = (rest.iter().map(disjunction::branches).enumerate())
+    let has_key = |branch: &Vec<Expr>| branch.iter().any(|conjunct| equi_keys(left, right, conjunct).is_some());
+    let (index, branches) = (residual.iter().map(disjunction::branches).enumerate())
         .find(|(_, branches)| branches.len() <= KEYED_BRANCHES_MAX && branches.iter().all(has_key))?;
-    let mut others = rest.to_vec();
-    others.remove(place);
+    let mut others = residual.to_vec();
+    others.remove(index);
     let mut conditions = Vec::with_capacity(branches.len());
     for branch in branches {
         let mut condition = JoinCondition {
-            rest: others.clone(),
+            residual: others.clone(),
             ..JoinCondition::default()
         };
-        for part in &branch {
-            match keys_of(left, right, part) {
+        for conjunct in &branch {
+            match equi_keys(left, right, conjunct) {
                 Some(keys) => condition.keys.extend(keys),
-                None => condition.rest.push(part.clone()),
+                None => condition.residual.push(conjunct.clone()),
             }
         }
         conditions.push(condition);
@@ -648,51 +651,55 @@ fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Jo
 
 /// Returns true for a lookup join: a stream joined to a table on its whole primary key.
 fn is_lookup_join(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
-    let count = left.exprs.len();
-    let (table, first, end) = match (left.table.is_empty(), right.table.is_empty()) {
-        (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, count, usize::MAX),
-        (false, true) if outer == JoinKind::Inner => (left, 0, count),
+    let left_count = left.exprs.len();
+    let (table, start, end) = match (left.table.is_empty(), right.table.is_empty()) {
+        (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, left_count, usize::MAX),
+        (false, true) if outer == JoinKind::Inner => (left, 0, left_count),
         _ => return false,
     };
-    let is_own = |column: usize| (first..end).contains(&column);
-    let is = |expr: &Expr, key: usize| {
-        let column = expr.as_column().filter(|column| is_own(*column));
-        column.and_then(|column| table.exprs[column - first].as_column()) == Some(key)
+    let is_table_column = |column: usize| (start..end).contains(&column);
+    let is_key_column = |expr: &Expr, key: usize| {
+        let column = expr.as_column().filter(|column| is_table_column(*column));
+        column.and_then(|column| table.exprs[column - start].as_column()) == Some(key)
     };
-    let compares = |part: &Expr, key: usize| match part.as_call() {
-        Some((Function::Compare(Comparison::Equal), [one, other])) => {
-            (is(one, key) && !uses(other, is_own)) || (is(other, key) && !uses(one, is_own))
+    let compares = |conjunct: &Expr, key: usize| match conjunct.as_call() {
+        Some((Function::Compare(Comparison::Equal), [lhs, rhs])) => {
+            (is_key_column(lhs, key) && !uses(rhs, is_table_column))
+                || (is_key_column(rhs, key) && !uses(lhs, is_table_column))
         }
         _ => false,
     };
-    table.table.iter().all(|key| on.iter().any(|part| compares(part, *key)))
+    table
+        .table
+        .iter()
+        .all(|key| on.iter().any(|conjunct| compares(conjunct, *key)))
 }
 
 impl TimeBounds {
     fn at_least(&mut self, ms: i64) {
-        self.lower_ms = Some(self.lower_ms.map_or(ms, |known| known.max(ms)));
+        self.lower_ms = Some(self.lower_ms.map_or(ms, |current| current.max(ms)));
     }
 
     fn at_most(&mut self, ms: i64) {
-        self.upper_ms = Some(self.upper_ms.map_or(ms, |known| known.min(ms)));
+        self.upper_ms = Some(self.upper_ms.map_or(ms, |current| current.min(ms)));
     }
 
     /// Tightens the bounds from a comparison of the two time columns. Returns true if the bounds capture the whole
     /// condition.
     fn tighten(&mut self, condition: &Expr, left: usize, right: usize) -> bool {
-        let Some((Function::Compare(comparison), [one, other])) = condition.as_call() else {
+        let Some((Function::Compare(comparison), [lhs, rhs])) = condition.as_call() else {
             return false;
         };
-        let (Some(one), Some(other)) = (shifted(one), shifted(other)) else {
+        let (Some(lhs), Some(rhs)) = (column_with_offset(lhs), column_with_offset(rhs)) else {
             return false;
         };
         // Normalize to `right - left` compared with a number of milliseconds.
-        let (comparison, ms) = match (one, other) {
-            ((column, before), (other, behind)) if (column, other) == (right, left) => {
-                (*comparison, behind.checked_sub(before))
+        let (comparison, ms) = match (lhs, rhs) {
+            ((column, lhs_offset), (rhs, rhs_offset)) if (column, rhs) == (right, left) => {
+                (*comparison, rhs_offset.checked_sub(lhs_offset))
             }
-            ((column, before), (other, behind)) if (column, other) == (left, right) => {
-                (comparison.swapped(), before.checked_sub(behind))
+            ((column, lhs_offset), (rhs, rhs_offset)) if (column, rhs) == (left, right) => {
+                (comparison.swapped(), lhs_offset.checked_sub(rhs_offset))
             }
             _ => return false,
         };
@@ -713,25 +720,25 @@ impl TimeBounds {
 }
 
 /// Matches a timestamp column plus a constant offset in milliseconds.
-fn shifted(expr: &Expr) -> Option<(usize, i64)> {
+fn column_with_offset(expr: &Expr) -> Option<(usize, i64)> {
     if *expr.data_type() != EVENT_TIME {
         return None;
     }
     if let Some(column) = expr.as_column() {
         return Some((column, 0));
     }
-    let (function, [one, other]) = expr.as_call()? else {
+    let (function, [lhs, rhs]) = expr.as_call()? else {
         return None;
     };
-    match (function, one.as_literal(), other.as_literal()) {
+    match (function, lhs.as_literal(), rhs.as_literal()) {
         (Function::Add, _, Some(Value::Interval(ms))) => {
-            shifted(one).and_then(|(column, by)| Some((column, by.checked_add(*ms)?)))
+            column_with_offset(lhs).and_then(|(column, offset)| Some((column, offset.checked_add(*ms)?)))
         }
         (Function::Add, Some(Value::Interval(ms)), _) => {
-            shifted(other).and_then(|(column, by)| Some((column, by.checked_add(*ms)?)))
+            column_with_offset(rhs).and_then(|(column, offset)| Some((column, offset.checked_add(*ms)?)))
         }
         (Function::Subtract, _, Some(Value::Interval(ms))) => {
-            shifted(one).and_then(|(column, by)| Some((column, by.checked_sub(*ms)?)))
+            column_with_offset(lhs).and_then(|(column, offset)| Some((column, offset.checked_sub(*ms)?)))
         }
         _ => None,
     }

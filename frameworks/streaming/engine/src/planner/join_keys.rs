@@ -9,7 +9,7 @@ use crate::plan::{Kind, SourceSpec, Window};
 /// The two sides of `=` or IS NOT DISTINCT FROM.
 pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
     match condition.as_call()? {
-        (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [one, other]) => Some((one, other)),
+        (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [left, right]) => Some((left, right)),
         _ => None,
     }
 }
@@ -17,16 +17,16 @@ pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
 /// Returns key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`, or `None` if the type has no
 /// value to replace NULL with.
 pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
-    let filler = filler(left.data_type())?;
+    let placeholder = placeholder(left.data_type())?;
     if !left.nullable() || !right.nullable() {
         return Some(vec![(left, right)]);
     }
-    let filled = |expr: &Expr| Expr::call("COALESCE", vec![expr.clone(), filler.clone()]).ok();
-    let values = (filled(&left)?, filled(&right)?);
+    let coalesce = |expr: &Expr| Expr::call("COALESCE", vec![expr.clone(), placeholder.clone()]).ok();
+    let values = (coalesce(&left)?, coalesce(&right)?);
     Some(vec![values, (left.is_null(), right.is_null())])
 }
 
-fn filler(data_type: &DataType) -> Option<Expr> {
+fn placeholder(data_type: &DataType) -> Option<Expr> {
     let value = match data_type {
         DataType::Boolean => Value::Boolean(false),
         DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..) => Value::Int(0),
@@ -72,21 +72,21 @@ impl Planner {
         self.find_source(node, grows, is_stream).map(|spec| &*spec.name)
     }
 
-    /// Finds a source upstream of a node, passing only through nodes that `passes` accepts.
+    /// Finds a source upstream of a node, passing only through nodes that `traverses` accepts.
     fn find_source(
         &self,
         node: usize,
-        passes: impl Fn(&Kind) -> bool,
+        traverses: impl Fn(&Kind) -> bool,
         is_wanted: impl Fn(&SourceSpec) -> bool,
     ) -> Option<&SourceSpec> {
         let mut seen = vec![false; self.nodes.len()];
-        let mut open = vec![node];
-        while let Some(place) = open.pop() {
-            let node = &self.nodes[place];
+        let mut stack = vec![node];
+        while let Some(index) = stack.pop() {
+            let node = &self.nodes[index];
             match &node.kind {
-                _ if std::mem::replace(&mut seen[place], true) => {}
+                _ if std::mem::replace(&mut seen[index], true) => {}
                 Kind::Source(spec) if is_wanted(spec) => return Some(spec),
-                kind if passes(kind) => open.extend(node.inputs.iter().rev()),
+                kind if traverses(kind) => stack.extend(node.inputs.iter().rev()),
                 _ => {}
             }
         }

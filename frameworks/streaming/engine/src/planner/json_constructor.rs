@@ -11,7 +11,7 @@ use sqlparser::tokenizer::Token;
 
 use super::binder::Binder;
 use super::error::PlanError;
-use super::select::plain_text;
+use super::select::unquoted_name;
 use crate::batch::DataType;
 use crate::expr::{Expr, Library};
 
@@ -24,8 +24,9 @@ pub(super) fn is_constructor(name: &str) -> bool {
 
 /// Parses a constructor, if one comes next. Keys and values become plain arguments, and `x FORMAT JSON` becomes `JSON(x)`.
 pub(super) fn parse(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Option<Result<Ast, ParserError>> {
-    let is_next = matches!(&parser.peek_token_ref().token, Token::Word(word) if is_constructor(&word.value));
-    (is_next && parser.peek_nth_token_ref(1).token == Token::LParen).then(|| constructor(parser, dialect))
+    let is_constructor_name =
+        matches!(&parser.peek_token_ref().token, Token::Word(word) if is_constructor(&word.value));
+    (is_constructor_name && parser.peek_nth_token_ref(1).token == Token::LParen).then(|| constructor(parser, dialect))
 }
 
 fn constructor(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, ParserError> {
@@ -111,8 +112,8 @@ impl Binder<'_> {
             Some(FunctionArgumentClause::JsonNullClause(clause)) => *clause == JsonNullClause::NullOnNull,
             _ => has_keys,
         };
-        let mut texts = Vec::with_capacity(list.args.len());
-        for (place, argument) in list.args.iter().enumerate() {
+        let mut json_texts = Vec::with_capacity(list.args.len());
+        for (index, argument) in list.args.iter().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(ast)) = argument else {
                 return Err(PlanError::new(
                     argument.span(),
@@ -120,17 +121,17 @@ impl Binder<'_> {
                 ));
             };
             let value = self.bind(ast)?;
-            let text = match (has_keys && place % 2 == 0) || is_embedded(ast) {
+            let text = match (has_keys && index % 2 == 0) || is_embedded(ast) {
                 true => value.cast(&DataType::Utf8),
                 false => Expr::call("JSON_STRING", vec![value]),
             };
-            texts.push(text.map_err(|error| PlanError::new(ast.span(), error.message))?);
+            json_texts.push(text.map_err(|error| PlanError::new(ast.span(), error.message))?);
         }
         let function = match has_keys {
             true => Library::JsonObject { keeps_nulls },
             false => Library::JsonArray { keeps_nulls },
         };
-        Ok(Expr::json_container(function, texts))
+        Ok(Expr::json_container(function, json_texts))
     }
 }
 
@@ -138,7 +139,7 @@ impl Binder<'_> {
 fn is_embedded(ast: &Ast) -> bool {
     match ast {
         Ast::Nested(inner) => is_embedded(inner),
-        Ast::Function(call) => EMBEDDED.contains(&plain_text(&call.name).to_ascii_uppercase().as_str()),
+        Ast::Function(call) => EMBEDDED.contains(&unquoted_name(&call.name).to_ascii_uppercase().as_str()),
         _ => false,
     }
 }

@@ -38,16 +38,16 @@ fn number(text: &str) -> Option<Value> {
     if text.contains(['e', 'E']) {
         return text.parse().ok().map(Value::Double);
     }
-    let (before, behind) = text.split_once('.').unwrap_or((text, ""));
-    let digits: i128 = format!("{before}{behind}").parse().ok()?;
+    let (integer_part, fraction_part) = text.split_once('.').unwrap_or((text, ""));
+    let digits: i128 = format!("{integer_part}{fraction_part}").parse().ok()?;
     let count = digits
         .checked_ilog10()
-        .map_or(1, |tens| tens + 1)
-        .max(behind.len() as u32);
+        .map_or(1, |log| log + 1)
+        .max(fraction_part.len() as u32);
     (count <= 38).then_some(Value::Decimal {
         digits,
         precision: count as u8,
-        scale: behind.len() as i8,
+        scale: fraction_part.len() as i8,
     })
 }
 
@@ -59,9 +59,9 @@ pub(super) enum Length {
 }
 
 /// Parses `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND` or `INTERVAL '10 seconds'`.
-pub(super) fn length_of(interval: &Interval) -> Result<Length, PlanError> {
+pub(super) fn interval_length(interval: &Interval) -> Result<Length, PlanError> {
     let span = interval.value.span();
-    let wrong = || {
+    let invalid = || {
         let message = format!(
             "invalid interval; expected a form such as INTERVAL '10' SECOND, with one of the units {}",
             unit_names()
@@ -69,53 +69,58 @@ pub(super) fn length_of(interval: &Interval) -> Result<Length, PlanError> {
         PlanError::new(span, message)
     };
     let Ast::Value(value) = &*interval.value else {
-        return Err(wrong());
+        return Err(invalid());
     };
     let text = match &value.value {
         SqlValue::SingleQuotedString(text) | SqlValue::Number(text, _) => text.trim(),
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
     // Ranges such as `MINUTE TO SECOND` are not supported. A precision, as in `DAY (3)`, is ignored.
     if interval.last_field.is_some() {
-        return Err(wrong());
+        return Err(invalid());
     }
     let (number, unit_name) = match &interval.leading_field {
         Some(field) => (text, field.to_string()),
         None => {
-            let (number, name) = text.split_once(' ').ok_or_else(wrong)?;
+            let (number, name) = text.split_once(' ').ok_or_else(invalid)?;
             (number, name.trim().to_owned())
         }
     };
-    let unit = unit(&unit_name).ok_or_else(|| no_unit(&unit_name, span))?;
+    let unit = unit(&unit_name).ok_or_else(|| unknown_unit(&unit_name, span))?;
     let (sign, number) = match number.strip_prefix('-') {
         Some(rest) => (-1, rest),
         None => (1, number),
     };
-    let (before, behind) = number.split_once('.').unwrap_or((number, ""));
-    let digits = !before.is_empty()
-        && before.len() <= 15
-        && before.bytes().chain(behind.bytes()).all(|byte| byte.is_ascii_digit());
-    if !digits || behind.len() > 9 {
-        return Err(wrong());
+    let (integer_part, fraction_part) = number.split_once('.').unwrap_or((number, ""));
+    let digits = !integer_part.is_empty()
+        && integer_part.len() <= 15
+        && integer_part
+            .bytes()
+            .chain(fraction_part.bytes())
+            .all(|byte| byte.is_ascii_digit());
+    if !digits || fraction_part.len() > 9 {
+        return Err(invalid());
     }
-    let count: i64 = before.parse().map_err(|_| wrong())?;
-    let fraction: i64 = if behind.is_empty() {
+    let count: i64 = integer_part.parse().map_err(|_| invalid())?;
+    let fraction: i64 = if fraction_part.is_empty() {
         0
     } else {
-        behind.parse().map_err(|_| wrong())?
+        fraction_part.parse().map_err(|_| invalid())?
     };
     match unit.length() {
         Ok(length) => {
-            let part = i128::from(fraction) * i128::from(length) / 10_i128.pow(behind.len() as u32);
-            let ms = count.checked_mul(length).and_then(|ms| ms.checked_add(part as i64));
-            Ok(Length::Ms(sign * ms.ok_or_else(wrong)?))
+            let fraction_ms = i128::from(fraction) * i128::from(length) / 10_i128.pow(fraction_part.len() as u32);
+            let ms = count
+                .checked_mul(length)
+                .and_then(|ms| ms.checked_add(fraction_ms as i64));
+            Ok(Length::Ms(sign * ms.ok_or_else(invalid)?))
         }
-        Err(months) if fraction == 0 => Ok(Length::Months(sign * count.checked_mul(months).ok_or_else(wrong)?)),
-        Err(_) => Err(wrong()),
+        Err(months) if fraction == 0 => Ok(Length::Months(sign * count.checked_mul(months).ok_or_else(invalid)?)),
+        Err(_) => Err(invalid()),
     }
 }
 
-pub(super) fn no_unit(name: &str, span: Span) -> PlanError {
+pub(super) fn unknown_unit(name: &str, span: Span) -> PlanError {
     PlanError::new(
         span,
         format!("unknown time unit {name}; supported units: {}", unit_names()),

@@ -89,15 +89,15 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
                 "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job",
             ));
         }
-        let loose = if mode == Mode::Printed {
+        let sinkless = if mode == Mode::Printed {
             SinklessQuery::Printed
         } else {
-            SinklessQuery::Refused
+            SinklessQuery::Rejected
         };
-        let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, loose)?;
+        let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, sinkless)?;
         Ok((plan, compat::planner_version().number()))
     });
-    let (mut plan, version) = planned.map_err(|error| error.shown(script))?;
+    let (mut plan, version) = planned.map_err(|error| error.with_script(script))?;
     let script = script.to_owned();
     Origin { script, mode, version }.attach(&mut plan);
     Ok(plan)
@@ -128,7 +128,7 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
             }
         }
     })
-    .map_err(|error| error.shown(script))
+    .map_err(|error| error.with_script(script))
 }
 
 pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
@@ -139,11 +139,11 @@ pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Resu
             .0
             .explain())
     })
-    .map_err(|error| error.shown(script))
+    .map_err(|error| error.with_script(script))
 }
 
 fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -> Result<T, PlanError> {
-    let busy = |_| {
+    let spawn_error = |_| {
         let start = sqlparser::tokenizer::Location::new(1, 1);
         PlanError::new(
             start,
@@ -153,15 +153,17 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -
     let versions = SCOPE.get();
     let work = move || {
         SCOPE.set(versions);
-        let done = budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
-        (done, SCOPE.get())
+        let result = budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
+        (result, SCOPE.get())
     };
     thread::scope(|scope| {
-        let reader = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
-        let reader = reader.spawn_scoped(scope, work).map_err(busy)?;
-        let (done, versions) = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let planner_thread = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
+        let planner_thread = planner_thread.spawn_scoped(scope, work).map_err(spawn_error)?;
+        let (result, versions) = planner_thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         SCOPE.set(versions);
-        done
+        result
     })
 }
 

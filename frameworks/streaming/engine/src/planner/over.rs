@@ -7,8 +7,8 @@ use std::sync::Arc;
 use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spanned, WindowSpec, WindowType};
 use sqlparser::tokenizer::Span;
 
-use self::frame::{frame, is_clock, spec_of};
-use super::aggregate_call::{CallArguments, compose};
+use self::frame::{frame, is_processing_time, resolve_window_spec};
+use super::aggregate_call::{CallArguments, rewrite_call};
 use super::aggregate_function::{self, AggregateCall};
 use super::binder::Binder;
 use super::builder::Planner;
@@ -36,7 +36,7 @@ const NAMES: [&str; 9] = [
 pub(super) struct Overs {
     /// The definitions of its WINDOW clause.
     pub(super) named: Vec<NamedWindowDefinition>,
-    pub(super) wanted: Vec<BoundOver>,
+    pub(super) calls: Vec<BoundOver>,
 }
 
 /// A bound OVER call.
@@ -90,14 +90,15 @@ impl Binder<'_> {
         };
         let ranking = self.ranking.take();
         let first = ranking.as_deref().and_then(Option::as_ref);
-        let made = spec_of(over, &overs.named, span).and_then(|spec| self.over_of(name, call, &spec, first, overs));
+        let result = resolve_window_spec(over, &overs.named, span)
+            .and_then(|spec| self.bind_over_call(name, call, &spec, first, overs));
         self.ranking = ranking;
         self.overs = Some(overs);
-        made
+        result
     }
 
     /// `first` is the deferred ROW_NUMBER of the SELECT, if there is one.
-    fn over_of(
+    fn bind_over_call(
         &mut self,
         name: &str,
         call: &Call,
@@ -106,19 +107,20 @@ impl Binder<'_> {
         overs: &mut Overs,
     ) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let refuse = |message: String| PlanError::new(span, message);
+        let plan_error = |message: String| PlanError::new(span, message);
         let Ranking {
             partition, mut order, ..
-        } = self.ranking_of(spec, span)?;
-        let aggregates = name == "NTH_VALUE" || aggregate_function::is_aggregate(name) && !name.starts_with("GROUPING");
-        if !aggregates && !requires_over(name) {
-            return Err(refuse(format!(
+        } = self.bind_ranking(spec, span)?;
+        let is_aggregate_call =
+            name == "NTH_VALUE" || aggregate_function::is_aggregate(name) && !name.starts_with("GROUPING");
+        if !is_aggregate_call && !requires_over(name) {
+            return Err(plan_error(format!(
                 "OVER is only supported for aggregate functions and {}, not for {name}",
                 NAMES.join(", ")
             )));
         }
-        if !aggregates && order.is_empty() {
-            return Err(refuse(format!(
+        if !is_aggregate_call && order.is_empty() {
+            return Err(plan_error(format!(
                 "{name} requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)"
             )));
         }
@@ -127,16 +129,11 @@ impl Binder<'_> {
         if name == "ROW_NUMBER" && first.is_some_and(is_same) && !compat::is_version_1() {
             return Ok(relation::number());
         }
-        let mut given = self.given(name, call)?;
-        let frame = aggregates.then(|| frame(spec, &mut order, span)).transpose()?;
+        let mut args = self.bind_arguments(name, call)?;
+        let frame = is_aggregate_call.then(|| frame(spec, &mut order, span)).transpose()?;
         let mut column = |(function, arguments, data_type): OverFunctionCall| {
-            let column = Expr::column_of(
-                OVERS + overs.wanted.len(),
-                &name.to_lowercase(),
-                data_type.clone(),
-                true,
-            );
-            overs.wanted.push(BoundOver {
+            let column = Expr::column_of(OVERS + overs.calls.len(), &name.to_lowercase(), data_type.clone(), true);
+            overs.calls.push(BoundOver {
                 partition: partition.clone(),
                 order: order.clone(),
                 function,
@@ -147,29 +144,29 @@ impl Binder<'_> {
             column
         };
         let Some(frame) = frame else {
-            return positional(name, given, &mut column).map_err(refuse);
+            return positional(name, args, &mut column).map_err(plan_error);
         };
         // In planner version 1, only the newer frames can keep distinct values in their state.
         let has_distinct = !compat::is_version_1() || matches!(frame, Frame::Between { .. });
-        given.distinct &= has_distinct;
-        given.nulls.get_or_insert(NullTreatment::RespectNulls);
-        let made = compose(name, given, &mut |wanted: AggregateCall| {
-            let function = match wanted.distinct && has_distinct {
-                true => OverFunction::Distinct(wanted.function, frame),
-                false => OverFunction::Aggregate(wanted.function, frame),
+        args.distinct &= has_distinct;
+        args.nulls.get_or_insert(NullTreatment::RespectNulls);
+        let result = rewrite_call(name, args, &mut |bound: AggregateCall| {
+            let function = match bound.distinct && has_distinct {
+                true => OverFunction::Distinct(bound.function, frame),
+                false => OverFunction::Aggregate(bound.function, frame),
             };
-            let argument = filtered(wanted.argument, wanted.filter);
-            column((function, argument.into_iter().collect(), wanted.data_type))
+            let argument = filtered(bound.argument, bound.filter);
+            column((function, argument.into_iter().collect(), bound.data_type))
         });
-        made.map_err(|error| refuse(error.message))
+        result.map_err(|error| plan_error(error.message))
     }
 
     /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
     pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
         let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
-        let spec = spec_of(over, named, span)?;
+        let spec = resolve_window_spec(over, named, span)?;
         let slot = self.ranking.take();
-        let ranking = self.ranking_of(&spec, span)?;
+        let ranking = self.bind_ranking(&spec, span)?;
         if ranking.order.is_empty() {
             let message = "ROW_NUMBER requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)";
             return Err(PlanError::new(span, message));
@@ -181,11 +178,11 @@ impl Binder<'_> {
         Ok(relation::number())
     }
 
-    fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, PlanError> {
+    fn bind_ranking(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, PlanError> {
         let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
         let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
         for by in &spec.order_by {
-            self.ordered(by, &mut order)?;
+            self.bind_sort_key(by, &mut order)?;
         }
         Ok(Ranking { partition, order, span })
     }
@@ -194,7 +191,7 @@ impl Binder<'_> {
 /// Binds a function of a row's position in its partition. As in PostgreSQL, these ignore the frame.
 fn positional(
     name: &str,
-    given: CallArguments,
+    args: CallArguments,
     column: &mut dyn FnMut(OverFunctionCall) -> Expr,
 ) -> Result<Expr, String> {
     let (function, data_type) = match name {
@@ -203,13 +200,13 @@ fn positional(
         "DENSE_RANK" => (OverFunction::DenseRank, DataType::Int64),
         "PERCENT_RANK" => (OverFunction::PercentRank, DataType::Float64),
         "CUME_DIST" => (OverFunction::CumulativeShare, DataType::Float64),
-        "NTILE" => match given.values.iter().map(Expr::as_literal).collect::<Vec<_>>()[..] {
+        "NTILE" => match args.values.iter().map(Expr::as_literal).collect::<Vec<_>>()[..] {
             [Some(Value::Int(tiles @ 1..))] => (OverFunction::Tile(tiles.unsigned_abs()), DataType::Int64),
             _ => return Err("NTILE expects a positive constant number of buckets".to_owned()),
         },
         _ => {
-            let (rows, arguments, data_type) = shift(name, given.values)?;
-            if given.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || compat::is_version_1() {
+            let (rows, arguments, data_type) = bind_lag_lead(name, args.values)?;
+            if args.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || compat::is_version_1() {
                 return Ok(column((OverFunction::Shift(rows), arguments, data_type)));
             }
             let (function, start, end) = match rows {
@@ -236,7 +233,7 @@ fn positional(
 
 /// Binds `LAG(value [, rows [, default]])` or LEAD. Returns the offset backwards, the value and default, and their
 /// type.
-fn shift(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), String> {
+fn bind_lag_lead(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), String> {
     let usage =
         || format!("expected {name}(value [, offset [, default]]), with a default of the same type as the value");
     let mut values = values.into_iter();
@@ -269,16 +266,16 @@ fn filtered(argument: Option<Expr>, filter: Option<Expr>) -> Option<Expr> {
 
 /// Returns how far a function reads past the current row. Planner version 1 computes whole-partition frames in nodes
 /// without lookahead.
-fn lookahead(wanted: &BoundOver) -> Option<Bound> {
-    let is_whole = matches!(wanted.function.aggregate(), Some((_, Frame::All)));
-    wanted
+fn lookahead(call: &BoundOver) -> Option<Bound> {
+    let is_whole_partition = matches!(call.function.aggregate(), Some((_, Frame::All)));
+    bound
         .function
         .lookahead()
-        .filter(|_| !(is_whole && compat::is_version_1()))
+        .filter(|_| !(is_whole_partition && compat::is_version_1()))
 }
 
 /// Decides when a node sorts and emits its rows, from its order and its window end column.
-fn due(
+fn emit_timing(
     calls: &[&BoundOver],
     order: &[(usize, Descending)],
     window: Option<usize>,
@@ -286,7 +283,7 @@ fn due(
 ) -> Result<Due, PlanError> {
     let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
     let by = &calls[0].order;
-    if by.iter().any(|(by, _)| is_clock(by)) {
+    if by.iter().any(|(by, _)| is_processing_time(by)) {
         let (call, message) = match (reads_to_end, &by[..]) {
             (Some(call), _) => (
                 call,
@@ -312,25 +309,25 @@ fn due(
 }
 
 impl Planner {
-    pub(super) fn overs_of(
+    pub(super) fn plan_over_calls(
         &mut self,
         relation: &mut Relation,
-        mut wanted: Vec<BoundOver>,
+        mut bound: Vec<BoundOver>,
         scope: &str,
     ) -> Result<(), PlanError> {
         if let Windows::Pending(_) = relation.windows {
-            let exprs = wanted.iter_mut().flat_map(BoundOver::exprs);
+            let exprs = bound.iter_mut().flat_map(BoundOver::exprs);
             let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
             super::from::rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            let exprs = wanted.iter_mut().flat_map(BoundOver::exprs);
+            let exprs = bound.iter_mut().flat_map(BoundOver::exprs);
             exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
         }
-        let made = self.overs(relation, &wanted, scope)?;
-        relation.replace(|expr| made.get(expr.as_column()?.checked_sub(OVERS)?).cloned());
+        let result = self.overs(relation, &bound, scope)?;
+        relation.replace(|expr| result.get(expr.as_column()?.checked_sub(OVERS)?).cloned());
         Ok(())
     }
 
-    pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
+    pub(super) fn materialize_row_number(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let Some(ranking) = relation.ranking.take() else {
             return Ok(());
         };
@@ -339,9 +336,9 @@ impl Planner {
             let is_number = expr.as_column() == Some(NUMBER);
             is_number.then(|| Expr::column_of(OVERS, "row_number", DataType::Int64, false))
         });
-        self.overs_of(relation, vec![BoundOver::number(ranking)], scope)?;
-        let waits = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
-        if waits && !self.is_bounded(relation.node) {
+        self.plan_over_calls(relation, vec![BoundOver::number(ranking)], scope)?;
+        let has_lookahead = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
+        if has_lookahead && !self.is_bounded(relation.node) {
             let message =
                 "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10";
             return Err(PlanError::new(span, message));
@@ -353,29 +350,33 @@ impl Planner {
     pub(super) fn overs(
         &mut self,
         relation: &mut Relation,
-        wanted: &[BoundOver],
+        bound: &[BoundOver],
         scope: &str,
     ) -> Result<Vec<Expr>, PlanError> {
-        let mut found: Vec<Option<usize>> = vec![None; wanted.len()];
+        let mut results: Vec<Option<usize>> = vec![None; bound.len()];
         // Calls with lookahead get their own nodes, after the others, because their output has no event time.
-        let waits = |place: &usize| lookahead(&wanted[*place]).is_some();
-        let open = |found: &[Option<usize>]| {
-            let open = || (0..wanted.len()).filter(|place| found[*place].is_none());
-            open().find(|place| !waits(place)).or_else(|| open().next())
+        let has_lookahead = |index: &usize| lookahead(&bound[*index]).is_some();
+        let next_unplanned = |results: &[Option<usize>]| {
+            let next_unplanned = || (0..bound.len()).filter(|index| results[*index].is_none());
+            next_unplanned()
+                .find(|index| !has_lookahead(index))
+                .or_else(|| next_unplanned().next())
         };
-        while let Some(first) = open(&found) {
-            let alike = |place: &usize| {
-                let (one, other) = (&wanted[first], &wanted[*place]);
-                other.partition == one.partition && other.order == one.order && waits(place) == waits(&first)
+        while let Some(first) = next_unplanned(&results) {
+            let shares_node = |index: &usize| {
+                let (leader, other) = (&bound[first], &bound[*index]);
+                other.partition == leader.partition
+                    && other.order == leader.order
+                    && has_lookahead(index) == has_lookahead(&first)
             };
-            let together: Vec<usize> = (0..wanted.len()).filter(alike).collect();
-            let columns = self.over_step(relation, wanted, &together, scope)?;
-            for (place, column) in together.into_iter().zip(columns) {
-                found[place] = Some(column);
+            let group: Vec<usize> = (0..bound.len()).filter(shares_node).collect();
+            let columns = self.add_over_node(relation, bound, &group, scope)?;
+            for (index, column) in group.into_iter().zip(columns) {
+                results[index] = Some(column);
             }
         }
         let schema = self.schema(relation.node);
-        Ok(found
+        Ok(results
             .into_iter()
             .flatten()
             .map(|column| Expr::column(&schema, column))
@@ -383,27 +384,29 @@ impl Planner {
     }
 
     /// Adds one node for calls with the same partition and order. Returns their columns.
-    fn over_step(
+    fn add_over_node(
         &mut self,
         relation: &mut Relation,
-        wanted: &[BoundOver],
-        together: &[usize],
+        bound: &[BoundOver],
+        group: &[usize],
         scope: &str,
     ) -> Result<Vec<usize>, PlanError> {
-        let first = &wanted[together[0]];
+        let first = &bound[group[0]];
         let mut exprs = first.partition.clone();
-        exprs.extend(first.order.iter().map(|(by, _)| by.clone()).filter(|by| !is_clock(by)));
         exprs.extend(
-            together
+            first
+                .order
                 .iter()
-                .flat_map(|place| wanted[*place].arguments.iter().cloned()),
+                .map(|(by, _)| by.clone())
+                .filter(|by| !is_processing_time(by)),
         );
-        let (node, places) = self
-            .as_columns(relation.node, &exprs, scope)
+        exprs.extend(group.iter().flat_map(|index| bound[*index].arguments.iter().cloned()));
+        let (node, indices) = self
+            .materialize_columns(relation.node, &exprs, scope)
             .map_err(|error| error.or_at(first.span))?;
-        let (partition, rest) = places.split_at(first.partition.len());
-        let by_clock = first.order.iter().any(|(by, _)| is_clock(by));
-        let (order, rest) = rest.split_at(if by_clock { 0 } else { first.order.len() });
+        let (partition, rest) = indices.split_at(first.partition.len());
+        let by_processing_time = first.order.iter().any(|(by, _)| is_processing_time(by));
+        let (order, rest) = rest.split_at(if by_processing_time { 0 } else { first.order.len() });
         let order: Vec<_> = order
             .iter()
             .copied()
@@ -414,43 +417,43 @@ impl Planner {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let together: Vec<&BoundOver> = together.iter().map(|place| &wanted[*place]).collect();
-        let due = due(&together, &order, window, event_time)?;
+        let group: Vec<&BoundOver> = group.iter().map(|index| &bound[*index]).collect();
+        let emit_timing = emit_timing(&group, &order, window, event_time)?;
         let schema = self.schema(node);
         let mut fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
         let (mut calls, mut rest) = (Vec::new(), rest.iter().copied());
-        for wanted in &together {
-            let mut function = wanted.function;
+        for bound in &group {
+            let mut function = bound.function;
             if let OverFunction::Aggregate(_, Frame::Span { time, .. })
             | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut function
             {
                 *time = order[0].0;
             }
-            let mut arguments = (0..wanted.arguments.len()).filter_map(|_| rest.next());
+            let mut arguments = (0..bound.arguments.len()).filter_map(|_| rest.next());
             calls.push(OverCall {
                 function,
                 argument: arguments.next(),
                 default: arguments.next(),
-                data_type: wanted.data_type.clone(),
+                data_type: bound.data_type.clone(),
             });
             let name = function.name().to_lowercase();
             let is_count = matches!(function.aggregate(), Some((Function::Count, _)));
-            let never_null = is_count || wanted.arguments.is_empty();
-            fields.push(Arc::new(Field::new(name, wanted.data_type.clone(), !never_null)));
+            let never_null = is_count || bound.arguments.is_empty();
+            fields.push(Arc::new(Field::new(name, bound.data_type.clone(), !never_null)));
         }
-        let waits = together.iter().any(|call| lookahead(call).is_some());
-        let event_time = match due {
-            Due::Time(_) if !waits => event_time,
+        let has_lookahead = group.iter().any(|call| lookahead(call).is_some());
+        let event_time = match emit_timing {
+            Due::Time(_) if !has_lookahead => event_time,
             Due::Window(end) => Some(end),
             _ => None,
         };
         let kind = Kind::Over {
             partition: partition.to_vec(),
             order,
-            due,
+            due: emit_timing,
             calls,
         };
-        let begin = schema.fields().len();
+        let first_column = schema.fields().len();
         relation.node = self.push(
             &format!("{scope}.over"),
             vec![node],
@@ -459,9 +462,9 @@ impl Planner {
             kind,
         )?;
         relation.table.clear();
-        if !matches!(due, Due::Window(_)) {
+        if !matches!(emit_timing, Due::Window(_)) {
             relation.windows = Windows::None;
         }
-        Ok((begin..begin + together.len()).collect())
+        Ok((first_column..first_column + group.len()).collect())
     }
 }

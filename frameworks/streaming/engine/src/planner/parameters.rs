@@ -15,9 +15,9 @@ enum LexicalContext {
     /// A string or identifier in these quotes.
     Quotes(char),
     /// `-- ...`
-    Line,
+    LineComment,
     /// `/* ... */`
-    Block,
+    BlockComment,
 }
 
 /// Replaces the `${name}` parameters of a script by their values. Inside quotes a value is escaped; elsewhere it is
@@ -36,47 +36,47 @@ enum LexicalContext {
 /// A parameter has no value, or a value is unused.
 pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<String, SqlError> {
     let (mut text, mut used) = (String::with_capacity(script.len()), BTreeSet::new());
-    let (mut within, mut at, mut rest) = (LexicalContext::Statement, Location::new(1, 1), script);
+    let (mut context, mut at, mut rest) = (LexicalContext::Statement, Location::new(1, 1), script);
     while let Some(character) = rest.chars().next() {
-        let refuse = |message: String| Err(PlanError::new(at, message).shown(script));
-        let mut taken = character.len_utf8();
-        match parameter(rest).filter(|_| matches!(within, LexicalContext::Statement | LexicalContext::Quotes(_))) {
+        let fail = |message: String| Err(PlanError::new(at, message).with_script(script));
+        let mut consumed = character.len_utf8();
+        match parameter(rest).filter(|_| matches!(context, LexicalContext::Statement | LexicalContext::Quotes(_))) {
             Some(name) => {
                 let Some(value) = values.get(name) else {
-                    let known = match values.is_empty() {
+                    let hint = match values.is_empty() {
                         true => "no values were given".to_owned(),
                         false => format!("values were given for: {}", listed(values.keys())),
                     };
-                    return refuse(format!("parameter `{name}` has no value; {known}"));
+                    return fail(format!("parameter `{name}` has no value; {hint}"));
                 };
-                match within {
+                match context {
                     LexicalContext::Quotes(quote) => text.push_str(&value.replace(quote, &format!("{quote}{quote}"))),
                     _ => text.push_str(value),
                 }
                 if text.len() > BYTES_MAX {
-                    return refuse(format!(
+                    return fail(format!(
                         "script has more than {BYTES_MAX} bytes after substituting its parameters"
                     ));
                 }
                 used.insert(name);
-                taken = name.len() + "${}".len();
+                consumed = name.len() + "${}".len();
             }
             None => {
-                let next = follow(within, rest);
-                (within, taken) = (next.0, taken.max(next.1));
-                text.push_str(&rest[..taken]);
+                let next = next_context(context, rest);
+                (context, consumed) = (next.0, consumed.max(next.1));
+                text.push_str(&rest[..consumed]);
             }
         }
         at = match character {
             '\n' => Location::new(at.line + 1, 1),
-            _ => Location::new(at.line, at.column + rest[..taken].chars().count() as u64),
+            _ => Location::new(at.line, at.column + rest[..consumed].chars().count() as u64),
         };
-        rest = &rest[taken..];
+        rest = &rest[consumed..];
     }
     match values.keys().find(|name| !used.contains(name.as_str())) {
         Some(name) => {
             let message = format!("a value is given for `{name}`, but the script has no parameter ${{{name}}}");
-            Err(PlanError::new(Location::new(1, 1), message).shown(script))
+            Err(PlanError::new(Location::new(1, 1), message).with_script(script))
         }
         None => Ok(text),
     }
@@ -86,24 +86,24 @@ fn parameter(text: &str) -> Option<&str> {
     let text = text.strip_prefix("${")?;
     let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_')?;
     let name = text[end..].starts_with('}').then_some(&text[..end])?;
-    let digits = name.starts_with(|first: char| first.is_ascii_digit());
-    (!digits && !name.is_empty()).then_some(name)
+    let starts_with_digit = name.starts_with(|first: char| first.is_ascii_digit());
+    (!starts_with_digit && !name.is_empty()).then_some(name)
 }
 
 /// Returns the next context, and the length in bytes of the delimiter that switches to it.
-fn follow(within: LexicalContext, rest: &str) -> (LexicalContext, usize) {
-    match within {
-        LexicalContext::Statement if rest.starts_with("--") => (LexicalContext::Line, 2),
-        LexicalContext::Statement if rest.starts_with("/*") => (LexicalContext::Block, 2),
+fn next_context(context: LexicalContext, rest: &str) -> (LexicalContext, usize) {
+    match context {
+        LexicalContext::Statement if rest.starts_with("--") => (LexicalContext::LineComment, 2),
+        LexicalContext::Statement if rest.starts_with("/*") => (LexicalContext::BlockComment, 2),
         LexicalContext::Statement => match rest.chars().next() {
             Some(quote @ ('\'' | '"')) => (LexicalContext::Quotes(quote), 1),
-            _ => (within, 0),
+            _ => (context, 0),
         },
         // A doubled quote ends the string and starts it again.
         LexicalContext::Quotes(quote) if rest.starts_with(quote) => (LexicalContext::Statement, 1),
-        LexicalContext::Line if rest.starts_with('\n') => (LexicalContext::Statement, 1),
-        LexicalContext::Block if rest.starts_with("*/") => (LexicalContext::Statement, 2),
-        _ => (within, 0),
+        LexicalContext::LineComment if rest.starts_with('\n') => (LexicalContext::Statement, 1),
+        LexicalContext::BlockComment if rest.starts_with("*/") => (LexicalContext::Statement, 2),
+        _ => (context, 0),
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_where_parameters_are_and_never_out_of_their_quotes() {
+    fn values_are_substituted_and_escaped() {
         let script = "-- ${a}, it's\n/* '${a} /* */ SELECT ${a}, 'x''${b}', \"${b}\", '^x${2}$' FROM ${a}";
         let found = with(script, &[("a", "n"), ("b", "'; \"")]).unwrap();
         let expected = "-- ${a}, it's\n/* '${a} /* */ SELECT n, 'x''''; \"', \"'; \"\"\", '^x${2}$' FROM n";
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_value_is_shown_at_its_place() {
+    fn missing_value_is_reported_at_its_position() {
         assert_eq!(
             with("SELECT n\nFROM ü${a}${in}", &[("a", "x"), ("out", "/x")]).unwrap_err(),
             "line 2, column 11: parameter `in` has no value; values were given for: a, out\n  FROM ü${a}${in}\n            ^"

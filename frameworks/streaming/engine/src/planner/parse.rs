@@ -172,24 +172,24 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
     // Every space is a token, so indentation would take more memory than the statements.
     let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
-    tokens.dedup_by(|next, before| is_blank(next) && is_blank(before));
+    tokens.dedup_by(|next, previous| is_blank(next) && is_blank(previous));
     tokens.shrink_to_fit();
     check_nesting_depth(&tokens)?;
     if !compat::is_stored_v1_job() {
         check_list_lengths(&tokens)?;
     }
     let parser = Parser::new(&StreamingDialect).with_recursion_limit(RECURSION_MAX);
-    let mut reading = ScriptParser {
+    let mut script_parser = ScriptParser {
         parser: parser.with_tokens_with_locations(drop_emit_changes(drop_table_keyword(tokens.clone()))),
         end,
         explain: None,
     };
-    let statements = reading
+    let statements = script_parser
         .statements()
         .map_err(|error| with_dialect_hint(error, &tokens))?;
     Ok(Script {
         statements,
-        explain: reading.explain,
+        explain: script_parser.explain,
     })
 }
 
@@ -220,7 +220,7 @@ impl ScriptParser<'_> {
     /// - DROP ... IF EXISTS, because a script starts with an empty catalog
     /// - DROP VIEW, because views do not outlive the script
     fn skip_ignored_statement(&mut self) -> Result<bool, PlanError> {
-        const BOUNDS: [&[&str]; 7] = [
+        const IGNORED_PREFIXES: [&[&str]; 7] = [
             &["EXECUTE", "STATEMENT", "SET", "BEGIN"],
             &["EXECUTE", "STATEMENT", "SET"],
             &["BEGIN", "STATEMENT", "SET"],
@@ -229,8 +229,8 @@ impl ScriptParser<'_> {
             &["COMMIT"],
             &["SET"],
         ];
-        let words: Vec<String> = (0..7).map(|place| self.word(place)).collect();
-        let is = |known: &[&str]| known.iter().zip(&words).all(|(known, word)| known == word);
+        let words: Vec<String> = (0..7).map(|index| self.word(index)).collect();
+        let starts_with = |expected: &[&str]| expected.iter().zip(&words).all(|(expected, word)| expected == word);
         if words[0] == "DROP" {
             let exists = words.iter().position(|word| word == "EXISTS");
             let Some(last) = (words[1] == "VIEW" && words[2] != "IF").then_some(1).or(exists) else {
@@ -238,45 +238,45 @@ impl ScriptParser<'_> {
             };
             (0..=last).for_each(|_| drop(self.parser.next_token()));
             self.ident("a name")?;
-            return self.ended().map(|()| true);
+            return self.expect_statement_end().map(|()| true);
         }
-        let Some(bound) = BOUNDS.iter().find(|bound| is(bound)) else {
+        let Some(prefix) = IGNORED_PREFIXES.iter().find(|prefix| starts_with(prefix)) else {
             return Ok(false);
         };
-        if bound[0] == "SET" {
-            let own = match &self.parser.peek_nth_token_ref(1).token {
+        if prefix[0] == "SET" {
+            let is_native = match &self.parser.peek_nth_token_ref(1).token {
                 Token::Word(_) => self.parser.peek_nth_token_ref(2).token == Token::Eq,
                 Token::SingleQuotedString(key) => !key.contains('.') || key == super::flink_options::STATE_TTL,
                 _ => false,
             };
-            if own {
+            if is_native {
                 return Ok(false);
             }
             return self.session_setting().map(|()| true);
         }
-        bound.iter().for_each(|_| drop(self.parser.next_token()));
+        prefix.iter().for_each(|_| drop(self.parser.next_token()));
         // No semicolon is needed after the start of a statement set.
-        match bound[0] {
-            "END" | "COMMIT" => self.ended().map(|()| true),
+        match prefix[0] {
+            "END" | "COMMIT" => self.expect_statement_end().map(|()| true),
             _ => Ok(true),
         }
     }
 
     /// Parses `SET 'key' = 'value'` of the Flink and ksqlDB clients.
     fn session_setting(&mut self) -> Result<(), PlanError> {
-        let at = self.here();
+        let at = self.position();
         self.parser.next_token();
         let (key, value) = self.setting()?;
         super::flink_options::session(&key, &value).map_err(|message| PlanError::new(at, message))?;
-        self.ended()
+        self.expect_statement_end()
     }
 
     /// Peeks at an unquoted word, in upper case. Returns an empty string for any other token.
-    fn word(&self, place: usize) -> String {
-        type_parser::word(&self.parser, place)
+    fn word(&self, index: usize) -> String {
+        type_parser::word(&self.parser, index)
     }
 
-    fn ended(&self) -> Result<(), PlanError> {
+    fn expect_statement_end(&self) -> Result<(), PlanError> {
         match self.parser.peek_token_ref().token {
             Token::SemiColon | Token::EOF => Ok(()),
             _ => Err(self.unexpected("`;` or the end of the script")),
@@ -289,12 +289,12 @@ impl ScriptParser<'_> {
     }
 
     fn statement(&mut self) -> Result<Statement, PlanError> {
-        let at = self.here();
+        let at = self.position();
         if self.parser.parse_keyword(Keyword::EXPLAIN) {
             self.skip(&["PLAN", "FOR"]);
             self.explain.get_or_insert(at);
         }
-        let at = self.here();
+        let at = self.position();
         let first = self.parser.peek_token_ref().clone();
         let Token::Word(word) = &first.token else {
             return Err(self.unexpected(STATEMENTS));
@@ -310,7 +310,7 @@ impl ScriptParser<'_> {
             }
             Keyword::SET => {
                 self.parser.next_token();
-                let at = self.here();
+                let at = self.position();
                 let (key, value) = self.setting()?;
                 Ok(Statement::Set(Setting { key, value, at }))
             }
@@ -398,7 +398,7 @@ impl ScriptParser<'_> {
             }
         }
         self.comment()?;
-        let at = self.here();
+        let at = self.position();
         if self.skip(&["PARTITIONED", "BY"]) {
             let columns = self.names()?;
             let value = columns.iter().map(|column| column.value.as_str()).collect::<Vec<_>>();
@@ -419,7 +419,7 @@ impl ScriptParser<'_> {
         let mut settings = Vec::new();
         self.token(&Token::LParen, "(")?;
         loop {
-            let at = self.here();
+            let at = self.position();
             let (key, value) = self.setting()?;
             settings.push(Setting { key, value, at });
             if self.parser.consume_token(&Token::Comma) {
@@ -431,11 +431,11 @@ impl ScriptParser<'_> {
     }
 
     fn element(&mut self, declaration: &mut Declaration) -> Result<(), PlanError> {
-        let at = self.here();
+        let at = self.position();
         if self.skip(&["CONSTRAINT"]) {
             self.ident("the name of a constraint")?;
         }
-        let words = [0, 1].map(|place| self.word(place));
+        let words = [0, 1].map(|index| self.word(index));
         match (words[0].as_str(), words[1].as_str()) {
             ("WATERMARK", "FOR") => {
                 self.parser.next_token();
@@ -473,7 +473,7 @@ impl ScriptParser<'_> {
                 hidden: false,
             });
         }
-        let at = self.here();
+        let at = self.position();
         let data_type = self.data_type()?;
         if self.skip(&["METADATA"]) {
             return self.metadata(name, data_type, declaration);
@@ -514,7 +514,7 @@ impl ScriptParser<'_> {
         data_type: DataType,
         declaration: &mut Declaration,
     ) -> Result<Column, PlanError> {
-        let at = self.here();
+        let at = self.position();
         let key = match self.parser.parse_keyword(Keyword::FROM) {
             false => name.value.clone(),
             true => match self.parser.next_token().token {
@@ -526,11 +526,16 @@ impl ScriptParser<'_> {
             },
         };
         self.skip(&["VIRTUAL"]);
-        let (column, of) = super::flink_options::metadata(&key).map_err(|message| PlanError::new(at, message))?;
+        let (column, column_type) =
+            super::flink_options::metadata(&key).map_err(|message| PlanError::new(at, message))?;
         let column = Ident::with_span(name.span, column.to_owned());
-        if declaration.columns.iter().all(|known| known.name.value != column.value) {
+        if declaration
+            .columns
+            .iter()
+            .all(|expected| expected.name.value != column.value)
+        {
             let kind = ColumnKind::Plain {
-                data_type: of,
+                data_type: column_type,
                 not_null: false,
                 at,
             };
@@ -654,7 +659,7 @@ impl ScriptParser<'_> {
         query.map_err(|error| self.parse_error(error))
     }
 
-    fn here(&self) -> Location {
+    fn position(&self) -> Location {
         let token = self.parser.peek_token_ref();
         match token.token {
             Token::EOF => self.end,
@@ -667,7 +672,7 @@ impl ScriptParser<'_> {
             Token::EOF => "the end of the script".to_owned(),
             token => format!("`{token}`"),
         };
-        PlanError::new(self.here(), format!("expected {expected}, found {found}"))
+        PlanError::new(self.position(), format!("expected {expected}, found {found}"))
     }
 
     /// Converts a `sqlparser` error, which has its position at the end of the message.
@@ -676,12 +681,12 @@ impl ScriptParser<'_> {
             ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
             ParserError::RecursionLimitExceeded => {
                 let message = format!("query is nested too deeply; the maximum is {RECURSION_MAX} levels");
-                return PlanError::new(self.here(), message);
+                return PlanError::new(self.position(), message);
             }
         };
         let (message, at) = match text.rsplit_once(" at Line: ") {
-            Some((message, place)) => {
-                let mut numbers = place.split(", Column: ").map(|number| number.trim().parse().ok());
+            Some((message, position)) => {
+                let mut numbers = position.split(", Column: ").map(|number| number.trim().parse().ok());
                 match (numbers.next().flatten(), numbers.next().flatten()) {
                     (Some(line), Some(column)) => (message.to_owned(), Location::new(line, column)),
                     _ => (message.to_owned(), self.end),
@@ -704,9 +709,9 @@ impl ScriptParser<'_> {
 const STATEMENTS: &str = "CREATE SOURCE, CREATE TABLE, CREATE SINK, CREATE VIEW, INSERT INTO ... SELECT, or EXPLAIN";
 
 /// Validates a declared name, which is used in the names of files, metrics and state.
-pub(super) fn plain_name(ident: &Ident) -> Result<String, PlanError> {
-    let plain = |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
-    if ident.value.len() <= 100 && !ident.value.is_empty() && ident.value.chars().all(plain) {
+pub(super) fn validated_name(ident: &Ident) -> Result<String, PlanError> {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
+    if ident.value.len() <= 100 && !ident.value.is_empty() && ident.value.chars().all(is_allowed) {
         return Ok(ident.value.clone());
     }
     let message = format!("invalid name {ident}: use at most 100 characters from a-z, A-Z, 0-9, _ and -");
@@ -716,28 +721,31 @@ pub(super) fn plain_name(ident: &Ident) -> Result<String, PlanError> {
 /// Resolves an identifier: by an exact match or, unless it is quoted, case-insensitively.
 pub(super) fn find<'a, T>(
     ident: &Ident,
-    what: &str,
-    among: impl IntoIterator<Item = (&'a str, T)> + Clone,
+    kind: &str,
+    candidates: impl IntoIterator<Item = (&'a str, T)> + Clone,
 ) -> Result<T, PlanError> {
-    let exact = among.clone().into_iter().find(|(name, _)| *name == ident.value);
+    let exact = candidates.clone().into_iter().find(|(name, _)| *name == ident.value);
     if let Some((_, found)) = exact {
         return Ok(found);
     }
     let lower = ident.value.to_lowercase();
-    let like = among.clone().into_iter().find(|(name, _)| name.to_lowercase() == lower);
-    match like {
+    let case_insensitive = candidates
+        .clone()
+        .into_iter()
+        .find(|(name, _)| name.to_lowercase() == lower);
+    match case_insensitive {
         Some((_, found)) if ident.quote_style.is_none() => Ok(found),
         _ => {
-            let names = listed(among.into_iter().map(|(name, _)| name));
-            let message = match (names.is_empty(), what) {
+            let names = listed(candidates.into_iter().map(|(name, _)| name));
+            let message = match (names.is_empty(), kind) {
                 (true, "sink") => {
                     format!(
                         "unknown sink `{ident}`; declare it first, as in CREATE SINK {ident} WITH (connector = \
                      'print')"
                     )
                 }
-                (true, _) => format!("unknown {what} `{ident}`; none is declared"),
-                (false, _) => format!("unknown {what} `{ident}`; available: {names}"),
+                (true, _) => format!("unknown {kind} `{ident}`; none is declared"),
+                (false, _) => format!("unknown {kind} `{ident}`; available: {names}"),
             };
             Err(PlanError::new(ident.span, message))
         }

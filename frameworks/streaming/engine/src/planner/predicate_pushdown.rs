@@ -15,14 +15,14 @@ const INLINED_NODES_MAX: usize = 1_000;
 
 /// Pushes the filters of a plan down. Node indexes may change; `roots` are updated.
 pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
-    let mut pushing = Pushdown { nodes: plan.nodes };
-    let mut place = 0;
+    let mut pushdown = Pushdown { nodes: plan.nodes };
+    let mut index = 0;
     // A pushed filter is appended as a new node, so the loop visits it again.
-    while place < pushing.nodes.len() {
-        pushing.filter(place);
-        place += 1;
+    while index < pushdown.nodes.len() {
+        pushdown.filter(index);
+        index += 1;
     }
-    pushing.ordered(roots)
+    pushdown.into_sorted_plan(roots)
 }
 
 struct Pushdown {
@@ -36,51 +36,53 @@ struct PushedConditions {
 }
 
 impl Pushdown {
-    fn filter(&mut self, place: usize) {
-        let Kind::Filter(condition) = &self.nodes[place].kind else {
+    fn filter(&mut self, index: usize) {
+        let Kind::Filter(condition) = &self.nodes[index].kind else {
             return;
         };
-        let input = self.nodes[place].inputs[0];
-        let users = self
+        let input = self.nodes[index].inputs[0];
+        let consumers = self
             .nodes
             .iter()
             .flat_map(|node| &node.inputs)
-            .filter(|user| **user == input);
-        if users.count() > 1 {
+            .filter(|consumer| **consumer == input);
+        if consumers.count() > 1 {
             return;
         }
         let mut conditions = Vec::new();
         conjuncts(condition.clone(), &mut conditions);
-        let mut below: Vec<PushedConditions> = (0..self.nodes[input].inputs.len())
+        let mut per_input: Vec<PushedConditions> = (0..self.nodes[input].inputs.len())
             .map(|port| PushedConditions {
                 port,
                 conditions: Vec::new(),
             })
             .collect();
-        let mut left = Vec::new();
+        let mut remaining = Vec::new();
         for condition in conditions {
-            let pushed = self.below(input, &condition);
+            let pushed = self.rewrite_for_inputs(input, &condition);
             if pushed.is_empty() {
-                left.push(condition);
+                remaining.push(condition);
             }
             for (port, condition) in pushed {
-                below[port].conditions.push(condition);
+                per_input[port].conditions.push(condition);
             }
         }
-        for PushedConditions { port, conditions } in below {
-            self.add(place, input, port, conditions);
+        for PushedConditions { port, conditions } in per_input {
+            self.add_filter(index, input, port, conditions);
         }
-        match all(left) {
-            Some(condition) => self.nodes[place].kind = Kind::Filter(condition),
+        match all(remaining) {
+            Some(condition) => self.nodes[index].kind = Kind::Filter(condition),
             None => {
-                let users = self.nodes.iter_mut().flat_map(|node| &mut node.inputs);
-                users.filter(|user| **user == place).for_each(|user| *user = input);
+                let consumers = self.nodes.iter_mut().flat_map(|node| &mut node.inputs);
+                consumers
+                    .filter(|consumer| **consumer == index)
+                    .for_each(|consumer| *consumer = input);
             }
         }
     }
 
     /// Adds a filter on an input of a node.
-    fn add(&mut self, filter: usize, node: usize, port: usize, conditions: Vec<Expr>) {
+    fn add_filter(&mut self, filter: usize, node: usize, port: usize, conditions: Vec<Expr>) {
         let mut parts = Vec::new();
         conditions
             .into_iter()
@@ -102,9 +104,9 @@ impl Pushdown {
     }
 
     /// Rewrites a condition on a node's output to equivalent conditions on its inputs. Empty if that is not possible.
-    fn below(&self, place: usize, condition: &Expr) -> Vec<(usize, Expr)> {
-        let node = &self.nodes[place];
-        let only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
+    fn rewrite_for_inputs(&self, index: usize, condition: &Expr) -> Vec<(usize, Expr)> {
+        let node = &self.nodes[index];
+        let uses_only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
         let width = |port: usize| self.nodes[node.inputs[port]].schema.fields().len();
         // A random condition stays with the rows that it samples, and a volatile column is computed once.
         let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
@@ -113,24 +115,26 @@ impl Pushdown {
         }
         let outer = match &node.kind {
             Kind::Project(exprs) => {
-                let over = condition.replaced(&mut |expr| exprs.get(expr.as_column()?).cloned());
-                let fits = over.size() <= condition.size().max(INLINED_NODES_MAX);
-                return if fits { vec![(0, over)] } else { Vec::new() };
+                let inlined = condition.replaced(&mut |expr| exprs.get(expr.as_column()?).cloned());
+                let fits = inlined.size() <= condition.size().max(INLINED_NODES_MAX);
+                return if fits { vec![(0, inlined)] } else { Vec::new() };
             }
             Kind::Union => return (0..node.inputs.len()).map(|port| (port, condition.clone())).collect(),
-            Kind::Assign(_) | Kind::Unnest { .. } if only(&|column| column < width(0)) => {
+            Kind::Assign(_) | Kind::Unnest { .. } if uses_only(&|column| column < width(0)) => {
                 return vec![(0, condition.clone())];
             }
-            Kind::TopN { partition, .. } if only(&|column| partition.contains(&column)) => {
+            Kind::TopN { partition, .. } if uses_only(&|column| partition.contains(&column)) => {
                 return vec![(0, condition.clone())];
             }
-            Kind::Over { partition, .. } if only(&|column| partition.contains(&column)) => {
+            Kind::Over { partition, .. } if uses_only(&|column| partition.contains(&column)) => {
                 return vec![(0, condition.clone())];
             }
-            Kind::Latest { keys } if only(&|column| keys.contains(&column)) => return vec![(0, condition.clone())],
+            Kind::Latest { keys } if uses_only(&|column| keys.contains(&column)) => {
+                return vec![(0, condition.clone())];
+            }
             // A constant condition must stay above the aggregate, which may emit a row for empty input.
             Kind::Aggregate { keys, late: false, .. }
-                if only(&|column| column < keys.len()) && uses(condition, |_| true) =>
+                if uses_only(&|column| column < keys.len()) && uses(condition, |_| true) =>
             {
                 return vec![(0, condition.moved(&|column| keys[column]))];
             }
@@ -141,37 +145,40 @@ impl Pushdown {
             | Kind::Join { outer, .. } => *outer,
             _ => return Vec::new(),
         };
-        let first = width(0);
-        let table = matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. });
-        if only(&|column| column < first) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
+        let left_width = width(0);
+        let is_lookup = matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. });
+        if uses_only(&|column| column < left_width) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
             vec![(0, condition.clone())]
-        } else if only(&|column| column >= first) && matches!(outer, JoinKind::Inner | JoinKind::Right) && !table {
-            vec![(1, condition.moved(&|column| column - first))]
+        } else if uses_only(&|column| column >= left_width)
+            && matches!(outer, JoinKind::Inner | JoinKind::Right)
+            && !is_lookup
+        {
+            vec![(1, condition.moved(&|column| column - left_width))]
         } else {
             Vec::new()
         }
     }
 
-    fn ordered(self, roots: &mut BTreeSet<usize>) -> Plan {
-        let mut places = vec![None; self.nodes.len()];
+    fn into_sorted_plan(self, roots: &mut BTreeSet<usize>) -> Plan {
+        let mut indices = vec![None; self.nodes.len()];
         let mut nodes = Vec::with_capacity(self.nodes.len());
-        for place in 0..self.nodes.len() {
-            self.visit(place, &mut places, &mut nodes);
+        for index in 0..self.nodes.len() {
+            self.visit(index, &mut indices, &mut nodes);
         }
-        *roots = roots.iter().filter_map(|root| places[*root]).collect();
+        *roots = roots.iter().filter_map(|root| indices[*root]).collect();
         Plan { nodes }
     }
 
-    fn visit(&self, place: usize, places: &mut [Option<usize>], nodes: &mut Vec<Node>) -> usize {
-        if let Some(known) = places[place] {
-            return known;
+    fn visit(&self, index: usize, indices: &mut [Option<usize>], nodes: &mut Vec<Node>) -> usize {
+        if let Some(new_index) = indices[index] {
+            return new_index;
         }
-        let mut node = self.nodes[place].clone();
+        let mut node = self.nodes[index].clone();
         for input in &mut node.inputs {
-            *input = self.visit(*input, places, nodes);
+            *input = self.visit(*input, indices, nodes);
         }
         nodes.push(node);
-        places[place] = Some(nodes.len() - 1);
+        indices[index] = Some(nodes.len() - 1);
         nodes.len() - 1
     }
 }

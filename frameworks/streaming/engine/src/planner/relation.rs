@@ -144,7 +144,7 @@ impl Relation {
         }
     }
 
-    pub(super) fn shown(&self) -> impl Iterator<Item = &Column> + Clone {
+    pub(super) fn visible_columns(&self) -> impl Iterator<Item = &Column> + Clone {
         self.columns.iter().filter(|column| !column.hidden)
     }
 
@@ -171,7 +171,7 @@ impl Relation {
 
 /// Replaces each column reference by the expression at its index in `columns`.
 pub(super) fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
-    expr.replaced(&mut |part| columns.get(part.as_column()?).cloned())
+    expr.replaced(&mut |subexpr| columns.get(subexpr.as_column()?).cloned())
 }
 
 pub(super) fn window_start() -> Expr {
@@ -190,8 +190,8 @@ pub(super) fn last_millisecond(end: Expr) -> Expr {
 /// Returns true if an expression is the last millisecond of the window whose end is in column `end`.
 pub(super) fn is_last_millisecond(expr: &Expr, end: usize) -> bool {
     match expr.as_call() {
-        Some((Function::Subtract, [of, by])) => {
-            of.as_column() == Some(end) && by.as_literal() == Some(&Value::Interval(1))
+        Some((Function::Subtract, [operand, interval])) => {
+            operand.as_column() == Some(end) && interval.as_literal() == Some(&Value::Interval(1))
         }
         _ => false,
     }
@@ -220,19 +220,19 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
             );
         }
     };
-    let same = |ident: &Ident, name: &str, exact: bool| {
+    let matches_name = |ident: &Ident, name: &str, exact: bool| {
         ident.value == name
             || (!exact && ident.quote_style.is_none() && ident.value.to_lowercase() == name.to_lowercase())
     };
-    let of_table = |column: &&Column, exact: bool| match (table, &column.table) {
+    let is_in_table = |column: &&Column, exact: bool| match (table, &column.table) {
         (None, _) => true,
-        (Some(table), Some(known)) => same(table, known, exact),
+        (Some(table), Some(candidate)) => matches_name(table, candidate, exact),
         (Some(_), None) => false,
     };
     for exact in [true, false] {
         let found = columns
             .iter()
-            .filter(|column| same(name, &column.name, exact) && of_table(column, false));
+            .filter(|column| matches_name(name, &column.name, exact) && is_in_table(column, false));
         let mut found: Vec<&Column> = found.collect();
         // Visible columns take precedence over hidden ones.
         if found.iter().any(|column| !column.hidden) {
@@ -240,8 +240,8 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
         }
         match found[..] {
             [] => {}
-            [one] => return Ok(one),
-            [one, ref others @ ..] if others.iter().all(|other| other.expr == one.expr) => return Ok(one),
+            [first] => return Ok(first),
+            [first, ref others @ ..] if others.iter().all(|other| other.expr == first.expr) => return Ok(first),
             _ => {
                 let tables = found
                     .iter()
@@ -251,10 +251,10 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
             }
         }
     }
-    let known = columns
+    let candidate = columns
         .iter()
-        .filter(|column| !column.hidden && of_table(column, false));
-    let names: Vec<&str> = known.map(|column| column.name.as_str()).collect();
+        .filter(|column| !column.hidden && is_in_table(column, false));
+    let names: Vec<&str> = candidate.map(|column| column.name.as_str()).collect();
     let message = match table {
         Some(table) if names.is_empty() => {
             let mut tables: Vec<&str> = columns.iter().filter_map(|column| column.table.as_deref()).collect();

@@ -16,7 +16,7 @@ use super::from::rewrite_along;
 use super::join::Joined;
 use super::relation::{AGGREGATES, Column, Relation, SUBQUERIES, Windows};
 use super::select::Ctes;
-use super::subquery_domain::{packed, unpacked};
+use super::subquery_domain::{decode_key, encode_key};
 use super::subquery_predicate::{not, numbered, predicate};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Nested, Value};
@@ -77,20 +77,20 @@ fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
 }
 
 /// Collects the placeholders that contain no other placeholder. Returns true if the expression has any.
-fn innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
-    let mut inside = false;
+fn collect_innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
+    let mut nested = false;
     for argument in expr.as_call().into_iter().flat_map(|(_, arguments)| arguments) {
-        inside |= innermost(argument, found);
+        nested |= collect_innermost(argument, found);
     }
-    let is_one = as_placeholder(expr).is_some();
-    if is_one && !inside {
+    let is_placeholder = as_placeholder(expr).is_some();
+    if is_placeholder && !nested {
         found.push(expr.clone());
     }
-    inside || is_one
+    nested || is_placeholder
 }
 
 impl Binder<'_> {
-    pub(super) fn single(&mut self, query: &Query) -> Result<Expr, PlanError> {
+    pub(super) fn scalar_subquery(&mut self, query: &Query) -> Result<Expr, PlanError> {
         self.subquery(Usage::Scalar, query, Vec::new())
     }
 
@@ -109,10 +109,10 @@ impl Binder<'_> {
 
     fn subquery(&mut self, usage: Usage, query: &Query, operands: Vec<Expr>) -> Result<Expr, PlanError> {
         let name = declaration(usage, query);
-        if let Some(known) = self.columns.iter().find(|column| column.hidden && column.name == name) {
-            return Ok(match as_placeholder(&known.expr) {
+        if let Some(resolved) = self.columns.iter().find(|column| column.hidden && column.name == name) {
+            return Ok(match as_placeholder(&resolved.expr) {
                 Some((subquery, outer)) => placeholder(subquery.clone(), outer.iter().cloned().chain(operands)),
-                None => known.expr.clone(),
+                None => resolved.expr.clone(),
             });
         }
         let Some(queries) = &mut self.queries else {
@@ -129,7 +129,7 @@ impl Binder<'_> {
     }
 }
 
-pub(super) fn queries_in<T>(
+pub(super) fn find_subqueries<T>(
     columns: &[Column],
     bind: impl FnOnce(&mut Binder<'_>) -> Result<T, PlanError>,
 ) -> Vec<Subquery> {
@@ -142,7 +142,7 @@ pub(super) fn queries_in<T>(
 }
 
 impl Planner {
-    pub(super) fn filter_by_queries(
+    pub(super) fn filter_with_subqueries(
         &mut self,
         relation: Relation,
         condition: &Ast,
@@ -152,7 +152,7 @@ impl Planner {
         let mut relation = self
             .materialize_deferred(relation, scope)
             .map_err(|error| error.or_at(condition.span()))?;
-        let find = |relation: &Relation| queries_in(&relation.columns, |binder| binder.condition(condition));
+        let find = |relation: &Relation| find_subqueries(&relation.columns, |binder| binder.condition(condition));
         let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
         let mut condition = Binder::new(&relation.columns).condition(condition)?;
         self.join_subqueries(&mut relation, &subqueries, vec![&mut condition], scope)?;
@@ -171,7 +171,7 @@ impl Planner {
         let (mut subqueries, outer) = (Vec::new(), relation.clone());
         // Binding may stop at a subquery whose type is unknown, before it reaches the next one.
         loop {
-            let before = subqueries.len();
+            let count_before = subqueries.len();
             for Subquery { usage, query } in find(relation) {
                 let name = declaration(usage, &query);
                 if relation.columns.iter().any(|column| column.name == name) {
@@ -197,7 +197,7 @@ impl Planner {
                 });
                 subqueries.push(PlannedSubquery { usage, plan, span });
             }
-            if subqueries.len() == before {
+            if subqueries.len() == count_before {
                 return Ok(subqueries);
             }
         }
@@ -225,14 +225,14 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         subqueries: &[PlannedSubquery],
-        wanted: &mut [AggregateCall],
+        calls: &mut [AggregateCall],
         scope: &str,
     ) -> Result<(), PlanError> {
-        let inside = wanted
+        let nested = calls
             .iter_mut()
-            .flat_map(|wanted| wanted.argument.iter_mut().chain(&mut wanted.filter));
-        let inside: Vec<&mut Expr> = inside.collect();
-        if !inside.iter().any(|expr| innermost(expr, &mut Vec::new())) {
+            .flat_map(|call| call.argument.iter_mut().chain(&mut call.filter));
+        let nested: Vec<&mut Expr> = nested.collect();
+        if !nested.iter().any(|expr| collect_innermost(expr, &mut Vec::new())) {
             return Ok(());
         }
         if let (Windows::Pending(_), [first, ..]) = (&relation.windows, subqueries) {
@@ -240,7 +240,7 @@ impl Planner {
                  input query";
             return Err(PlanError::new(first.span, message));
         }
-        self.join_subqueries(relation, subqueries, inside, scope)
+        self.join_subqueries(relation, subqueries, nested, scope)
     }
 
     /// Joins a relation with the subqueries that its columns and `others` use, and replaces their placeholders there.
@@ -265,17 +265,17 @@ impl Planner {
         loop {
             let mut found = Vec::new();
             relation.replace(|expr| {
-                innermost(expr, &mut found);
+                collect_innermost(expr, &mut found);
                 Some(expr.clone())
             });
             for other in &others {
-                innermost(other, &mut found);
+                collect_innermost(other, &mut found);
             }
-            let each = found.iter().filter_map(|expr| {
+            let placeholders = found.iter().filter_map(|expr| {
                 let (subquery, arguments) = as_placeholder(expr)?;
                 Some((subquery.as_column()? - SUBQUERIES, arguments, expr))
             });
-            let Some((number, arguments, next)) = each.min_by_key(|(number, ..)| *number) else {
+            let Some((number, arguments, next)) = placeholders.min_by_key(|(number, ..)| *number) else {
                 return Ok(());
             };
             let PlannedSubquery { usage, plan, span } = &subqueries[number];
@@ -284,10 +284,10 @@ impl Planner {
                 _ => self.mark_join(relation, *usage, plan, arguments, &scope),
             };
             let value = value.map_err(|error| error.or_at(*span))?;
-            let mut known = |expr: &Expr| (expr == next).then(|| value.clone());
-            relation.replace(&mut known);
+            let mut resolved = |expr: &Expr| (expr == next).then(|| value.clone());
+            relation.replace(&mut resolved);
             for other in &mut others {
-                **other = other.replaced(&mut known);
+                **other = other.replaced(&mut resolved);
             }
         }
     }
@@ -317,14 +317,14 @@ impl Planner {
         }
         // The value replaces its column, so later nodes need not keep the key as well.
         let value = Expr::case(vec![(joined[1].clone().is_null(), empty)], Some(joined[0].clone()))?;
-        let place = joined[0].as_column().unwrap_or_default();
+        let index = joined[0].as_column().unwrap_or_default();
         let schema = self.schema(relation.node);
         let columns = schema.fields().iter().enumerate();
         let columns = columns.map(|(column, field)| (field.name().clone(), Expr::column(&schema, column)));
         let mut columns: Vec<(String, Expr)> = columns.collect();
-        columns[place].1 = value;
+        columns[index].1 = value;
         relation.node = self.project(relation.node, columns, &format!("{scope}.empty"))?;
-        Ok(Expr::column(&self.schema(relation.node), place))
+        Ok(Expr::column(&self.schema(relation.node), index))
     }
 
     /// Joins a scalar subquery that may have several rows for a key. The job fails if an outer row finds more than one.
@@ -338,19 +338,19 @@ impl Planner {
     ) -> Result<Expr, PlanError> {
         let value = &rows.relation.columns[0].expr;
         let aggregates = vec![
-            ("value", "MIN", Some(packed(value)), None),
+            ("value", "MIN", Some(encode_key(value)), None),
             ("rows", "COUNT", None, None),
         ];
         let summary = self.summarize(rows, aggregates, scope)?;
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
-        let several = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
+        let has_many_rows = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
         let message = format!(
             "the scalar subquery in line {} returned more than one row; use an aggregate, or ORDER BY ... LIMIT 1",
             span.start.line
         );
-        let check = not(several.is(true)?)?.asserted(message);
+        let check = not(has_many_rows.is(true)?)?.asserted(message);
         relation.node = self.filter(relation.node, vec![check], scope)?;
-        Ok(unpacked(joined[0].clone(), value.data_type()))
+        Ok(decode_key(joined[0].clone(), value.data_type()))
     }
 
     /// Aggregates the rows of each key. Each aggregate is given as column name, function, argument and filter.
@@ -360,20 +360,20 @@ impl Planner {
         aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
         scope: &str,
     ) -> Result<Keyed, PlanError> {
-        let refuse = |message| PlanError::new(Span::empty(), message);
-        let (mut wanted, mut columns) = (Vec::new(), Vec::new());
+        let plan_error = |message| PlanError::new(Span::empty(), message);
+        let (mut calls, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
             let aggregate =
-                AggregateCall::new(function, argument.into_iter().collect(), false, filter).map_err(refuse)?;
-            let expr = Expr::column_of(AGGREGATES + wanted.len(), name, aggregate.data_type.clone(), true);
+                AggregateCall::new(function, argument.into_iter().collect(), false, filter).map_err(plan_error)?;
+            let expr = Expr::column_of(AGGREGATES + calls.len(), name, aggregate.data_type.clone(), true);
             columns.push(Column::new(name, expr));
-            wanted.push((name.to_owned(), aggregate));
+            calls.push((name.to_owned(), aggregate));
         }
         columns.extend(rows.key_columns().iter().cloned());
         let by = (rows.keys > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
-        let grouped = self.group(&rows.relation, by, &wanted, scope)?;
+        let grouped = self.group(&rows.relation, by, &calls, scope)?;
         for column in &mut columns {
-            column.expr = grouped.rewritten(&column.expr).map_err(refuse)?;
+            column.expr = grouped.rewrite_expr(&column.expr).map_err(plan_error)?;
         }
         let relation = Relation {
             node: grouped.node,
@@ -432,7 +432,7 @@ pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
 /// Numbers the columns of both sides as a join condition needs them.
 pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
     let number =
-        |(place, expr): (usize, &Expr)| Expr::column_of(place, "outer", expr.data_type().clone(), expr.nullable());
+        |(index, expr): (usize, &Expr)| Expr::column_of(index, "outer", expr.data_type().clone(), expr.nullable());
     let right = numbered(&right.columns, left.len()).into_iter();
     (
         left.iter().enumerate().map(number).collect(),

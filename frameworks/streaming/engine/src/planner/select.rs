@@ -39,35 +39,35 @@ impl Planner {
             format_clause,
             pipe_operators,
         } = query;
-        let is_foreign = !locks.is_empty()
+        let is_unsupported = !locks.is_empty()
             || for_clause.is_some()
             || settings.is_some()
             || format_clause.is_some()
             || !pipe_operators.is_empty();
-        if is_foreign {
+        if is_unsupported {
             return Err(PlanError::new(
                 query.span(),
                 "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT",
             ));
         }
-        let known = self.with(with.as_ref(), ctes, scope)?;
-        let order = order_of(query)?;
+        let in_scope = self.plan_ctes(with.as_ref(), ctes, scope)?;
+        let order = order_by_keys(query)?;
         let relation = match &**body {
-            SetExpr::Select(select) => self.select(select, order, &known, scope)?,
-            body => self.set(body, &known, scope)?,
+            SetExpr::Select(select) => self.select(select, order, &in_scope, scope)?,
+            body => self.query_body(body, &in_scope, scope)?,
         };
-        self.first_rows(relation, query, order, 0, scope)
+        self.apply_limit(relation, query, order, 0, scope)
     }
 
     /// Plans the common table expressions of WITH, and appends them to those in scope.
-    pub(super) fn with(
+    pub(super) fn plan_ctes(
         &mut self,
         with: Option<&With>,
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<(String, Relation)>, PlanError> {
-        let mut known = ctes.to_vec();
-        let Some(with) = with else { return Ok(known) };
+        let mut in_scope = ctes.to_vec();
+        let Some(with) = with else { return Ok(in_scope) };
         let With {
             with_token: _,
             recursive,
@@ -92,26 +92,26 @@ impl Planner {
                 columns,
                 at,
             } = alias;
-            let (mut names, mut is_foreign) = (Vec::<Ident>::new(), from.is_some() || at.is_some());
+            let (mut names, mut is_unsupported) = (Vec::<Ident>::new(), from.is_some() || at.is_some());
             for TableAliasColumnDef { name, data_type } in columns {
                 names.push(name.clone());
-                is_foreign |= data_type.is_some();
+                is_unsupported |= data_type.is_some();
             }
-            if is_foreign && !compat::is_stored_v1_job() {
+            if is_unsupported && !compat::is_stored_v1_job() {
                 let message = "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types";
                 return Err(PlanError::new(name.span, message));
             }
             let inner = format!("{scope}.{}", name.value);
-            let mut relation = self.query(query, &known, &inner)?;
+            let mut relation = self.query(query, &in_scope, &inner)?;
             self.rename(&mut relation, &names)?;
             let relation = self.materialize_large(relation, &inner)?;
-            known.push((name.value.clone(), relation.named(&name.value)));
+            in_scope.push((name.value.clone(), relation.named(&name.value)));
         }
-        Ok(known)
+        Ok(in_scope)
     }
 
     /// `ORDER BY ... LIMIT n OFFSET m`, for each value of the last `keys` columns.
-    pub(super) fn first_rows(
+    pub(super) fn apply_limit(
         &mut self,
         relation: Relation,
         query: &Query,
@@ -120,15 +120,15 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let has_limit = has_limit(query);
-        let is_first_of_each =
+        let is_distinct_on =
             matches!(&*query.body, SetExpr::Select(select) if matches!(select.distinct, Some(Distinct::On(_))));
-        if !has_limit && (order.is_empty() || is_first_of_each) {
+        if !has_limit && (order.is_empty() || is_distinct_on) {
             return Ok(without_sort_columns(relation));
         }
         // ORDER BY without LIMIT sorts all rows.
         let rows = if has_limit { limit(query) } else { Some(usize::MAX) };
-        let (Some(rows), Some(before), false) = (rows, offset(query), order.is_empty()) else {
-            return Err(PlanError::new(query.span(), LIMIT));
+        let (Some(rows), Some(skipped), false) = (rows, offset(query), order.is_empty()) else {
+            return Err(PlanError::new(query.span(), INVALID_LIMIT));
         };
         let relation = self.materialize_deferred(relation, scope)?;
         let mut by = Vec::with_capacity(order.len());
@@ -136,19 +136,21 @@ impl Planner {
             add_order(resolve_sort_key(&relation, &ast.expr)?, ast, &mut by)?;
         }
         let mut relation = without_sort_columns(relation);
-        let partition = relation.shown().skip(relation.shown().count() - keys);
+        let partition = relation
+            .visible_columns()
+            .skip(relation.visible_columns().count() - keys);
         let partition = partition.map(|key| key.expr.clone()).collect();
-        if before == 0 {
+        if skipped == 0 {
             self.rank(&mut relation, partition, by, rows, scope)?;
             return Ok(relation);
         }
         relation.columns.push(Column::new("number", number()));
-        self.rank(&mut relation, partition, by, rows.saturating_add(before), scope)?;
+        self.rank(&mut relation, partition, by, rows.saturating_add(skipped), scope)?;
         let number = relation.columns.pop().map(|column| column.expr);
-        let before = Expr::literal(Value::BigInt(i64::try_from(before).unwrap_or(i64::MAX)));
-        let behind = number.map(|number| Expr::compare(Comparison::Greater, number, before));
-        let behind = behind.and_then(Result::ok).into_iter().collect();
-        relation.node = self.filter(relation.node, behind, scope)?;
+        let skipped = Expr::literal(Value::BigInt(i64::try_from(skipped).unwrap_or(i64::MAX)));
+        let after_offset = number.map(|number| Expr::compare(Comparison::Greater, number, skipped));
+        let after_offset = after_offset.and_then(Result::ok).into_iter().collect();
+        relation.node = self.filter(relation.node, after_offset, scope)?;
         Ok(relation)
     }
 
@@ -161,11 +163,11 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, PlanError> {
         reject_unsupported_clauses(select)?;
-        let sets = group_by::sets_of(select)?;
+        let sets = group_by::grouping_sets(select)?;
         if let [only] = &sets[..]
             && !only.is_explicit
         {
-            let selected = self.selected(select, order, only, ctes, scope)?;
+            let selected = self.plan_through_having(select, order, only, ctes, scope)?;
             return self.finish(selected, select, order, scope);
         }
         let mut parts = Vec::with_capacity(sets.len());
@@ -176,7 +178,7 @@ impl Planner {
                 return Err(PlanError::new(qualify.span(), message));
             }
             for set in &sets {
-                let selected = self.selected(select, &[], set, ctes, scope)?;
+                let selected = self.plan_through_having(select, &[], set, ctes, scope)?;
                 let relation = self.finish(selected, select, &[], scope)?;
                 parts.push(self.materialize_deferred(relation, scope)?);
             }
@@ -184,7 +186,7 @@ impl Planner {
         }
         let mut outer = None;
         for set in &sets {
-            let selected = self.selected(select, order, set, ctes, scope)?;
+            let selected = self.plan_through_having(select, order, set, ctes, scope)?;
             parts.push(self.materialize_deferred(selected.relation, scope)?);
             outer = selected.outer;
         }
@@ -195,7 +197,7 @@ impl Planner {
     }
 
     /// Plans FROM, WHERE, GROUP BY and HAVING for one grouping set.
-    fn selected(
+    fn plan_through_having(
         &mut self,
         select: &Select,
         order: &[OrderByExpr],
@@ -213,28 +215,28 @@ impl Planner {
             queries
         };
         let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
-        let mut asked = SelectList::of(select, order, &relation, None)?;
-        check_column_count(asked.items.len(), select.span())?;
-        let outer = (set.is_explicit && !compat::is_version_1()).then(|| asked.split_off_outer());
+        let mut select_list = SelectList::of(select, order, &relation, None)?;
+        check_column_count(select_list.items.len(), select.span())?;
+        let outer = (set.is_explicit && !compat::is_version_1()).then(|| select_list.split_off_outer());
         let SelectList {
             items,
             mut having,
-            mut wanted,
+            mut aggregates,
             mut ranking,
             mut overs,
-        } = asked;
-        check_aggregates(&relation, &wanted, ctes, select.span())?;
-        self.join_aggregated_subqueries(&mut relation, &subqueries, &mut wanted, scope)?;
+        } = select_list;
+        check_aggregates(&relation, &aggregates, ctes, select.span())?;
+        self.join_aggregated_subqueries(&mut relation, &subqueries, &mut aggregates, scope)?;
         let spans: Vec<_> = items.iter().map(|item| item.span).collect();
         let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
-        if keys.is_grouped || !wanted.is_empty() || having.is_some() {
+        if keys.is_grouped || !aggregates.is_empty() || having.is_some() {
             let span = spans.first().copied().unwrap_or(select.span());
             if keys.by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
                 let message = "aggregating over a window function requires GROUP BY window_start, window_end";
                 return Err(PlanError::new(select.span(), message));
             }
             let grouped = self
-                .grouped(&relation, keys, &columns, wanted, scope)
+                .grouped(&relation, keys, &columns, aggregates, scope)
                 .map_err(|error| error.or_at(span))?;
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
@@ -243,10 +245,10 @@ impl Planner {
                 others.extend(ranking.order.iter_mut().map(|(by, _)| by));
             }
             others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
-            let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
-            for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
+            let selected_exprs = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
+            for (expr, span) in selected_exprs.chain(others.into_iter().map(|expr| (expr, span))) {
                 *expr = grouped
-                    .rewritten(expr)
+                    .rewrite_expr(expr)
                     .map_err(|message| PlanError::new(span, message))?;
             }
             (relation.node, relation.windows) = (grouped.node, grouped.windows);
@@ -273,11 +275,12 @@ impl Planner {
     ) -> Result<Relation, PlanError> {
         let (mut relation, span) = (selected.relation, select.span());
         if !selected.overs.is_empty() {
-            self.overs_of(&mut relation, selected.overs, scope)
+            self.plan_over_calls(&mut relation, selected.overs, scope)
                 .map_err(|error| error.or_at(span))?;
         }
-        let stray = |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
-        if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(stray) {
+        let uses_window_bounds =
+            |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
+        if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(uses_window_bounds) {
             let message = "window bounds require a window: use FROM TUMBLE(...) or GROUP BY TUMBLE(...)";
             return Err(PlanError::new(span, message));
         }
@@ -288,14 +291,14 @@ impl Planner {
                 conjuncts(column.expr, &mut conditions);
             }
             relation = self
-                .restricted(relation, conditions, qualify.span(), scope)
+                .apply_filters(relation, conditions, qualify.span(), scope)
                 .map_err(|error| error.or_at(span))?;
         }
         match &select.distinct {
             None | Some(Distinct::All) => {}
             Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
             Some(Distinct::Distinct) => {
-                self.numbered(&mut relation, scope).map_err(|error| {
+                self.materialize_row_number(&mut relation, scope).map_err(|error| {
                     let message = "DISTINCT with ROW_NUMBER over an unbounded input requires a limit in the same SELECT, \
                      such as QUALIFY n <= 10";
                     PlanError::new(error.at, message)
@@ -331,9 +334,9 @@ fn has_over(expr: &Expr) -> bool {
 
 /// Returns true if the columns include a ROW_NUMBER and its whole partition, so that all rows are distinct.
 fn is_unique_by_number(relation: &Relation) -> bool {
-    let is_shown = |expr: &Expr| relation.shown().any(|column| column.expr == *expr);
+    let is_selected = |expr: &Expr| relation.visible_columns().any(|column| column.expr == *expr);
     let ranking = relation.ranking.as_ref();
-    ranking.is_some_and(|ranking| is_shown(&number()) && ranking.partition.iter().all(is_shown))
+    ranking.is_some_and(|ranking| is_selected(&number()) && ranking.partition.iter().all(is_selected))
 }
 
 fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
@@ -364,7 +367,7 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
         value_table_mode,
         flavor,
     } = select;
-    let foreign = [
+    let unsupported = [
         (top.is_some(), "TOP; use ORDER BY ... LIMIT"),
         (into.is_some(), "SELECT INTO; use INSERT INTO"),
         (!lateral_views.is_empty(), "LATERAL VIEW"),
@@ -377,20 +380,20 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
         (value_table_mode.is_some(), "SELECT AS STRUCT; use ROW(...)"),
         (*flavor != SelectFlavor::Standard, "FROM before SELECT"),
     ];
-    match foreign.iter().find(|(there, _)| *there) {
-        Some((_, what)) => Err(PlanError::new(select.span(), format!("unsupported syntax: {what}"))),
+    match unsupported.iter().find(|(is_present, _)| *is_present) {
+        Some((_, clause)) => Err(PlanError::new(select.span(), format!("unsupported syntax: {clause}"))),
         None => Ok(()),
     }
 }
 
 /// The error for an invalid LIMIT.
-const LIMIT: &str = "LIMIT requires a positive integer and an ORDER BY";
+const INVALID_LIMIT: &str = "LIMIT requires a positive integer and an ORDER BY";
 
 pub(super) fn has_limit(query: &Query) -> bool {
     query.limit_clause.is_some() || query.fetch.is_some()
 }
 
-pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], PlanError> {
+pub(super) fn order_by_keys(query: &Query) -> Result<&[OrderByExpr], PlanError> {
     let Some(order) = &query.order_by else { return Ok(&[]) };
     let OrderBy { kind, interpolate } = order;
     match (kind, interpolate) {
@@ -456,12 +459,14 @@ fn sort_column_name(ast: &Ast) -> String {
 /// Resolves a sort key: a position, a hidden sort column, or an expression over the result.
 fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     // Stored jobs of planner version 1 treat the position as a constant.
-    if let Some(place) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
-        let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
+    if let Some(index) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
+        let column = index
+            .checked_sub(1)
+            .and_then(|index| relation.visible_columns().nth(index));
         let message = || {
             format!(
-                "position {place} is not in the select list, which has {} columns",
-                relation.shown().count()
+                "position {index} is not in the select list, which has {} columns",
+                relation.visible_columns().count()
             )
         };
         return column
@@ -488,7 +493,7 @@ pub(super) fn is_sort_column(column: &Column) -> bool {
     column.hidden && column.name.starts_with("ORDER BY ")
 }
 
-pub(super) fn plain_text(name: &ObjectName) -> String {
+pub(super) fn unquoted_name(name: &ObjectName) -> String {
     let part = |part: &sqlparser::ast::ObjectNamePart| match part.as_ident() {
         Some(ident) => ident.value.clone(),
         None => part.to_string(),

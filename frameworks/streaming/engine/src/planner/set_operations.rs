@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::AggregateCall;
 use super::aggregation::NamedAggregate;
 use super::builder::Planner;
-use super::column_type::storable;
+use super::column_type::is_storable;
 use super::error::PlanError;
 use super::relation::{AGGREGATES, Column, Relation, Windows, number};
 use super::select::Ctes;
@@ -18,7 +18,7 @@ use crate::plan::Kind;
 
 impl Planner {
     /// Plans a query body: a SELECT, VALUES or a set operation.
-    pub(super) fn set(&mut self, body: &SetExpr, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+    pub(super) fn query_body(&mut self, body: &SetExpr, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (op, set_quantifier, sides) = match body {
             SetExpr::Select(select) => return self.select(select, &[], ctes, scope),
             SetExpr::Query(query) => return self.query(query, ctes, scope),
@@ -57,7 +57,7 @@ impl Planner {
             }
         }
         let mut parts = Vec::new();
-        self.parts(body, set_quantifier, ctes, scope, &mut parts)?;
+        self.flatten_union(body, set_quantifier, ctes, scope, &mut parts)?;
         let mut relation = self.union(parts, body.span(), scope)?;
         if !all {
             self.distinct(&mut relation, scope)?;
@@ -69,7 +69,7 @@ impl Planner {
     fn intersect_or_except(
         &mut self,
         sides: [&SetExpr; 2],
-        is_both: bool,
+        is_intersect: bool,
         all: bool,
         span: Span,
         ctes: &Ctes,
@@ -77,7 +77,7 @@ impl Planner {
     ) -> Result<Relation, PlanError> {
         let mut parts = Vec::new();
         for (side, body) in (0..).zip(sides) {
-            let relation = self.set(body, ctes, scope)?;
+            let relation = self.query_body(body, ctes, scope)?;
             let mut relation = self
                 .materialize_deferred(relation, scope)
                 .map_err(|error| error.or_at(body.span()))?;
@@ -97,27 +97,27 @@ impl Planner {
         let side = relation.columns.pop().map(|column| column.expr);
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let bound = |name: &str| -> Result<NamedAggregate, PlanError> {
-            let wanted = AggregateCall::new(name, side.iter().cloned().collect(), false, None);
-            let wanted = wanted.map_err(|message| PlanError::new(span, message))?;
-            Ok((name.to_lowercase(), wanted))
+            let call = AggregateCall::new(name, side.iter().cloned().collect(), false, None);
+            let call = call.map_err(|message| PlanError::new(span, message))?;
+            Ok((name.to_lowercase(), call))
         };
         let grouped = self
             .group(&relation, Some(by), &[bound("MIN")?, bound("MAX")?], scope)
             .map_err(|error| error.or_at(span))?;
-        let refuse = |message: String| PlanError::new(span, message);
+        let plan_error = |message: String| PlanError::new(span, message);
         for column in &mut relation.columns {
-            column.expr = grouped.rewritten(&column.expr).map_err(refuse)?;
+            column.expr = grouped.rewrite_expr(&column.expr).map_err(plan_error)?;
         }
-        let of = |place: usize| {
-            let aggregate = Expr::column_of(AGGREGATES + place, "side", DataType::Int32, true);
-            grouped.rewritten(&aggregate).map_err(refuse)
+        let side_aggregate = |index: usize| {
+            let aggregate = Expr::column_of(AGGREGATES + index, "side", DataType::Int32, true);
+            grouped.rewrite_expr(&aggregate).map_err(plan_error)
         };
-        let (first, last) = (of(0)?, of(1)?);
-        let condition = match is_both {
+        let (first, last) = (side_aggregate(0)?, side_aggregate(1)?);
+        let condition = match is_intersect {
             true => Expr::compare(Comparison::Less, first, last),
             false => Expr::compare(Comparison::Equal, last, Expr::literal(Value::Int(0))),
         };
-        let condition = condition.map_err(|error| refuse(error.message))?;
+        let condition = condition.map_err(|error| plan_error(error.message))?;
         relation.node = self.filter(grouped.node, vec![condition], scope)?;
         relation.windows = grouped.windows;
         if all {
@@ -127,10 +127,10 @@ impl Planner {
     }
 
     /// Flattens a chain of UNIONs with the same quantifier.
-    fn parts(
+    fn flatten_union(
         &mut self,
         body: &SetExpr,
-        wanted: SetQuantifier,
+        quantifier: SetQuantifier,
         ctes: &Ctes,
         scope: &str,
         parts: &mut Vec<Relation>,
@@ -141,12 +141,12 @@ impl Planner {
             left,
             right,
         } = body
-            && *set_quantifier == wanted
+            && *set_quantifier == quantifier
         {
-            self.parts(left, wanted, ctes, scope, parts)?;
-            return self.parts(right, wanted, ctes, scope, parts);
+            self.flatten_union(left, quantifier, ctes, scope, parts)?;
+            return self.flatten_union(right, quantifier, ctes, scope, parts);
         }
-        let relation = self.set(body, ctes, scope)?;
+        let relation = self.query_body(body, ctes, scope)?;
         let relation = self
             .materialize_deferred(relation, scope)
             .map_err(|error| error.or_at(body.span()))?;
@@ -155,33 +155,33 @@ impl Planner {
     }
 
     pub(super) fn union(&mut self, parts: Vec<Relation>, span: Span, scope: &str) -> Result<Relation, PlanError> {
-        let shown: Vec<Vec<&Column>> = parts.iter().map(|part| part.shown().collect()).collect();
+        let visible: Vec<Vec<&Column>> = parts.iter().map(|part| part.visible_columns().collect()).collect();
         let mut fields = Vec::new();
-        for (place, column) in shown[0].iter().enumerate() {
+        for (index, column) in visible[0].iter().enumerate() {
             let (mut common, mut nullable) = (column.expr.data_type().clone(), false);
-            for columns in &shown {
-                if columns.len() != shown[0].len() {
+            for columns in &visible {
+                if columns.len() != visible[0].len() {
                     let message = format!(
                         "each query of a set operation must have the same number of columns, found {} and {}",
-                        shown[0].len(),
+                        visible[0].len(),
                         columns.len()
                     );
                     return Err(PlanError::new(span, message));
                 }
-                let other = columns[place].expr.data_type();
+                let other = columns[index].expr.data_type();
                 common = common_type(&common, other).ok_or_else(|| {
-                    let (one, other) = (type_name(&common), type_name(other));
+                    let (left, other) = (type_name(&common), type_name(other));
                     PlanError::new(
                         span,
                         format!(
-                            "column `{}` has incompatible types in a set operation: {one} and {other}",
+                            "column `{}` has incompatible types in a set operation: {left} and {other}",
                             column.name
                         ),
                     )
                 })?;
-                nullable |= columns[place].expr.nullable() || *other != common;
+                nullable |= columns[index].expr.nullable() || *other != common;
             }
-            if !storable(&common) {
+            if !is_storable(&common) {
                 let message = format!(
                     "column `{}` has type {} in all queries of a set operation; use CAST to give it a column type",
                     column.name,
@@ -195,7 +195,7 @@ impl Planner {
         let mut inputs = Vec::new();
         for part in &parts {
             let exprs = part
-                .shown()
+                .visible_columns()
                 .zip(schema.fields())
                 .map(|(column, field)| (field.name().clone(), column.expr.clone().cast_to(field.data_type())));
             inputs.push(self.project(part.node, exprs.collect(), &format!("{scope}.select"))?);
@@ -204,7 +204,7 @@ impl Planner {
         let first = self.nodes[inputs[0]].event_time;
         let event_time = first.filter(|_| times.clone().all(|time| time == first));
         // The windows are preserved if all inputs have the same ones.
-        let windows = self.windows_of(&parts, &inputs);
+        let windows = self.common_windows(&parts, &inputs);
         let node = self.push(
             &format!("{scope}.union"),
             inputs,
@@ -212,7 +212,7 @@ impl Planner {
             event_time,
             Kind::Union,
         )?;
-        let column = |(place, field): (usize, &Arc<Field>)| Column::new(field.name(), Expr::column(&schema, place));
+        let column = |(index, field): (usize, &Arc<Field>)| Column::new(field.name(), Expr::column(&schema, index));
         Ok(Relation::new(
             node,
             schema.fields().iter().enumerate().map(column).collect(),
@@ -220,18 +220,21 @@ impl Planner {
         ))
     }
 
-    fn windows_of(&self, parts: &[Relation], inputs: &[usize]) -> Windows {
-        let each = parts.iter().zip(inputs).map(|(part, input)| {
+    fn common_windows(&self, parts: &[Relation], inputs: &[usize]) -> Windows {
+        let all_bounds = parts.iter().zip(inputs).map(|(part, input)| {
             let Windows::Columns(mut bounds) = part.windows else {
                 return None;
             };
-            let place = |column: usize| part.shown().position(|shown| shown.expr.as_column() == Some(column));
-            bounds.start = bounds.start.and_then(place);
-            bounds.end = place(bounds.end)?;
+            let index = |column: usize| {
+                part.visible_columns()
+                    .position(|visible| visible.expr.as_column() == Some(column))
+            };
+            bounds.start = bounds.start.and_then(index);
+            bounds.end = index(bounds.end)?;
             (self.nodes[*input].event_time == Some(bounds.end)).then_some(bounds)
         });
-        let each: Option<Vec<_>> = each.collect();
-        match each.as_deref() {
+        let all_bounds: Option<Vec<_>> = all_bounds.collect();
+        match all_bounds.as_deref() {
             Some([first, others @ ..]) if others.iter().all(|other| other == first) => Windows::Columns(*first),
             _ => Windows::None,
         }

@@ -17,7 +17,7 @@ use super::decorrelation::{Decorrelated, Keyed, Rows, group_keys, key_name, same
 use super::error::PlanError;
 use super::relation::{self, Column, Relation, Windows, uses};
 use super::scalar_subquery::{sides, with_columns};
-use super::select::{Ctes, has_limit, order_of};
+use super::select::{Ctes, has_limit, order_by_keys};
 use super::subquery_predicate::truth;
 use crate::batch::DataType;
 use crate::encoding::json_nested::is_nested;
@@ -40,14 +40,14 @@ pub(super) struct Dependent {
 }
 
 /// Makes a value usable as a key: arrays and rows become JSON.
-pub(super) fn packed(value: &Expr) -> Expr {
+pub(super) fn encode_key(value: &Expr) -> Expr {
     match is_nested(value.data_type()) {
         true => value.clone().cast_to(&DataType::Utf8),
         false => value.clone(),
     }
 }
 
-pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
+pub(super) fn decode_key(value: Expr, data_type: &DataType) -> Expr {
     value.cast_to(data_type)
 }
 
@@ -84,7 +84,7 @@ fn domain_keys(ctes: &Ctes) -> Vec<Ast> {
 /// Rejects an aggregate that uses only outer columns. In standard SQL it would aggregate the rows of the outer query.
 pub(super) fn check_aggregates(
     relation: &Relation,
-    wanted: &[AggregateCall],
+    calls: &[AggregateCall],
     ctes: &Ctes,
     span: Span,
 ) -> Result<(), PlanError> {
@@ -93,12 +93,12 @@ pub(super) fn check_aggregates(
         .iter()
         .filter_map(|key| Binder::new(&relation.columns).bind(key).ok());
     let outer: Vec<Expr> = keys.collect();
-    let is_inner = |column: usize| !outer.iter().any(|key| uses(key, |known| known == column));
-    let is_outer = |wanted: &AggregateCall| {
-        let mut inputs = wanted.argument.iter().chain(&wanted.filter);
+    let is_inner = |column: usize| !outer.iter().any(|key| uses(key, |other| other == column));
+    let is_outer = |call: &AggregateCall| {
+        let mut inputs = call.argument.iter().chain(&call.filter);
         inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
     };
-    match wanted.iter().any(is_outer) {
+    match calls.iter().any(is_outer) {
         true => Err(PlanError::new(
             span,
             "an aggregate in a subquery must use a column of that subquery; aggregate outer columns in a \
@@ -126,8 +126,8 @@ impl Planner {
         };
         loop {
             let column = outer_column(outer, &error).map_err(|error| error.or_at(query.span()))?;
-            let is_it = |known: &Column| (&known.table, &known.name) == (&column.table, &column.name);
-            if dependent.columns.iter().any(is_it) {
+            let is_same_column = |other: &Column| (&other.table, &other.name) == (&column.table, &column.name);
+            if dependent.columns.iter().any(is_same_column) {
                 let message = format!(
                     "cannot reference outer column `{}` here; a subquery can use outer columns in SELECT, \
                      WHERE, ON, GROUP BY, HAVING and ORDER BY, but not in WITH, VALUES or the table argument \
@@ -137,8 +137,12 @@ impl Planner {
                 return Err(PlanError::new(error.at, message));
             }
             dependent.columns.push(column.clone());
-            let outer: Vec<Expr> = dependent.columns.iter().map(|column| packed(&column.expr)).collect();
-            match self.dry_run(|planner| planner.over_nulls(&dependent, &outer, scope)) {
+            let outer: Vec<Expr> = dependent
+                .columns
+                .iter()
+                .map(|column| encode_key(&column.expr))
+                .collect();
+            match self.dry_run(|planner| planner.plan_over_null_row(&dependent, &outer, scope)) {
                 Ok((types, has_lookup)) => {
                     dependent.has_lookup = has_lookup;
                     let rows = Rows::Dependent(Box::new(dependent));
@@ -150,7 +154,7 @@ impl Planner {
     }
 
     /// Plans a subquery for one outer row of NULLs. Returns the types of its columns, and whether it looks up rows of a TABLE.
-    fn over_nulls(
+    fn plan_over_null_row(
         &mut self,
         dependent: &Dependent,
         outer: &[Expr],
@@ -162,14 +166,14 @@ impl Planner {
             .map(|value| ("outer".to_owned(), Expr::null(value.data_type().clone())));
         row.node = self.project(row.node, nulls.collect(), scope)?;
         let schema = self.schema(row.node);
-        let outer: Vec<Expr> = (0..outer.len()).map(|place| Expr::column(&schema, place)).collect();
-        let types = self.over_domain(dependent, &row, &outer, scope)?.types();
+        let outer: Vec<Expr> = (0..outer.len()).map(|index| Expr::column(&schema, index)).collect();
+        let types = self.plan_over_domain(dependent, &row, &outer, scope)?.types();
         let mut added = self.nodes[row.node..].iter();
         Ok((types, added.any(|node| matches!(node.kind, Kind::TableJoin { .. }))))
     }
 
     /// Plans a subquery for the distinct values `outer` of a relation.
-    pub(super) fn over_domain(
+    pub(super) fn plan_over_domain(
         &mut self,
         dependent: &Dependent,
         relation: &Relation,
@@ -177,16 +181,16 @@ impl Planner {
         scope: &str,
     ) -> Result<Keyed, PlanError> {
         let query = &dependent.query;
-        let mut ctes = self.with(query.with.as_ref(), &dependent.ctes, scope)?;
+        let mut ctes = self.plan_ctes(query.with.as_ref(), &dependent.ctes, scope)?;
         let domain = self.domain(dependent, relation, outer, ctes.len(), &format!("{scope}.domain"))?;
         ctes.push((DOMAIN.to_owned(), domain));
-        let (mut body, order) = (query.body.clone(), order_of(query)?);
+        let (mut body, order) = (query.body.clone(), order_by_keys(query)?);
         let is_global = self.add_domain(&mut body, order, &ctes, scope)?;
         let relation = match &*body {
             SetExpr::Select(select) => self.select(select, order, &ctes, scope)?,
-            body => self.set(body, &ctes, scope)?,
+            body => self.query_body(body, &ctes, scope)?,
         };
-        self.limited(relation, query, outer.len(), is_global, scope)
+        self.limit_per_key(relation, query, outer.len(), is_global, scope)
     }
 
     /// The domain: its keys, then the same values with the names and types of the outer columns.
@@ -212,10 +216,10 @@ impl Planner {
         } else {
             self.distinct(&mut domain, scope)?;
         }
-        for (place, column) in dependent.columns.iter().enumerate() {
-            let key = &mut domain.columns[place];
-            key.name = format!("outer {depth}.{place}");
-            let expr = unpacked(key.expr.clone(), column.expr.data_type());
+        for (index, column) in dependent.columns.iter().enumerate() {
+            let key = &mut domain.columns[index];
+            key.name = format!("outer {depth}.{index}");
+            let expr = decode_key(key.expr.clone(), column.expr.data_type());
             domain.columns.push(Column { expr, ..column.clone() });
         }
         domain.columns.iter_mut().for_each(|column| column.hidden = true);
@@ -278,8 +282,8 @@ impl Planner {
             return Err(PlanError::new(select.span(), message));
         }
         let is_last = !is_correlated && (has_left_join || has_right_join);
-        let place = if is_last { select.from.len() } else { 0 };
-        select.from.insert(place, domain_table());
+        let index = if is_last { select.from.len() } else { 0 };
+        select.from.insert(index, domain_table());
         Ok(())
     }
 
@@ -304,7 +308,7 @@ impl Planner {
             return Err(PlanError::new(select.span(), message));
         };
         let schema = self.schema(relation.node);
-        let mut columns: Vec<Expr> = (0..row.len()).map(|place| Expr::column(&schema, place)).collect();
+        let mut columns: Vec<Expr> = (0..row.len()).map(|index| Expr::column(&schema, index)).collect();
         columns.push(truth(true));
         let groups = with_columns(relation, &columns);
         let outer: Vec<Expr> = domain.columns[..keys.len()]
@@ -328,19 +332,19 @@ impl Planner {
             };
         }
         for (key, value) in keys.iter().zip(outer) {
-            if let Some(place) = key.as_column() {
-                row[place] = value.clone();
+            if let Some(index) = key.as_column() {
+                row[index] = value.clone();
             }
         }
         match (&relation.windows, &joined.windows) {
-            (Windows::Columns(bounds), Windows::Columns(of_domain)) => {
-                for (place, from) in bounds
+            (Windows::Columns(bounds), Windows::Columns(domain_bounds)) => {
+                for (index, from) in bounds
                     .start
-                    .zip(of_domain.start)
+                    .zip(domain_bounds.start)
                     .into_iter()
-                    .chain([(bounds.end, of_domain.end)])
+                    .chain([(bounds.end, domain_bounds.end)])
                 {
-                    row[place] = Expr::column(&self.schema(joined.node), from);
+                    row[index] = Expr::column(&self.schema(joined.node), from);
                 }
             }
             _ => relation.windows = Windows::None,

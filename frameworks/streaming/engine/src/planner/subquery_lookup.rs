@@ -30,17 +30,19 @@ pub(super) struct Lookup {
 
 impl Lookup {
     /// Maps a column of the table's node to its index among the table's columns.
-    fn place_of(&self, column: usize) -> Option<usize> {
+    fn index_of(&self, column: usize) -> Option<usize> {
         let mut columns = self.table.columns.iter();
-        columns.position(|known| known.expr.as_column() == Some(column))
+        columns.position(|other| other.expr.as_column() == Some(column))
     }
 
     /// Returns true if a condition equates the column with a constant or with outer values.
-    fn fixes(&self, column: usize) -> bool {
+    fn constrains(&self, column: usize) -> bool {
         let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer);
-        let fixes = |one: &Expr, other: &Expr| one.as_column() == Some(column) && is_outer(other);
+        let constrains = |left: &Expr, other: &Expr| left.as_column() == Some(column) && is_outer(other);
         self.conditions.iter().any(|condition| match condition.as_call() {
-            Some((Function::Compare(Comparison::Equal), [one, other])) => fixes(one, other) || fixes(other, one),
+            Some((Function::Compare(Comparison::Equal), [left, other])) => {
+                constrains(left, other) || constrains(other, left)
+            }
             _ => false,
         })
     }
@@ -55,7 +57,7 @@ impl Lookup {
 
     fn conditions(&self, arguments: &[Expr]) -> Vec<Expr> {
         let conditions = self.conditions.iter();
-        conditions.map(|part| self.shifted(part, arguments)).collect()
+        conditions.map(|conjunct| self.shifted(conjunct, arguments)).collect()
     }
 
     fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
@@ -76,16 +78,16 @@ impl Lookup {
 impl Planner {
     pub(super) fn filter_lookup(
         &self,
-        within: &SubqueryPredicate<'_>,
+        predicate: &SubqueryPredicate<'_>,
         operands: &[Expr],
         outer: &Relation,
         ctes: &Ctes,
     ) -> Option<Decorrelated> {
-        let plan = self.lookup(within.query, within.usage, outer, ctes)?;
+        let plan = self.lookup(predicate.query, predicate.usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
         if let (true, [operand], [key]) = (lookup.is_by_operand, operands, &plan.types[..]) {
             let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
-            let is_inexact = within.negated && operand.nullable() && self.is_batch(lookup, outer);
+            let is_inexact = predicate.negated && operand.nullable() && self.is_batch(lookup, outer);
             if casts_key || (is_inexact && !compat::is_version_1()) {
                 return None;
             }
@@ -113,13 +115,13 @@ impl Planner {
 
     /// Matches a subquery that fixes the whole primary key of a TABLE.
     fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
-        let (mut lookup, outer) = self.bound(query, usage, outer, ctes)?;
-        let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
+        let (mut lookup, outer) = self.bind_lookup(query, usage, outer, ctes)?;
+        let keys = lookup.table.table.iter().map(|key| lookup.index_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
         lookup.key = *keys.first()?;
-        let open = keys.iter().map(|key| lookup.outer + key);
-        let open: Vec<usize> = open.filter(|key| !lookup.fixes(*key)).collect();
-        lookup.is_by_operand = match (&open[..], &lookup.values[..]) {
+        let unbound_keys = keys.iter().map(|key| lookup.outer + key);
+        let unbound_keys: Vec<usize> = unbound_keys.filter(|key| !lookup.constrains(*key)).collect();
+        lookup.is_by_operand = match (&unbound_keys[..], &lookup.values[..]) {
             ([], _) => false,
             ([key], [value]) if usage == Usage::Any(Comparison::Equal) && value.as_column() == Some(*key) => true,
             _ => return None,
@@ -139,9 +141,9 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Option<Relation> {
-        let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, ctes)?;
+        let (mut lookup, outer) = self.bind_lookup(query, Usage::Exists, relation, ctes)?;
         let time = self.nodes[lookup.table.node].event_time;
-        lookup.key = lookup.place_of(time.filter(|_| lookup.table.table.is_empty())?)?;
+        lookup.key = lookup.index_of(time.filter(|_| lookup.table.table.is_empty())?)?;
         let mut relation = relation.clone();
         let planned = self.attempt(|planner| {
             let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
@@ -155,7 +157,7 @@ impl Planner {
     }
 
     /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
-    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
+    fn bind_lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
         let (select, name, alias) = plain_select(query)?;
         let table = self.table(name, ctes).ok()?.named(alias);
         if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
@@ -172,8 +174,8 @@ impl Planner {
         if let Some(condition) = &select.selection {
             let mut parts = Vec::new();
             super::subquery_predicate::conjuncts(condition, &mut parts);
-            for part in parts {
-                conjuncts(Expr::and(truth(true), bind(part)?).ok()?, &mut conditions);
+            for conjunct in parts {
+                conjuncts(Expr::and(truth(true), bind(conjunct)?).ok()?, &mut conditions);
             }
         }
         for item in &select.projection {
@@ -191,12 +193,12 @@ impl Planner {
                 .any(|expr| uses(expr, |column| column == *outer))
         });
         let renumber = |column: usize| match used.iter().position(|outer| *outer == column) {
-            Some(place) => place,
+            Some(index) => index,
             None => column - count + used.len(),
         };
         let lookup = Lookup {
             outer: used.len(),
-            conditions: conditions.iter().map(|part| part.moved(&renumber)).collect(),
+            conditions: conditions.iter().map(|conjunct| conjunct.moved(&renumber)).collect(),
             values: values.iter().map(|value| value.moved(&renumber)).collect(),
             key: 0,
             is_by_operand: false,
@@ -204,7 +206,7 @@ impl Planner {
         };
         Some((
             lookup,
-            used.iter().map(|place| outer.columns[*place].expr.clone()).collect(),
+            used.iter().map(|index| outer.columns[*index].expr.clone()).collect(),
         ))
     }
 
@@ -242,8 +244,8 @@ impl Planner {
         if lookup.is_by_operand {
             return three_valued(found, joined.exprs[lookup.outer].clone().is_null());
         }
-        let holds = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
-        Ok(Expr::and(found, joined.over(&holds))?)
+        let comparison = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
+        Ok(Expr::and(found, joined.over(&comparison))?)
     }
 }
 
@@ -263,6 +265,6 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         return None;
     };
     let renames = factor.alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
-    let called = factor.alias.map_or(name.value.as_str(), |alias| alias.name);
-    (is_plain && !renames && from.joins.is_empty()).then_some((select, name, called))
+    let alias_name = factor.alias.map_or(name.value.as_str(), |alias| alias.name);
+    (is_plain && !renames && from.joins.is_empty()).then_some((select, name, alias_name))
 }

@@ -13,7 +13,7 @@ use super::decorrelation::{Decorrelated, Keyed, Usage};
 use super::error::PlanError;
 use super::join::Joined;
 use super::relation::{Column, Relation};
-use super::scalar_subquery::{queries_in, sides, with_columns};
+use super::scalar_subquery::{find_subqueries, sides, with_columns};
 use super::select::Ctes;
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, compat};
@@ -33,16 +33,16 @@ pub(super) struct SubqueryPredicate<'a> {
 pub(super) fn split_subquery_predicates(condition: &Ast) -> (Vec<SubqueryPredicate<'_>>, Option<Ast>) {
     let mut parts = Vec::new();
     conjuncts(condition, &mut parts);
-    let (mut within, mut rest) = (Vec::new(), Vec::new());
+    let (mut predicates, mut rest) = (Vec::new(), Vec::new());
     for part in parts {
         match predicate(part) {
-            Some(found) => within.push(found),
+            Some(found) => predicates.push(found),
             None => rest.push(part),
         }
     }
-    match within.is_empty() {
-        true => (within, Some(condition.clone())),
-        false => (within, all_of(rest.into_iter().cloned())),
+    match predicates.is_empty() {
+        true => (predicates, Some(condition.clone())),
+        false => (predicates, all_of(rest.into_iter().cloned())),
     }
 }
 
@@ -115,48 +115,48 @@ impl Planner {
     pub(super) fn filter_by_predicate(
         &mut self,
         relation: Relation,
-        within: &SubqueryPredicate<'_>,
+        predicate: &SubqueryPredicate<'_>,
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
-        let is_nested = |ast: &Ast| !queries_in(&relation.columns, |binder| binder.bind(ast)).is_empty();
-        let is_join = matches!(within.usage, Usage::Exists | Usage::Any(Comparison::Equal));
-        if !is_join || within.operands.iter().any(is_nested) {
-            return self.filter_by_queries(relation, within.ast, ctes, scope);
+        let is_nested = |ast: &Ast| !find_subqueries(&relation.columns, |binder| binder.bind(ast)).is_empty();
+        let is_join = matches!(predicate.usage, Usage::Exists | Usage::Any(Comparison::Equal));
+        if !is_join || predicate.operands.iter().any(is_nested) {
+            return self.filter_with_subqueries(relation, predicate.ast, ctes, scope);
         }
-        let filtered = self.filter_by_join(relation, within, ctes, scope);
-        filtered.map_err(|error| error.or_at(within.ast.span()))
+        let filtered = self.filter_by_join(relation, predicate, ctes, scope);
+        filtered.map_err(|error| error.or_at(predicate.ast.span()))
     }
 
     fn filter_by_join(
         &mut self,
         relation: Relation,
-        within: &SubqueryPredicate<'_>,
+        predicate: &SubqueryPredicate<'_>,
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
-        if (within.usage, within.negated) == (Usage::Exists, true)
+        if (predicate.usage, predicate.negated) == (Usage::Exists, true)
             && !compat::is_version_1()
-            && let Some(unmatched) = self.interval_anti_join(&relation, within.query, ctes, scope)
+            && let Some(unmatched) = self.interval_anti_join(&relation, predicate.query, ctes, scope)
         {
             return Ok(unmatched);
         }
-        let operands = within.operands.iter();
+        let operands = predicate.operands.iter();
         let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
         let operands = operands.collect::<Result<Vec<Expr>, PlanError>>()?;
-        let plan = match self.filter_lookup(within, &operands, &relation, ctes) {
+        let plan = match self.filter_lookup(predicate, &operands, &relation, ctes) {
             Some(plan) => plan,
-            None => self.decorrelate_rows(within.query, within.usage, &relation.columns, ctes, scope)?,
+            None => self.decorrelate_rows(predicate.query, predicate.usage, &relation.columns, ctes, scope)?,
         };
-        let arguments = checked(within.usage, &plan, &[plan.outer.clone(), operands].concat())?;
-        let condition = match (plan.as_lookup(), within.negated) {
+        let arguments = check_operands(predicate.usage, &plan, &[plan.outer.clone(), operands].concat())?;
+        let condition = match (plan.as_lookup(), predicate.negated) {
             (Some(lookup), false) => {
-                let on = lookup.match_condition(within.usage, &arguments)?;
+                let on = lookup.match_condition(predicate.usage, &arguments)?;
                 return self.semi_join(relation, &arguments, lookup.table.clone(), on, scope);
             }
-            (Some(_), true) => not(self.mark_join(&mut relation, within.usage, &plan, &arguments, scope)?)?,
+            (Some(_), true) => not(self.mark_join(&mut relation, predicate.usage, &plan, &arguments, scope)?)?,
             (None, false) => {
                 let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
                 let on = match_condition(&rows, &arguments)?;
@@ -223,7 +223,7 @@ impl Planner {
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
-        let arguments = &checked(usage, plan, arguments)?;
+        let arguments = &check_operands(usage, plan, arguments)?;
         if let Some(lookup) = plan.as_lookup() {
             return self.lookup_truth(relation, usage, lookup, arguments, scope);
         }
@@ -378,15 +378,15 @@ impl Planner {
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
         let mut found = truth(false);
         for extreme in &joined[2..2 + extremes.len()] {
-            let holds = Expr::compare(comparison, operand.clone(), extreme.clone())?;
-            found = Expr::or(found, holds.is(true)?)?;
+            let is_satisfied = Expr::compare(comparison, operand.clone(), extreme.clone())?;
+            found = Expr::or(found, is_satisfied.is(true)?)?;
         }
         three_valued(found, is_unknown(operand, &joined[0], &joined[1])?)
     }
 }
 
 /// Checks that the subquery has a column for each operand. An operand that is a plain NULL gets the type of its column.
-fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
+fn check_operands(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
     let mut arguments = arguments.to_vec();
     let Usage::Any(comparison) = usage else {
         return Ok(arguments);
@@ -470,16 +470,16 @@ pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
 
 /// Numbers columns consecutively from `first`, dropping their expressions.
 pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
-    let each = columns.iter().zip(first..).map(|(column, place)| Column {
+    let renumbered = columns.iter().zip(first..).map(|(column, index)| Column {
         expr: Expr::column_of(
-            place,
+            index,
             &column.name,
             column.expr.data_type().clone(),
             column.expr.nullable(),
         ),
         ..column.clone()
     });
-    each.collect()
+    renumbered.collect()
 }
 
 pub(super) fn equal(value: Expr, key: Expr, span: Span) -> Result<Expr, PlanError> {

@@ -11,7 +11,7 @@ use sqlparser::tokenizer::Span;
 use super::call_modifiers;
 use super::error::PlanError;
 use super::join_order::Constraint;
-use super::select::plain_text;
+use super::select::unquoted_name;
 use crate::expr::compat;
 use crate::plan::JoinKind;
 
@@ -201,7 +201,7 @@ fn function<'a>(
     number: bool,
     span: Span,
 ) -> Result<Rows<'a>, PlanError> {
-    if !plain_text(name).eq_ignore_ascii_case("UNNEST") {
+    if !unquoted_name(name).eq_ignore_ascii_case("UNNEST") {
         unsupported(span, &[(number, ORDINALITY)])?;
         return Ok(Rows::Function { name, arguments });
     }
@@ -216,7 +216,7 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, PlanError> {
     if let Ast::Function(call) = expr
         && let FunctionArguments::List(list) = &call.args
     {
-        call_modifiers::check(&plain_text(&call.name).to_ascii_uppercase(), call)?;
+        call_modifiers::check(&unquoted_name(&call.name).to_ascii_uppercase(), call)?;
         unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }

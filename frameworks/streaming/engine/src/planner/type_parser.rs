@@ -13,15 +13,15 @@ pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserErro
     }
 }
 
-pub(super) fn word(parser: &Parser<'_>, place: usize) -> String {
-    match &parser.peek_nth_token_ref(place).token {
+pub(super) fn word(parser: &Parser<'_>, index: usize) -> String {
+    match &parser.peek_nth_token_ref(index).token {
         Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
         _ => String::new(),
     }
 }
 
 pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
-    let there = (0..).zip(words).all(|(place, known)| word(parser, place) == *known);
+    let there = (0..).zip(words).all(|(index, known)| word(parser, index) == *known);
     if there {
         words.iter().for_each(|_| drop(parser.next_token()));
     }

@@ -40,7 +40,7 @@ impl Planner {
             );
             return Err(PlanError::new(span, message));
         };
-        let (node, places) = self.as_columns(relation.node, &[array], scope)?;
+        let (node, indices) = self.materialize_columns(relation.node, &[array], scope)?;
         let schema = self.schema(node);
         let mut fields: Vec<Field> = match item.data_type() {
             DataType::Struct(fields) => fields.iter().map(|field| field.as_ref().clone()).collect(),
@@ -63,16 +63,16 @@ impl Planner {
         }
         let mut all: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
         let begin = all.len();
-        for (place, field) in fields.into_iter().enumerate() {
+        for (index, field) in fields.into_iter().enumerate() {
             let name = names
-                .get(place)
+                .get(index)
                 .map_or_else(|| field.name().clone(), |name| name.value.clone());
             all.push(Arc::new(field.with_name(name).with_nullable(true)));
         }
         let schema = Arc::new(Schema::new(all));
         let event_time = self.nodes[node].event_time;
         let kind = Kind::Unnest {
-            column: places[0],
+            column: indices[0],
             kept: (0..begin).collect(),
             outer,
             number: unnested.number,
@@ -88,9 +88,9 @@ impl Planner {
         let table = unnested.alias.map(|alias| alias.name.to_owned());
         relation
             .columns
-            .extend((begin..schema.fields().len()).map(|place| Column {
+            .extend((begin..schema.fields().len()).map(|index| Column {
                 table: table.clone(),
-                ..Column::new(schema.field(place).name(), Expr::column(&schema, place))
+                ..Column::new(schema.field(index).name(), Expr::column(&schema, index))
             }));
         Ok(relation)
     }

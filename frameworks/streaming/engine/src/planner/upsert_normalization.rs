@@ -105,24 +105,24 @@ impl Planner {
         }
         let properties = Properties::of_all(&self.nodes);
         let (mut copies, mut bypassed) = (Copies::new(), HashMap::new());
-        for place in 0..properties.len() {
-            for port in 0..self.nodes[place].inputs.len() {
-                let (kind, input) = (&self.nodes[place].kind, self.nodes[place].inputs[port]);
+        for index in 0..properties.len() {
+            for port in 0..self.nodes[index].inputs.len() {
+                let (kind, input) = (&self.nodes[index].kind, self.nodes[index].inputs[port]);
                 let origins = match is_version_1 {
                     true => Origins::needed_by_version_1(kind, port),
                     false => Origins::needed(kind, port, &properties[input]),
                 };
                 let input = bypassed.get(&input).copied().unwrap_or(input);
-                self.nodes[place].inputs[port] = match origins {
+                self.nodes[index].inputs[port] = match origins {
                     Some(origins) => self.current_rows(input, origins, &mut copies)?,
                     None => input,
                 };
             }
             // A join needs the latest rows of a view of a table. Derive them from the latest rows of the table.
-            if let (Kind::Latest { .. }, &[input]) = (&self.nodes[place].kind, &self.nodes[place].inputs[..])
+            if let (Kind::Latest { .. }, &[input]) = (&self.nodes[index].kind, &self.nodes[index].inputs[..])
                 && !matches!(self.nodes[input].kind, Kind::Source(_))
             {
-                bypassed.insert(place, self.current_rows(input, Origins::All, &mut copies)?);
+                bypassed.insert(index, self.current_rows(input, Origins::All, &mut copies)?);
             }
         }
         for number in 0..self.roots.len() {
@@ -136,16 +136,16 @@ impl Planner {
         self.hoist_views()
     }
 
-    /// Returns a node with the output of `place`, minus the rows that derive from replaced rows.
-    fn current_rows(&mut self, place: usize, origins: Origins, copies: &mut Copies) -> Result<usize, PlanError> {
-        if let Some(known) = copies.entry(origins).or_default().get(&place) {
+    /// Returns a node with the output of `index`, minus the rows that derive from replaced rows.
+    fn current_rows(&mut self, index: usize, origins: Origins, copies: &mut Copies) -> Result<usize, PlanError> {
+        if let Some(known) = copies.entry(origins).or_default().get(&index) {
             return Ok(*known);
         }
-        let node = self.nodes[place].clone();
-        let made = match origins.key_of(&node) {
+        let node = self.nodes[index].clone();
+        let result = match origins.key_of(&node) {
             Some(keys) => {
                 let name = format!("{}.latest", node.name);
-                self.push(&name, vec![place], node.schema, None, Kind::Latest { keys })?
+                self.push(&name, vec![index], node.schema, None, Kind::Latest { keys })?
             }
             None => {
                 let mut inputs = node.inputs.clone();
@@ -155,18 +155,18 @@ impl Planner {
                     }
                 }
                 match inputs == node.inputs {
-                    true => place,
+                    true => index,
                     false => self.push(&node.name, inputs, node.schema, node.event_time, node.kind)?,
                 }
             }
         };
-        copies.entry(origins).or_default().insert(place, made);
-        Ok(made)
+        copies.entry(origins).or_default().insert(index, result);
+        Ok(result)
     }
 
     /// State is identified by node name, so a copy takes over the name of an original that is no longer read.
     fn inherit_names(&mut self, copies: Copies) {
-        let sinks = (0..self.nodes.len()).filter(|place| matches!(self.nodes[*place].kind, Kind::Sink(_)));
+        let sinks = (0..self.nodes.len()).filter(|index| matches!(self.nodes[*index].kind, Kind::Sink(_)));
         let needed = self.reached(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
         for (original, copy) in copies.into_values().flatten() {
             let is_copy = original != copy && !matches!(self.nodes[copy].kind, Kind::Latest { .. });
@@ -180,9 +180,9 @@ impl Planner {
     /// Marks the nodes upstream of `open`, following only the inputs that `follows` accepts.
     fn reached(&self, mut open: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
         let mut reached = vec![false; self.nodes.len()];
-        while let Some(place) = open.pop() {
-            if !std::mem::replace(&mut reached[place], true) {
-                let node = &self.nodes[place];
+        while let Some(index) = open.pop() {
+            if !std::mem::replace(&mut reached[index], true) {
+                let node = &self.nodes[index];
                 let inputs = node.inputs.iter().enumerate();
                 open.extend(
                     inputs
@@ -197,8 +197,8 @@ impl Planner {
     /// Turns a lookup into a regular join if its stream derives from the same table. The stream would otherwise wait
     /// for itself to be read.
     fn avoid_self_lookups(&mut self) {
-        for place in 0..self.nodes.len() {
-            let node = &self.nodes[place];
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
             let Kind::TableJoin {
                 left_keys,
                 right_keys,
@@ -211,7 +211,7 @@ impl Planner {
             let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != Upserts::Applies;
             let streamed = self.reached(vec![node.inputs[0]], is_streamed);
             if self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
-                self.nodes[place].kind = Kind::Join {
+                self.nodes[index].kind = Kind::Join {
                     left_keys: left_keys.clone(),
                     right_keys: right_keys.clone(),
                     outer: *outer,
@@ -223,8 +223,8 @@ impl Planner {
 
     /// Returns a table that can replace rows of a node after their window has closed: an unbounded table or, for a
     /// processing-time window, any table.
-    pub(super) fn changing_table(&self, place: usize, by_clock: bool) -> Option<&str> {
-        let reached = self.reached(vec![place], passes_updates);
+    pub(super) fn changing_table(&self, index: usize, by_clock: bool) -> Option<&str> {
+        let reached = self.reached(vec![index], passes_updates);
         let mut nodes = self.nodes.iter().zip(reached).filter(|(_, reached)| *reached);
         nodes.find_map(|(node, _)| match &node.kind {
             Kind::Source(spec)

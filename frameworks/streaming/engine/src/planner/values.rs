@@ -41,9 +41,9 @@ impl Planner {
         }
         let (node, number) = self.numbers(rows.len(), scope)?;
         let mut found = Vec::with_capacity(width);
-        for (place, values) in (1..).zip(columns) {
+        for (index, values) in (1..).zip(columns) {
             let value = value_by_row_number(&number, values).map_err(|message| PlanError::new(span, message))?;
-            found.push(Column::new(format!("column_{place}"), value));
+            found.push(Column::new(format!("column_{index}"), value));
         }
         Ok(Relation::new(node, found, Windows::None))
     }
@@ -93,8 +93,8 @@ fn value_by_row_number(number: &Expr, values: Vec<Expr>) -> Result<Expr, String>
     let mut values = values.into_iter().map(|value| value.cast_to(&common));
     let last = values.next_back().ok_or("VALUES requires at least one row")?;
     let mut branches = Vec::new();
-    for (place, value) in (0..).zip(values) {
-        let is_it = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(place)));
+    for (index, value) in (0..).zip(values) {
+        let is_it = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(index)));
         branches.push((is_it.map_err(|error| error.message)?, value));
     }
     match branches.is_empty() {

@@ -71,7 +71,7 @@ pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr>
         return Vec::new();
     }
     let calls = calls(exprs);
-    let again = |(place, call): &(usize, &&Expr)| is_random_call(call) && calls[..*place].contains(call);
+    let again = |(index, call): &(usize, &&Expr)| is_random_call(call) && calls[..*index].contains(call);
     calls
         .iter()
         .enumerate()
@@ -160,11 +160,11 @@ impl Planner {
         calls: Vec<Expr>,
         scope: &str,
     ) -> Result<(usize, impl FnMut(&Expr) -> Option<Expr> + use<>), PlanError> {
-        let (node, places) = self.as_columns(node, &calls, scope)?;
+        let (node, indices) = self.materialize_columns(node, &calls, scope)?;
         let schema = self.schema(node);
         let replace = move |expr: &Expr| {
             let known = calls.iter().position(|call| call == expr)?;
-            Some(stored(expr, Expr::column(&schema, places[known])))
+            Some(stored(expr, Expr::column(&schema, indices[known])))
         };
         Ok((node, replace))
     }

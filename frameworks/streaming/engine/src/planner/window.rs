@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{PlanError, listed};
-use super::literal::{Length, length_of};
+use super::literal::{Length, interval_length};
 use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
 };
@@ -96,16 +96,16 @@ impl<'a> WindowArguments<'a> {
     }
 
     pub(super) fn by_name(&mut self, name: &str) -> Option<&'a Ast> {
-        let place = self
+        let index = self
             .named
             .iter()
             .position(|(known, _)| known.value.eq_ignore_ascii_case(name))?;
-        Some(self.named.remove(place).1)
+        Some(self.named.remove(index).1)
     }
 
     pub(super) fn span_ms(&self, ast: &Ast) -> Result<i64, PlanError> {
         match ast {
-            Ast::Interval(interval) => match length_of(interval)? {
+            Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) if ms >= 0 => Ok(ms),
                 Length::Ms(_) => Err(PlanError::new(ast.span(), "a window interval must not be negative")),
                 Length::Months(_) => Err(PlanError::new(
@@ -173,18 +173,18 @@ impl Planner {
         if matches!(time.as_call(), Some((Function::Now, _))) {
             return Ok(false);
         }
-        let (node, places) = self.as_columns(relation.node, std::slice::from_ref(&time), scope)?;
-        let column = Expr::column(&self.schema(node), places[0]);
+        let (node, indices) = self.materialize_columns(relation.node, std::slice::from_ref(&time), scope)?;
+        let column = Expr::column(&self.schema(node), indices[0]);
         relation.node = node;
         relation.replace(|expr| (*expr == time).then(|| column.clone()));
         let first = self.nodes.len();
-        let before = self.nodes[node].event_time.replace(places[0]);
-        let made = self.windows_of_columns(name, arguments, relation, span, scope);
+        let before = self.nodes[node].event_time.replace(indices[0]);
+        let result = self.windows_of_columns(name, arguments, relation, span, scope);
         self.nodes[node].event_time = before;
         for node in &mut self.nodes[first..] {
             node.event_time = None;
         }
-        made.map(|()| true)
+        result.map(|()| true)
     }
 
     fn windows_of_columns(
@@ -259,8 +259,8 @@ impl Planner {
         if let (Some(end), Some(time)) = (ends, pending.window.time_mut()) {
             // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
             let end = Expr::column(&self.schema(relation.node), end);
-            let (node, places) = self.as_columns(relation.node, &[last_millisecond(end)], scope)?;
-            (relation.node, *time) = (node, places[0]);
+            let (node, indices) = self.materialize_columns(relation.node, &[last_millisecond(end)], scope)?;
+            (relation.node, *time) = (node, indices[0]);
         }
         Ok(pending)
     }

@@ -9,12 +9,12 @@ use crate::expr::{Comparison, Expr, Value};
 use crate::plan::{Kind, Node, Plan, Step};
 use crate::planner::error::PlanError;
 
-/// Returns the first node at or upstream of `place` that is neither a filter nor a projection.
-fn origin(plan: &Plan, mut place: usize) -> usize {
-    while let Kind::Filter(_) | Kind::Project(_) = plan.nodes[place].kind {
-        place = plan.nodes[place].inputs[0];
+/// Returns the first node at or upstream of `index` that is neither a filter nor a projection.
+fn origin(plan: &Plan, mut index: usize) -> usize {
+    while let Kind::Filter(_) | Kind::Project(_) = plan.nodes[index].kind {
+        index = plan.nodes[index].inputs[0];
     }
-    place
+    index
 }
 
 impl ChangelogPlanner<'_> {
@@ -26,14 +26,14 @@ impl ChangelogPlanner<'_> {
     /// Adds a window with lateness that retracts its old row before it emits a corrected one. Returns a node without
     /// the retractions, for append-only sinks.
     pub(super) fn retracting_window(&mut self, old: usize, window: Node) -> usize {
-        let (name, plain, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
-        let schema = changes::with(&plain);
+        let (name, row_schema, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
+        let schema = changes::with(&row_schema);
         let window = self.add(Node {
             schema: Arc::clone(&schema),
             ..window
         });
         self.changelogs.insert(old, window);
-        let width = plain.fields().len();
+        let width = row_schema.fields().len();
         let operation = Expr::column(&schema, width).cast_to(&DataType::Int32);
         let is_insert = Expr::compare(Comparison::Greater, operation, Expr::literal(Value::Int(0)));
         let inserts = self.add(Node {
@@ -46,19 +46,19 @@ impl ChangelogPlanner<'_> {
         self.add(Node {
             name: format!("{name}.rows"),
             inputs: vec![inserts],
-            kind: Kind::Project((0..width).map(|column| Expr::column(&plain, column)).collect()),
-            schema: plain,
+            kind: Kind::Project((0..width).map(|column| Expr::column(&row_schema, column)).collect()),
+            schema: row_schema,
             event_time,
         })
     }
 
-    /// Keeps the latest row of each key: as a changelog with `answers`, and otherwise at the end of the input.
-    pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, answers: bool) -> usize {
+    /// Keeps the latest row of each key: as a changelog with `emits_updates`, and otherwise at the end of the input.
+    pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
         match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
             // A window already retracts its old rows, so no second copy is stored.
             Kind::Aggregate { .. } => input,
-            _ if answers => self.changing(&node, vec![input], "", Step::Latest { keys }, None),
+            _ if emits_updates => self.add_changelog_node(&node, vec![input], "", Step::Latest { keys }, None),
             _ => self.add(Node {
                 inputs: vec![input],
                 ..node
@@ -68,36 +68,36 @@ impl ChangelogPlanner<'_> {
 
     /// Returns a node that also emits the deletes or retractions of its origin, if that has any.
     pub(super) fn changelog(&mut self, old: usize) -> usize {
-        if let Some(known) = self.changelogs.get(&old) {
-            return *known;
+        if let Some(cached) = self.changelogs.get(&old) {
+            return *cached;
         }
-        let place = self.places[old];
-        if self.nodes[place].gives_changes() {
-            return place;
+        let index = self.new_indices[old];
+        if self.nodes[index].gives_changes() {
+            return index;
         }
         let mut node = self.plan.nodes[old].clone();
         node.name.push_str(".changes");
-        let made = match &node.kind {
+        let added = match &node.kind {
             Kind::Source(spec) if spec.may_delete(&node.schema) => {
-                self.changing(&node, vec![place], "", Step::Deletions, None)
+                self.add_changelog_node(&node, vec![index], "", Step::Deletions, None)
             }
             Kind::Filter(_) | Kind::Project(_) => {
                 let input = self.changelog(node.inputs[0]);
                 match self.nodes[input].gives_changes() {
-                    true => self.passing(node, vec![input]),
-                    false => place,
+                    true => self.add_passthrough(node, vec![input]),
+                    false => index,
                 }
             }
-            _ => place,
+            _ => index,
         };
-        self.changelogs.insert(old, made);
-        made
+        self.changelogs.insert(old, added);
+        added
     }
 
     /// Joins a changelog with a table. Both sides are stored, because a retraction must find the match that its row
     /// had.
-    pub(super) fn updating_lookup(&mut self, place: usize) -> Result<usize, PlanError> {
-        let node = self.plan.nodes[place].clone();
+    pub(super) fn updating_lookup(&mut self, index: usize) -> Result<usize, PlanError> {
+        let node = self.plan.nodes[index].clone();
         let Kind::TableJoin {
             left_keys,
             right_keys,
@@ -107,7 +107,7 @@ impl ChangelogPlanner<'_> {
         else {
             unreachable!("the caller matched a table join")
         };
-        self.check_deterministic(place, condition.as_slice())?;
+        self.check_deterministic(index, condition.as_slice())?;
         let table = Node {
             name: format!("{}.latest", node.name),
             inputs: vec![node.inputs[1]],
@@ -115,7 +115,7 @@ impl ChangelogPlanner<'_> {
             ..node.clone()
         };
         let inputs = vec![
-            self.places[node.inputs[0]],
+            self.new_indices[node.inputs[0]],
             self.latest(table, right_keys.clone(), true),
         ];
         let step = Step::Join {
@@ -124,6 +124,6 @@ impl ChangelogPlanner<'_> {
             outer,
             condition,
         };
-        Ok(self.changing(&node, inputs, "-changes", step, None))
+        Ok(self.add_changelog_node(&node, inputs, "-changes", step, None))
     }
 }

@@ -11,9 +11,9 @@ use crate::planner::builder::all;
 
 impl ChangelogPlanner<'_> {
     /// Returns the equivalent node without a window, and its inputs in the new plan. `None` if there is no such node.
-    pub(super) fn unwindowed(&mut self, node: &Node) -> Option<(Node, Vec<usize>)> {
+    pub(super) fn without_window(&mut self, node: &Node) -> Option<(Node, Vec<usize>)> {
         let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
-        let with = |keys: &[usize], (start, end): (usize, usize)| [keys, &[start, end]].concat();
+        let with_bounds = |keys: &[usize], (start, end): (usize, usize)| [keys, &[start, end]].concat();
         let mut inputs = self.inputs(node);
         let kind = match node.kind.clone() {
             Kind::Aggregate {
@@ -23,10 +23,10 @@ impl ChangelogPlanner<'_> {
                 lateness_ms: _,
                 late: false,
             } => {
-                inputs = vec![self.assigned(node, window)];
+                inputs = vec![self.add_window_assignment(node, window)];
                 Kind::Aggregate {
                     window: Window::Global,
-                    keys: with(&keys, (width, width + 1)),
+                    keys: with_bounds(&keys, (width, width + 1)),
                     aggregates,
                     lateness_ms: 0,
                     late: false,
@@ -39,7 +39,7 @@ impl ChangelogPlanner<'_> {
                 window: Some(bounds),
                 number,
             } => Kind::TopN {
-                partition: with(&partition, bounds),
+                partition: with_bounds(&partition, bounds),
                 order,
                 n,
                 window: None,
@@ -53,8 +53,8 @@ impl ChangelogPlanner<'_> {
                 outer,
                 condition,
             } => Kind::Join {
-                left_keys: with(&left_keys, left_window),
-                right_keys: with(&right_keys, right_window),
+                left_keys: with_bounds(&left_keys, left_window),
+                right_keys: with_bounds(&right_keys, right_window),
                 outer,
                 condition,
             },
@@ -69,11 +69,11 @@ impl ChangelogPlanner<'_> {
                 condition,
             } if !left_keys.is_empty() => {
                 let bound = |comparison: Comparison, ms: i64| {
-                    let (left, later) = (
+                    let (left, offset) = (
                         Expr::column(&node.schema, left_time),
                         Expr::literal(Value::Interval(ms)),
                     );
-                    let bound = Expr::arithmetic(Function::Add, left, later).ok()?;
+                    let bound = Expr::arithmetic(Function::Add, left, offset).ok()?;
                     Expr::compare(comparison, Expr::column(&node.schema, width + right_time), bound).ok()
                 };
                 let bounds = [
@@ -92,10 +92,10 @@ impl ChangelogPlanner<'_> {
         Some((Node { kind, ..node.clone() }, inputs))
     }
 
-    fn assigned(&mut self, aggregate: &Node, window: Window) -> usize {
+    fn add_window_assignment(&mut self, aggregate: &Node, window: Window) -> usize {
         let mut fields = self.plan.nodes[aggregate.inputs[0]].schema.fields().to_vec();
         fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
-        self.widened(&Node {
+        self.add_widening(&Node {
             name: format!("{}.windows", aggregate.name),
             inputs: aggregate.inputs.clone(),
             schema: Arc::new(Schema::new(fields)),

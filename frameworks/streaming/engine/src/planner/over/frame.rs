@@ -12,7 +12,7 @@ use crate::plan::{Bound, Descending, Frame};
 use crate::planner::binder::Binder;
 use crate::planner::decorrelation::KEY_WINDOW;
 use crate::planner::error::PlanError;
-use crate::planner::literal::{Length, length_of};
+use crate::planner::literal::{Length, interval_length};
 
 /// The largest distance of ROWS and GROUPS.
 const DISTANCE_MAX: i32 = 100_000;
@@ -20,13 +20,17 @@ const DAY_MS: i64 = 86_400_000;
 
 /// Resolves the window of OVER by merging it with the named windows that it references. A named window may reference an
 /// earlier one.
-pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: Span) -> Result<WindowSpec, PlanError> {
+pub(super) fn resolve_window_spec(
+    over: &WindowType,
+    named: &[NamedWindowDefinition],
+    span: Span,
+) -> Result<WindowSpec, PlanError> {
     let find = |name: &str| {
         named
             .iter()
             .position(|NamedWindowDefinition(known, _)| known.value.eq_ignore_ascii_case(name))
     };
-    let definition = |place: usize| match &named[place].1 {
+    let definition = |index: usize| match &named[index].1 {
         NamedWindowExpr::WindowSpec(spec) => spec.clone(),
         NamedWindowExpr::NamedWindow(name) => reference(name),
     };
@@ -36,7 +40,7 @@ pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: 
     };
     let mut visible = named.len();
     while let Some(name) = spec.window_name.take() {
-        let Some(place) = find(&name.value).filter(|place| *place < visible) else {
+        let Some(index) = find(&name.value).filter(|index| *index < visible) else {
             let message =
                 format!("window `{name}` is not defined; add WINDOW {name} AS (PARTITION BY ... ORDER BY ...)");
             return Err(PlanError::new(name.span, message).or_at(span));
@@ -46,13 +50,13 @@ pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: 
             partition_by,
             order_by,
             window_frame,
-        } = definition(place);
+        } = definition(index);
         // The state of a stored job of version 1 is partitioned without the base of a named window.
         spec.window_name = window_name.filter(|_| !compat::is_version_1());
         spec.partition_by.splice(..0, partition_by);
         spec.order_by.splice(..0, order_by);
         spec.window_frame = spec.window_frame.or(window_frame);
-        visible = place;
+        visible = index;
     }
     // A correlated subquery is computed for each of its keys.
     if let Some(keys) = find(KEY_WINDOW) {
@@ -70,7 +74,7 @@ fn reference(name: &Ident) -> WindowSpec {
     }
 }
 
-pub(super) fn is_clock(expr: &Expr) -> bool {
+pub(super) fn is_processing_time(expr: &Expr) -> bool {
     matches!(expr.as_call(), Some((Function::Now, _)))
 }
 
@@ -84,28 +88,29 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
     else {
         return Ok(match order {
             [] => Frame::All,
-            [(by, _)] if is_clock(by) => Frame::Before { peers: false },
+            [(by, _)] if is_processing_time(by) => Frame::Before { peers: false },
             _ => Frame::Before { peers: true },
         });
     };
-    let refuse = |message: &str| PlanError::new(span, message);
+    let plan_error = |message: &str| PlanError::new(span, message);
     let bounds = [start_bound, end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)];
-    let [start, end] = bounds.map(Edge::of);
-    if start.side > end.side || start.side == Side::Last || end.side == Side::First {
-        return Err(refuse(
+    let [start, end] = bounds.map(FrameEdge::of);
+    if start.kind > end.kind || start.kind == BoundKind::UnboundedFollowing || end.kind == BoundKind::UnboundedPreceding
+    {
+        return Err(plan_error(
             "the window frame starts after it ends; PRECEDING must come before CURRENT ROW, and CURRENT ROW \
              before FOLLOWING",
         ));
     }
     let distances = [start.distance()?, end.distance()?];
-    let measures = *units == WindowFrameUnits::Range && distances.iter().any(Option::is_some);
-    if measures && order.iter().any(|(by, _)| is_clock(by)) {
-        return Err(refuse(
+    let is_range_offset = *units == WindowFrameUnits::Range && distances.iter().any(Option::is_some);
+    if is_range_offset && order.iter().any(|(by, _)| is_processing_time(by)) {
+        return Err(plan_error(
             "RANGE with an offset is not supported with processing time; use ROWS",
         ));
     }
-    if let (true, [Some(length), None], Side::Current, Some((time, Descending(false)))) =
-        (measures, &distances, end.side, order.first())
+    if let (true, [Some(length), None], BoundKind::CurrentRow, Some((time, Descending(false)))) =
+        (is_range_offset, &distances, end.kind, order.first())
         && let Some(Value::Interval(ms @ 0..)) = length.as_literal()
         && *time.data_type() == EVENT_TIME
     {
@@ -113,9 +118,11 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
         return Ok(Frame::Span { ms: *ms, time: 0 });
     }
     let mut key_type = DataType::Null;
-    if measures {
+    if is_range_offset {
         let Some((key, _)) = order.last_mut().filter(|_| spec.order_by.len() == 1) else {
-            return Err(refuse("RANGE with an offset requires exactly one ORDER BY expression"));
+            return Err(plan_error(
+                "RANGE with an offset requires exactly one ORDER BY expression",
+            ));
         };
         let numbers = distances.iter().flatten().map(Expr::data_type);
         key_type = numbers.fold(key.data_type().clone(), |key, other| {
@@ -123,51 +130,53 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
         });
         *key = key.clone().cast_to(&key_type);
     }
-    let [to_start, to_end] = distances;
-    let start = start.bound(*units, to_start, &key_type).map_err(refuse)?;
-    Ok(match (start, end.bound(*units, to_end, &key_type).map_err(refuse)?) {
-        (Bound::Unbounded, Bound::Unbounded) => Frame::All,
-        (Bound::Unbounded, Bound::Rows(0)) => Frame::Before { peers: false },
-        (Bound::Unbounded, Bound::Groups(0)) => Frame::Before { peers: true },
-        (Bound::Rows(rows @ ..=0), Bound::Rows(0)) => Frame::Rows(rows.unsigned_abs() as usize),
-        (start, end) => Frame::Between {
-            start,
-            end,
-            key: order.len().saturating_sub(1),
+    let [start_offset, end_offset] = distances;
+    let start = start.bound(*units, start_offset, &key_type).map_err(plan_error)?;
+    Ok(
+        match (start, end.bound(*units, end_offset, &key_type).map_err(plan_error)?) {
+            (Bound::Unbounded, Bound::Unbounded) => Frame::All,
+            (Bound::Unbounded, Bound::Rows(0)) => Frame::Before { peers: false },
+            (Bound::Unbounded, Bound::Groups(0)) => Frame::Before { peers: true },
+            (Bound::Rows(rows @ ..=0), Bound::Rows(0)) => Frame::Rows(rows.unsigned_abs() as usize),
+            (start, end) => Frame::Between {
+                start,
+                end,
+                key: order.len().saturating_sub(1),
+            },
         },
-    })
+    )
 }
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
-enum Side {
-    First,
+enum BoundKind {
+    UnboundedPreceding,
     Preceding,
-    Current,
+    CurrentRow,
     Following,
-    Last,
+    UnboundedFollowing,
 }
 
 /// One end of a frame, as it was written.
-struct Edge<'a> {
-    side: Side,
+struct FrameEdge<'a> {
+    kind: BoundKind,
     distance: Option<&'a Ast>,
 }
 
-impl Edge<'_> {
-    fn of(bound: &WindowFrameBound) -> Edge<'_> {
-        let (side, distance) = match bound {
-            WindowFrameBound::Preceding(None) => (Side::First, None),
-            WindowFrameBound::Preceding(distance) => (Side::Preceding, distance.as_deref()),
-            WindowFrameBound::CurrentRow => (Side::Current, None),
-            WindowFrameBound::Following(None) => (Side::Last, None),
-            WindowFrameBound::Following(distance) => (Side::Following, distance.as_deref()),
+impl FrameEdge<'_> {
+    fn of(bound: &WindowFrameBound) -> FrameEdge<'_> {
+        let (kind, distance) = match bound {
+            WindowFrameBound::Preceding(None) => (BoundKind::UnboundedPreceding, None),
+            WindowFrameBound::Preceding(distance) => (BoundKind::Preceding, distance.as_deref()),
+            WindowFrameBound::CurrentRow => (BoundKind::CurrentRow, None),
+            WindowFrameBound::Following(None) => (BoundKind::UnboundedFollowing, None),
+            WindowFrameBound::Following(distance) => (BoundKind::Following, distance.as_deref()),
         };
-        Edge { side, distance }
+        FrameEdge { kind, distance }
     }
 
     fn distance(&self) -> Result<Option<Expr>, PlanError> {
         let bind = |ast: &Ast| match ast {
-            Ast::Interval(interval) => match length_of(interval)? {
+            Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
                 Length::Months(_) => Err(PlanError::new(
                     ast.span(),
@@ -181,29 +190,29 @@ impl Edge<'_> {
 
     /// `key` is the type of the column that RANGE measures.
     fn bound(&self, units: WindowFrameUnits, distance: Option<Expr>, key: &DataType) -> Result<Bound, &'static str> {
-        let sign: i32 = if self.side == Side::Preceding { -1 } else { 1 };
-        let counted = |count: i32| match units {
+        let sign: i32 = if self.kind == BoundKind::Preceding { -1 } else { 1 };
+        let counted_bound = |count: i32| match units {
             WindowFrameUnits::Rows => Bound::Rows((sign * count).into()),
             WindowFrameUnits::Range | WindowFrameUnits::Groups => Bound::Groups((sign * count).into()),
         };
         let Some(distance) = distance else {
-            return Ok(if self.side == Side::Current {
-                counted(0)
+            return Ok(if self.kind == BoundKind::CurrentRow {
+                counted_bound(0)
             } else {
                 Bound::Unbounded
             });
         };
         if units != WindowFrameUnits::Range {
             return match distance.as_literal() {
-                Some(Value::Int(count @ 0..=DISTANCE_MAX)) => Ok(counted(*count)),
+                Some(Value::Int(count @ 0..=DISTANCE_MAX)) => Ok(counted_bound(*count)),
                 _ => Err("the offset of ROWS or GROUPS must be a constant between 0 and 100000"),
             };
         }
-        let wrong = "a RANGE offset must be a non-negative constant that matches the ORDER BY type: a number for a number, \
+        let invalid_offset = "a RANGE offset must be a non-negative constant that matches the ORDER BY type: a number for a number, \
          an INTERVAL for a TIMESTAMP, whole days for a DATE";
         let fits = common_type(key, distance.data_type()).as_ref() == Some(key);
         let distance = if fits { distance.cast_to(key) } else { distance };
-        let smallest_units = match (distance.as_literal().ok_or(wrong)?, key) {
+        let smallest_units = match (distance.as_literal().ok_or(invalid_offset)?, key) {
             (Value::Double(value), _) if fits && (0.0..f64::INFINITY).contains(value) => {
                 return Ok(Bound::RangeOfDouble((f64::from(sign) * value).to_bits()));
             }
@@ -214,11 +223,11 @@ impl Edge<'_> {
             }
             (Value::Interval(ms), key) if *key == EVENT_TIME => *ms,
             (Value::Interval(ms), DataType::Date32) if ms % DAY_MS == 0 => ms / DAY_MS,
-            _ => return Err(wrong),
+            _ => return Err(invalid_offset),
         };
         match smallest_units {
             0.. => Ok(Bound::Range(i64::from(sign) * smallest_units)),
-            _ => Err(wrong),
+            _ => Err(invalid_offset),
         }
     }
 }

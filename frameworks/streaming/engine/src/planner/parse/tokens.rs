@@ -33,37 +33,37 @@ struct NestingLevel {
     /// The parenthesis itself, and the operators since the last comma. Each operator nests its left operand.
     operators: usize,
     /// The set operators, such as UNION.
-    queries: usize,
+    set_operators: usize,
 }
 
 /// Rejects deep nesting, by parentheses or by chains of operators.
 pub(super) fn check_nesting_depth(tokens: &[TokenWithSpan]) -> Result<(), PlanError> {
-    let mut open = vec![NestingLevel::default()];
+    let mut levels = vec![NestingLevel::default()];
     let mut depth = 0;
     for token in tokens {
-        let outermost = open.len() == 1;
-        let here = open.last_mut().expect("the outermost level is never popped");
-        let before = here.operators + here.queries;
+        let outermost = levels.len() == 1;
+        let level = levels.last_mut().expect("the outermost level is never popped");
+        let level_depth = level.operators + level.set_operators;
         match &token.token {
-            Token::LParen | Token::LBracket => open.push(NestingLevel {
+            Token::LParen | Token::LBracket => levels.push(NestingLevel {
                 operators: 1,
-                queries: 0,
+                set_operators: 0,
             }),
-            Token::RParen | Token::RBracket if !outermost => drop(open.pop()),
-            Token::SemiColon => *here = NestingLevel::default(),
-            Token::Comma => here.operators = usize::from(!outermost),
+            Token::RParen | Token::RBracket if !outermost => drop(levels.pop()),
+            Token::SemiColon => *level = NestingLevel::default(),
+            Token::Comma => level.operators = usize::from(!outermost),
             Token::Word(word) if matches!(word.keyword, Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT) => {
-                here.queries += 1;
+                level.set_operators += 1;
             }
-            Token::Word(word) if !nests(word.keyword) => {}
+            Token::Word(word) if !is_nesting_operator(word.keyword) => {}
             Token::Whitespace(_) | Token::Number(..) | Token::Period | Token::SingleQuotedString(_) => {}
             Token::RParen | Token::RBracket => {}
-            _ => here.operators += 1,
+            _ => level.operators += 1,
         }
         match token.token {
             Token::LParen | Token::LBracket => depth += 1,
-            Token::RParen | Token::RBracket if !outermost => depth -= before,
-            _ => depth = depth - before + open.last().map_or(0, |here| here.operators + here.queries),
+            Token::RParen | Token::RBracket if !outermost => depth -= level_depth,
+            _ => depth = depth - level_depth + levels.last().map_or(0, |level| level.operators + level.set_operators),
         }
         if depth > DEPTH_MAX {
             let message = format!(
@@ -106,7 +106,7 @@ pub(super) fn check_list_lengths(tokens: &[TokenWithSpan]) -> Result<(), PlanErr
     Ok(())
 }
 
-fn nests(keyword: Keyword) -> bool {
+fn is_nesting_operator(keyword: Keyword) -> bool {
     use Keyword::{AND, BETWEEN, COLLATE, ILIKE, IN, IS, LIKE, NOT, OR, XOR};
     matches!(
         keyword,
@@ -116,42 +116,42 @@ fn nests(keyword: Keyword) -> bool {
 
 /// Removes the keyword TABLE from calls such as `TUMBLE(TABLE bid, ...)`, where `sqlparser` does not accept it.
 pub(super) fn drop_table_keyword(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut kept: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    let mut output: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     // Whether the preceding tokens were a window function's name, and its opening parenthesis.
-    let (mut named, mut opened) = (false, false);
+    let (mut after_name, mut after_paren) = (false, false);
     for token in tokens {
         match &token.token {
             Token::Whitespace(_) => {}
-            Token::Word(word) if opened && word.keyword == Keyword::TABLE => {
-                opened = false;
+            Token::Word(word) if after_paren && word.keyword == Keyword::TABLE => {
+                after_paren = false;
                 continue;
             }
             Token::Word(word) => {
-                named = ["TUMBLE", "HOP", "SESSION", "CUMULATE"]
+                after_name = ["TUMBLE", "HOP", "SESSION", "CUMULATE"]
                     .iter()
                     .any(|name| word.value.eq_ignore_ascii_case(name));
-                opened = false;
+                after_paren = false;
             }
-            Token::LParen => opened = std::mem::take(&mut named),
-            _ => (named, opened) = (false, false),
+            Token::LParen => after_paren = std::mem::take(&mut after_name),
+            _ => (after_name, after_paren) = (false, false),
         }
-        kept.push(token);
+        output.push(token);
     }
-    kept
+    output
 }
 
 /// Removes ksqlDB's EMIT CHANGES, which is the default here.
 pub(super) fn drop_emit_changes(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let is = |token: &TokenWithSpan, name: &str| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case(name));
-    let mut kept: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    let is_word = |token: &TokenWithSpan, name: &str| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case(name));
+    let mut output: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     for token in tokens {
-        let last = kept
+        let last = output
             .iter()
             .rposition(|token| !matches!(token.token, Token::Whitespace(_)));
-        match last.filter(|last| is(&token, "CHANGES") && is(&kept[*last], "EMIT")) {
-            Some(emit) => kept.truncate(emit),
-            None => kept.push(token),
+        match last.filter(|last| is_word(&token, "CHANGES") && is_word(&output[*last], "EMIT")) {
+            Some(emit) => output.truncate(emit),
+            None => output.push(token),
         }
     }
-    kept
+    output
 }

@@ -6,7 +6,7 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::{QUALIFY, has_over, plain_text, sort_column_name, whole_number};
+use super::{QUALIFY, has_over, sort_column_name, unquoted_name, whole_number};
 use crate::expr::{Expr, Value, compat};
 use crate::planner::aggregate_function::AggregateCall;
 use crate::planner::binder::Binder;
@@ -37,7 +37,7 @@ impl Item {
 pub(super) struct SelectList {
     pub(super) items: Vec<Item>,
     pub(super) having: Option<Expr>,
-    pub(super) wanted: Vec<AggregateCall>,
+    pub(super) aggregates: Vec<AggregateCall>,
     pub(super) ranking: Option<Ranking>,
     pub(super) overs: Vec<BoundOver>,
 }
@@ -50,14 +50,14 @@ impl SelectList {
         relation: &Relation,
         queries: Option<&mut Vec<Subquery>>,
     ) -> Result<SelectList, PlanError> {
-        let (mut wanted, mut ranking) = (Vec::new(), None);
+        let (mut aggregates, mut ranking) = (Vec::new(), None);
         let mut overs = Overs {
             named: select.named_window.clone(),
-            wanted: Vec::new(),
+            calls: Vec::new(),
         };
         let mut binder = Binder {
             columns: &relation.columns,
-            aggregates: Some(&mut wanted),
+            aggregates: Some(&mut aggregates),
             ranking: Some(&mut ranking),
             overs: Some(&mut overs),
             queries,
@@ -84,7 +84,7 @@ impl SelectList {
             binder.columns = &relation.columns;
         }
         binder.ranking = None;
-        items.extend(ordered_by(select, order, &items, &mut binder)?);
+        items.extend(bind_sort_keys(select, order, &items, &mut binder)?);
         binder.overs = None;
         binder.columns = &columns;
         let having = select
@@ -102,9 +102,9 @@ impl SelectList {
         Ok(SelectList {
             items,
             having,
-            wanted,
+            aggregates,
             ranking,
-            overs: overs.wanted,
+            overs: overs.calls,
         })
     }
 
@@ -117,23 +117,23 @@ impl SelectList {
             overs: std::mem::take(&mut self.overs),
         };
         let mut split = |expr: &mut Expr, name: &str, span: Span| {
-            *expr = expr.replaced(&mut |part| {
-                if has_over(part) || !uses(part, |_| true) {
+            *expr = expr.replaced(&mut |subexpr| {
+                if has_over(subexpr) || !uses(subexpr, |_| true) {
                     return None;
                 }
-                let known = self.items.iter().position(|item| item.expr == *part);
-                let place = known.unwrap_or_else(|| {
+                let existing = self.items.iter().position(|item| item.expr == *subexpr);
+                let index = existing.unwrap_or_else(|| {
                     self.items.push(Item {
                         name: unique_name(name, &self.items),
-                        expr: part.clone(),
+                        expr: subexpr.clone(),
                         span,
                         hidden: false,
                     });
                     self.items.len() - 1
                 });
                 // A key is NULL in the sets that leave it out.
-                let name = &self.items[place].name;
-                Some(Expr::column_of(place, name, part.data_type().clone(), true))
+                let name = &self.items[index].name;
+                Some(Expr::column_of(index, name, subexpr.data_type().clone(), true))
             });
         };
         for Item { name, expr, span, .. } in &mut outer.items {
@@ -182,7 +182,7 @@ impl Outer {
 }
 
 /// Binds the keys of DISTINCT ON and ORDER BY that are not result columns.
-fn ordered_by(
+fn bind_sort_keys(
     select: &Select,
     order: &[OrderByExpr],
     items: &[Item],
@@ -193,11 +193,11 @@ fn ordered_by(
         .filter(|item| !item.hidden)
         .map(|item| Column::new(&item.name, item.expr.clone()))
         .collect();
-    let first_of: &[Ast] = match &select.distinct {
+    let distinct_on: &[Ast] = match &select.distinct {
         None | Some(Distinct::All | Distinct::Distinct) => &[],
         Some(Distinct::On(exprs)) => exprs,
     };
-    let all = first_of.iter().chain(order.iter().map(|by| &by.expr));
+    let all = distinct_on.iter().chain(order.iter().map(|by| &by.expr));
     // A result column takes precedence over an input column of the same name.
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
     let item = |ast: &Ast| {
@@ -209,16 +209,16 @@ fn ordered_by(
         })
     };
     // After DISTINCT, only selected expressions can be sort keys.
-    let is_known = |item: &Item| {
+    let is_allowed = |item: &Item| {
         select.distinct != Some(Distinct::Distinct) || result.iter().any(|column| column.expr == item.expr)
     };
     let others = others.map(item).collect::<Result<Vec<Item>, PlanError>>()?;
-    Ok(others.into_iter().filter(is_known).collect())
+    Ok(others.into_iter().filter(is_allowed).collect())
 }
 
 fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Result<Vec<Item>, PlanError> {
     let mut items: Vec<Item> = Vec::new();
-    let everything = |options: &WildcardAdditionalOptions, table: Option<&ObjectName>, items: &mut Vec<Item>| {
+    let expand_wildcard = |options: &WildcardAdditionalOptions, table: Option<&ObjectName>, items: &mut Vec<Item>| {
         let WildcardAdditionalOptions {
             wildcard_token,
             opt_ilike,
@@ -229,33 +229,33 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             opt_alias,
         } = options;
         let span = wildcard_token.0.span;
-        let plain = opt_ilike.is_none()
+        let has_no_modifiers = opt_ilike.is_none()
             && opt_exclude.is_none()
             && opt_except.is_none()
             && opt_replace.is_none()
             && opt_rename.is_none()
             && opt_alias.is_none();
-        if !plain {
+        if !has_no_modifiers {
             return Err(PlanError::new(
                 span,
                 "modifiers of *, such as EXCEPT, are not supported; list the columns",
             ));
         }
-        let of = |column: &&Column| match table {
+        let is_in_table = |column: &&Column| match table {
             None => true,
             Some(table) => column
                 .table
                 .as_ref()
-                .is_some_and(|name| name.eq_ignore_ascii_case(&plain_text(table))),
+                .is_some_and(|name| name.eq_ignore_ascii_case(&unquoted_name(table))),
         };
-        let before = items.len();
-        items.extend(relation.shown().filter(of).map(|column| Item {
+        let count_before = items.len();
+        items.extend(relation.visible_columns().filter(is_in_table).map(|column| Item {
             name: column.name.clone(),
             expr: column.expr.clone(),
             span,
             hidden: false,
         }));
-        match items.len() > before {
+        match items.len() > count_before {
             true => Ok(()),
             false => Err(PlanError::new(
                 span,
@@ -268,11 +268,11 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             SelectItem::UnnamedExpr(expr) => (expr, None),
             SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias)),
             SelectItem::Wildcard(options) => {
-                everything(options, None, &mut items)?;
+                expand_wildcard(options, None, &mut items)?;
                 continue;
             }
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), options) => {
-                everything(options, Some(table), &mut items)?;
+                expand_wildcard(options, Some(table), &mut items)?;
                 continue;
             }
             _ => {
@@ -285,9 +285,9 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
         let expr = binder.bind(ast)?;
         let name = match (alias, ast) {
             (Some(alias), _) => alias.value.clone(),
-            (None, Ast::Identifier(name)) => declared(relation, std::slice::from_ref(name)),
-            (None, Ast::CompoundIdentifier(path)) => declared(relation, path),
-            (None, Ast::Function(call)) => unique_name(&plain_text(&call.name).to_lowercase(), &items),
+            (None, Ast::Identifier(name)) => declared_name(relation, std::slice::from_ref(name)),
+            (None, Ast::CompoundIdentifier(path)) => declared_name(relation, path),
+            (None, Ast::Function(call)) => unique_name(&unquoted_name(&call.name).to_lowercase(), &items),
             (None, _) => unique_name(&format!("column_{}", items.len() + 1), &items),
         };
         let span = ast.span();
@@ -304,14 +304,14 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
 
 /// Returns a name for a column without an alias, with a numeric suffix if it is taken.
 fn unique_name(name: &str, items: &[Item]) -> String {
-    let taken = |name: &str| items.iter().any(|item| item.name == name);
+    let is_taken = |name: &str| items.iter().any(|item| item.name == name);
     let numbered = (2..).map(|number| format!("{name}_{number}"));
     let mut names = std::iter::once(name.to_owned()).chain(numbered);
-    names.find(|name| !taken(name)).unwrap_or_default()
+    names.find(|name| !is_taken(name)).unwrap_or_default()
 }
 
 /// Returns a column's name with the case of its declaration.
-fn declared(relation: &Relation, path: &[Ident]) -> String {
+fn declared_name(relation: &Relation, path: &[Ident]) -> String {
     match relation::column(&relation.columns, path) {
         Ok(column) => column.name.clone(),
         Err(_) => path.last().map(|name| name.value.clone()).unwrap_or_default(),

@@ -39,20 +39,20 @@ impl Planner {
     }
 
     /// Returns the TABLE that a node is a view of.
-    pub(super) fn table_below(&self, mut place: usize) -> Option<usize> {
+    pub(super) fn table_below(&self, mut index: usize) -> Option<usize> {
         loop {
-            match &self.nodes[place].kind {
-                Kind::Filter(_) | Kind::Project(_) => place = self.nodes[place].inputs[0],
-                Kind::Source(spec) if !spec.primary_key.is_empty() => return Some(place),
+            match &self.nodes[index].kind {
+                Kind::Filter(_) | Kind::Project(_) => index = self.nodes[index].inputs[0],
+                Kind::Source(spec) if !spec.primary_key.is_empty() => return Some(index),
                 _ => return None,
             }
         }
     }
 
     /// Expresses a node as a view of its table, if `accepts` holds for all resulting expressions.
-    fn view(&self, place: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
-        let table = self.table_below(place)?;
-        let steps = std::iter::successors(Some(place), |step| self.nodes[*step].inputs.first().copied());
+    fn view(&self, index: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
+        let table = self.table_below(index)?;
+        let steps = std::iter::successors(Some(index), |step| self.nodes[*step].inputs.first().copied());
         let schema = &self.nodes[table].schema;
         let mut view = View {
             table,
@@ -74,20 +74,20 @@ impl Planner {
 
     /// Makes every lookup in a view read the table itself.
     pub(super) fn hoist_views(&mut self) -> Result<(), PlanError> {
-        for place in 0..self.nodes.len() {
-            let node = &self.nodes[place];
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
             if matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. })
                 && let Some(view) = self.view(node.inputs[1], |_| true)
                 && view.table != node.inputs[1]
             {
-                self.hoist(place, &view)?;
+                self.hoist(index, &view)?;
             }
         }
         Ok(())
     }
 
-    fn hoist(&mut self, place: usize, view: &View) -> Result<(), PlanError> {
-        let mut join = self.nodes[place].clone();
+    fn hoist(&mut self, index: usize, view: &View) -> Result<(), PlanError> {
+        let mut join = self.nodes[index].clone();
         let width = self.nodes[join.inputs[0]].schema.fields().len();
         let in_table = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
         if let Kind::VersionJoin { right_time, .. } = &mut join.kind {
@@ -116,10 +116,10 @@ impl Planner {
         join.inputs[1] = view.table;
         let output = std::mem::replace(&mut join.schema, schema);
         let (name, event_time) = (format!("{}.view", join.name), join.event_time);
-        self.nodes[place] = join;
-        let projection = self.push(&name, vec![place], output, event_time, Kind::Project(columns))?;
+        self.nodes[index] = join;
+        let projection = self.push(&name, vec![index], output, event_time, Kind::Project(columns))?;
         let users = self.nodes[..projection].iter_mut().flat_map(|node| &mut node.inputs);
-        for user in users.chain(&mut self.roots).filter(|user| **user == place) {
+        for user in users.chain(&mut self.roots).filter(|user| **user == index) {
             *user = projection;
         }
         Ok(())
