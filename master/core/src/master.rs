@@ -170,7 +170,7 @@ impl Master {
             pending_calls::resume_deferred(leader, &mut step);
             request_forwarding::review(leader, &mut step);
             drain::review(leader, &mut step);
-            allocation::review(leader, &mut step);
+            allocation::run(leader, &mut step);
             operator_events::publish(leader, &mut step);
             arm(leader, &mut step);
         }
@@ -279,11 +279,11 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::FrameworkAway(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),
             Timer::Trust(framework) => offer_hoarding::start_trial(leader, step, framework),
-            Timer::Gang(gang) => gangs::deadline(leader, step, gang),
+            Timer::Gang(gang) => gangs::on_deadline(leader, step, gang),
             Timer::GangScan => gangs::request_full_scan(leader),
             Timer::Revocable => revocable::request_scan(leader),
             Timer::Preemption(agent) => revocable::due(leader, step, agent),
-            Timer::InverseOffer(agent, framework) => evacuation::expired(leader, agent, framework),
+            Timer::InverseOffer(agent, framework) => evacuation::on_filter_expired(leader, agent, framework),
             Timer::Filters => offers::expire_filters(leader, step.now),
             Timer::Workloads(framework) => publish::expire(leader, step, framework),
             Timer::ForwardedRequests => request_forwarding::expire(leader, step),

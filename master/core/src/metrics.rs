@@ -153,7 +153,7 @@ impl Master {
             tasks_launched: leader.made.tasks,
             tasks_ended: leader.made.ended_tasks.clone(),
             offers: leader.offers.len() as u64,
-            offers_made: leader.made.offers,
+            offers_made: leader.counters.offers,
             proposals: (leader.proposals.len() + leader.pending.len()) as u64,
             state_bytes: self.registry.state.bytes(),
             state_bytes_max: self.config.state_bytes_max,
@@ -167,7 +167,7 @@ impl Master {
                 framework::Phase::Away { recovered: true } => known.recovered += 1,
                 framework::Phase::Away { recovered: false } => known.disconnected += 1,
             }
-            if leader.framework_allocations[slot].trust.last_until().is_some() || framework.is_behind {
+            if leader.framework_allocations[slot].trust.penalized_until().is_some() || framework.is_behind {
                 known.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }

@@ -74,7 +74,7 @@ pub(crate) fn release_for(
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
     let usage = &mut allocation.agent_usage[slot];
-    if usage.lends() {
+    if usage.is_lending() {
         usage.add_backing(total);
         allocation.revocable.lending.insert(slot);
         revocable::update_lent(allocation, slot);
@@ -82,7 +82,7 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let free = free(allocation, slot);
     allocation.allocator.set_free(slot, free);
     allocation.gangs.touch(slot);
-    revocable::touch(allocation, slot);
+    revocable::mark_dirty(allocation, slot);
 }
 
 /// Recomputes the agent's usage. The flag is true if a resource, such as a port, is used twice.
@@ -133,7 +133,7 @@ impl AgentUsage {
     }
 
     fn free(&self, total: &Resources) -> Resources {
-        if self.lends() {
+        if self.is_lending() {
             return saturating_sub(total, &(self.used.non_revocable() + &self.backing));
         }
         saturating_sub(total, &self.used)

@@ -14,45 +14,45 @@ const OFFERS_IN_EVENT_MAX: usize = 512;
 
 /// Serves gangs first, then all frameworks in policy order. Then reassigns hoarded and lent resources to the frameworks
 /// that wait for them.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
-    evacuation::review(allocation, step);
-    quota::review(allocation, step);
+pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
+    evacuation::update_inverse_offers(allocation, step);
+    quota::relax_limits(allocation, step);
     revocable::prepare(allocation, step);
     gangs::review(allocation, step);
-    let mut made = NewOffers::new();
-    offer(allocation, step, &mut made);
+    let mut new_offers = NewOffers::new();
+    make_offers(allocation, step, &mut new_offers);
     let demand_changed = allocation.allocator.take_demand_changed();
-    let mut held = offer_hoarding::find(allocation, step, demand_changed);
-    while offer_hoarding::rescind_next(allocation, step, &mut held) {
+    let mut hoarded = offer_hoarding::find_hoarded(allocation, step, demand_changed);
+    while offer_hoarding::rescind_next(allocation, step, &mut hoarded) {
         gangs::review(allocation, step);
-        offer(allocation, step, &mut made);
+        make_offers(allocation, step, &mut new_offers);
     }
-    optimistic::review(allocation, step, demand_changed, &mut made);
-    if let Some(scan) = revocable::begin(allocation, step, demand_changed) {
-        if revocable::free(allocation, step, &scan) {
-            offer(allocation, step, &mut made);
+    optimistic::update_copies(allocation, step, demand_changed, &mut new_offers);
+    if let Some(scan) = revocable::begin_scan(allocation, step, demand_changed) {
+        if revocable::release_unused(allocation, step, &scan) {
+            make_offers(allocation, step, &mut new_offers);
         }
         if revocable::preempt(allocation, step, &scan) {
-            offer(allocation, step, &mut made);
+            make_offers(allocation, step, &mut new_offers);
         }
-        if revocable::lend(allocation, step, &scan, &mut made) {
+        if revocable::lend(allocation, step, &scan, &mut new_offers) {
             // Quota may now cut other ports or set items for the other frameworks, which their filters do not cover.
-            offer(allocation, step, &mut made);
+            make_offers(allocation, step, &mut new_offers);
         }
-        revocable::end(allocation, step);
+        revocable::end_scan(allocation, step);
     }
-    send_offers(allocation, step, made);
+    send_offers(allocation, step, new_offers);
 }
 
 /// Turns the allocator's decisions into offers.
-fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut NewOffers) {
+fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mut NewOffers) {
     let mut decisions = std::mem::take(&mut allocation.decisions);
     allocation.allocator.allocate(&mut decisions);
     for decision in decisions.drain(..) {
         let Decision {
             agent, framework_role, ..
         } = decision;
-        let number = offers::make(
+        let number = offers::create(
             allocation,
             step,
             framework_role,
@@ -61,16 +61,17 @@ fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut NewOffers)
             decision.consumed_priority,
         );
         let offer = &allocation.offers[&number];
-        made.entry(offer.framework)
+        new_offers
+            .entry(offer.framework)
             .or_default()
-            .push(offers::wire(allocation, number, offer));
-        optimistic::share(allocation, step, number, made);
+            .push(offers::to_wire(allocation, number, offer));
+        optimistic::share(allocation, step, number, new_offers);
     }
     allocation.decisions = decisions;
 }
 
-fn send_offers(allocation: &Allocation, step: &mut Step<'_>, made: NewOffers) {
-    for (framework, mut offers) in made {
+fn send_offers(allocation: &Allocation, step: &mut Step<'_>, new_offers: NewOffers) {
+    for (framework, mut offers) in new_offers {
         while !offers.is_empty() {
             let rest = offers.split_off(offers.len().min(OFFERS_IN_EVENT_MAX));
             send::event(allocation, step, framework, scheduler_events::offers(offers));
@@ -82,13 +83,18 @@ fn send_offers(allocation: &Allocation, step: &mut Step<'_>, made: NewOffers) {
 /// Sets the timers for filter expiry and for offer deadlines.
 pub(crate) fn set_timers(allocation: &mut Allocation, step: &Step<'_>) {
     match allocation.allocator.next_expiry() {
-        Some(at) if allocation.timers.at(Timer::Filters) != Some(at) => allocation.timers.set(Timer::Filters, at),
+        Some(deadline) if allocation.timers.at(Timer::Filters) != Some(deadline) => {
+            allocation.timers.set(Timer::Filters, deadline)
+        }
         Some(_) => {}
         None => allocation.timers.cancel(Timer::Filters),
     }
-    if let Some(at) = offer_hoarding::due(allocation, step)
-        && allocation.timers.at(Timer::Offers).is_none_or(|set| at < set)
+    if let Some(deadline) = offer_hoarding::next_check(allocation, step)
+        && allocation
+            .timers
+            .at(Timer::Offers)
+            .is_none_or(|current| deadline < current)
     {
-        allocation.timers.set(Timer::Offers, at);
+        allocation.timers.set(Timer::Offers, deadline);
     }
 }

@@ -13,7 +13,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 /// The declared demand of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Demand {
-    wanted: Vec<RequestedShape>,
+    requests: Vec<RequestedShape>,
 }
 
 #[derive(Debug, Clone)]
@@ -25,37 +25,37 @@ pub(crate) struct RequestedShape {
 
 impl RequestedShape {
     fn is_for(&self, role: &str) -> bool {
-        self.role.as_deref().is_none_or(|own| own == role)
+        self.role.as_deref().is_none_or(|restricted| restricted == role)
     }
 }
 
 impl Demand {
     /// Returns the unmet shapes that apply to a role.
-    pub(super) fn of(&self, role: &str) -> Vec<Shape> {
-        let wanted = self.wanted.iter();
-        let wanted = wanted.filter(|wanted| wanted.is_for(role) && wanted.shape.count > 0);
-        wanted.map(|wanted| wanted.shape.clone()).collect()
+    pub(super) fn shapes_for(&self, role: &str) -> Vec<Shape> {
+        let requests = self.requests.iter();
+        let requests = requests.filter(|requests| requests.is_for(role) && requests.shape.count > 0);
+        requests.map(|requests| requests.shape.clone()).collect()
     }
 }
 
 /// Returns the unmet demand of a framework role, or `None` if the framework declared none.
-pub(crate) fn wanted(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Option<Vec<Shape>> {
+pub(crate) fn unmet_shapes(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Option<Vec<Shape>> {
     let framework_role = &allocation.framework_roles[framework_role];
     Some(
         allocation.framework_allocations[framework_role.framework]
             .demand
             .as_ref()?
-            .of(&framework_role.role),
+            .shapes_for(&framework_role.role),
     )
 }
 
-pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, wanted: Vec<RequestedShape>) {
-    allocation.framework_allocations[slot].demand = (!wanted.is_empty()).then_some(Demand { wanted });
+pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, requests: Vec<RequestedShape>) {
+    allocation.framework_allocations[slot].demand = (!requests.is_empty()).then_some(Demand { requests });
     framework_roles::refresh_preferences(allocation, slot);
 }
 
 /// Counts a launched task against one matching shape.
-pub(crate) fn met(
+pub(crate) fn record_launch(
     allocation: &mut Allocation,
     framework_role: FrameworkRoleSlot,
     agent: AgentSlot,
@@ -66,16 +66,16 @@ pub(crate) fn met(
     let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
         return;
     };
-    let has = Quantities::of(resources);
+    let launched = Quantities::from_resources(resources);
     let fits = |shape: &Shape| {
-        let mut wanted = shape.resources.iter();
+        let mut requests = shape.resources.iter();
         shape.count > 0
-            && shape.agent.is_none_or(|at| at == agent)
-            && wanted.all(|(name, amount)| has.get(name).thousandths() >= amount)
+            && shape.agent.is_none_or(|pinned| pinned == agent)
+            && requests.all(|(name, amount)| launched.get(name).thousandths() >= amount)
     };
-    let mut all = demand.wanted.iter_mut();
-    if let Some(wanted) = all.find(|wanted| wanted.is_for(role) && fits(&wanted.shape)) {
-        wanted.shape.count -= 1;
+    let mut candidates = demand.requests.iter_mut();
+    if let Some(requests) = candidates.find(|requests| requests.is_for(role) && fits(&requests.shape)) {
+        requests.shape.count -= 1;
         framework_roles::refresh_preferences(allocation, slot);
     }
 }
@@ -87,9 +87,9 @@ pub(crate) fn forget_agent(allocation: &mut Allocation, agent: AgentSlot) {
         let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
             continue;
         };
-        let before = demand.wanted.len();
-        demand.wanted.retain(|wanted| wanted.shape.agent != Some(agent));
-        if demand.wanted.len() < before {
+        let old_len = demand.requests.len();
+        demand.requests.retain(|requests| requests.shape.agent != Some(agent));
+        if demand.requests.len() < old_len {
             framework_roles::refresh_preferences(allocation, slot);
         }
     }

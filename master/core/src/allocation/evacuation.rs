@@ -31,7 +31,7 @@ impl Evacuations {
 }
 
 /// Sets, changes or clears an agent's maintenance window.
-pub(crate) fn plan(
+pub(crate) fn set_window(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     slot: AgentSlot,
@@ -44,34 +44,34 @@ pub(crate) fn plan(
         Some(window) => allocation.evacuations.windows.insert(slot, window),
         None => allocation.evacuations.windows.remove(&slot),
     };
-    touch(allocation, slot);
+    mark_dirty(allocation, slot);
 }
 
 /// Marks an agent dirty after its tasks changed.
-pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
+pub(crate) fn mark_dirty(allocation: &mut Allocation, agent: AgentSlot) {
     if allocation.evacuations.windows.contains_key(&agent) {
         allocation.evacuations.dirty.insert(agent);
     }
 }
 
 /// Handles the expiry of an inverse offer filter: the framework gets a new inverse offer.
-pub(crate) fn expired(allocation: &mut Allocation, agent: AgentSlot, framework: FrameworkSlot) {
-    inverse_offers::forget(allocation, (agent, framework, Cause::Maintenance));
-    touch(allocation, agent);
+pub(crate) fn on_filter_expired(allocation: &mut Allocation, agent: AgentSlot, framework: FrameworkSlot) {
+    inverse_offers::discard(allocation, (agent, framework, Cause::Maintenance));
+    mark_dirty(allocation, agent);
 }
 
 /// Marks all agents dirty after a framework connected or disconnected.
-pub(crate) fn touch_all(allocation: &mut Allocation) {
+pub(crate) fn mark_all_dirty(allocation: &mut Allocation) {
     let windows = allocation.evacuations.windows.keys();
     allocation.evacuations.dirty.extend(windows);
 }
 
 /// Sends missing inverse offers, and rescinds obsolete ones.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
+pub(crate) fn update_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.evacuations.dirty.is_empty() {
         return;
     }
-    let mut made: BTreeMap<FrameworkSlot, Vec<v1::InverseOffer>> = BTreeMap::new();
+    let mut new_offers: BTreeMap<FrameworkSlot, Vec<v1::InverseOffer>> = BTreeMap::new();
     for agent in std::mem::take(&mut allocation.evacuations.dirty) {
         let Some(window) = allocation.evacuations.window(agent) else {
             continue;
@@ -80,22 +80,22 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
             .tasks
             .iter()
             .map(|task| &allocation.tasks[*task]);
-        let users: BTreeSet<FrameworkSlot> = tasks.filter(|task| task.held).map(|task| task.framework).collect();
-        for framework in inverse_offers::asked_on(allocation, agent, Cause::Maintenance) {
-            if !users.contains(&framework) {
+        let affected: BTreeSet<FrameworkSlot> = tasks.filter(|task| task.held).map(|task| task.framework).collect();
+        for framework in inverse_offers::frameworks_on(allocation, agent, Cause::Maintenance) {
+            if !affected.contains(&framework) {
                 inverse_offers::rescind(allocation, step, (agent, framework, Cause::Maintenance));
             }
         }
-        for framework in users {
+        for framework in affected {
             let key = (agent, framework, Cause::Maintenance);
             let connected = allocation.frameworks[framework].stream().is_some();
-            if connected && !inverse_offers::is_asked(allocation, key) {
-                let offer = inverse_offers::ask(allocation, step.now, key, window, Vec::new());
-                made.entry(framework).or_default().push(offer);
+            if connected && !inverse_offers::exists(allocation, key) {
+                let offer = inverse_offers::create(allocation, step.now, key, window, Vec::new());
+                new_offers.entry(framework).or_default().push(offer);
             }
         }
     }
-    for (framework, offers) in made {
+    for (framework, offers) in new_offers {
         send::event(allocation, step, framework, scheduler_events::inverse_offers(offers));
     }
 }

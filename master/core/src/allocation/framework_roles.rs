@@ -23,21 +23,21 @@ pub(crate) struct FrameworkAllocation {
 }
 
 /// Handles a new subscription: clears the demand and the offer filters of the previous scheduler.
-pub(crate) fn begin(
+pub(crate) fn on_subscribed(
     allocation: &mut Allocation,
     slot: FrameworkSlot,
     info: v1::FrameworkInfo,
     options: SubscriptionOptions,
 ) {
     allocation.framework_allocations[slot].demand = None;
-    describe(allocation, slot, info, options);
+    apply_info(allocation, slot, info, options);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.revive(*framework_role);
     }
 }
 
 /// Applies a new `FrameworkInfo`. A role that the framework has left keeps its allocation, but gets no more offers.
-pub(crate) fn describe(
+pub(crate) fn apply_info(
     allocation: &mut Allocation,
     slot: FrameworkSlot,
     info: v1::FrameworkInfo,
@@ -52,17 +52,17 @@ pub(crate) fn describe(
         base.framework_roles[*framework_role].subscribed = false;
     }
     for role in roles {
-        let framework_role = framework_role(allocation, slot, &role);
+        let framework_role = get_or_create(allocation, slot, &role);
         let state = &mut allocation.framework_roles[framework_role];
         state.subscribed = true;
         state.suppressed = suppressed.contains(&role);
-        let preferences = offer_preferences::of_role(allocation, slot, &role);
+        let preferences = offer_preferences::for_role(allocation, slot, &role);
         allocation.allocator.put_framework_role(framework_role, preferences);
     }
-    refresh(allocation, slot);
+    update_active(allocation, slot);
 }
 
-pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, role: &str) -> FrameworkRoleSlot {
+pub(crate) fn get_or_create(allocation: &mut Allocation, slot: FrameworkSlot, role: &str) -> FrameworkRoleSlot {
     if let Some(framework_role) = allocation.frameworks[slot].framework_roles.get(role) {
         return *framework_role;
     }
@@ -75,7 +75,7 @@ pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, r
     allocation.frameworks[slot]
         .framework_roles
         .insert(role.to_owned(), framework_role);
-    let preferences = offer_preferences::of_role(allocation, slot, role);
+    let preferences = offer_preferences::for_role(allocation, slot, role);
     allocation.allocator.put_framework_role(framework_role, preferences);
     framework_role
 }
@@ -83,7 +83,7 @@ pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, r
 /// Sends the preferences of all the framework's roles to the allocator.
 pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSlot) {
     for (role, framework_role) in &allocation.base.frameworks[slot].framework_roles {
-        let preferences = offer_preferences::of(
+        let preferences = offer_preferences::build(
             &allocation.base.frameworks[slot],
             &allocation.framework_allocations[slot],
             role,
@@ -93,16 +93,16 @@ pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSl
 }
 
 /// Activates or deactivates the framework's roles in the allocator.
-pub(crate) fn refresh(allocation: &mut Allocation, slot: FrameworkSlot) {
+pub(crate) fn update_active(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
-    let served = framework.stream().is_some() && !framework.is_behind && !framework.removing;
+    let wants_offers = framework.stream().is_some() && !framework.is_behind && !framework.removing;
     for framework_role in framework.framework_roles.values() {
         let state = &allocation.base.framework_roles[*framework_role];
-        let active = served && state.subscribed && !state.suppressed;
+        let active = wants_offers && state.subscribed && !state.suppressed;
         allocation.allocator.set_framework_role_active(*framework_role, active);
     }
-    offer_hoarding::apply(allocation, slot);
-    optimistic::enroll(allocation, slot);
+    offer_hoarding::update_priority(allocation, slot);
+    optimistic::update_participation(allocation, slot);
 }
 
 /// Removes the offer filters of a framework role.
@@ -111,6 +111,6 @@ pub(crate) fn revive(allocation: &mut Allocation, framework_role: FrameworkRoleS
 }
 
 /// Stops charging resources to a framework role although they are not free yet.
-pub(crate) fn disown(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) {
+pub(crate) fn uncharge(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) {
     allocation.allocator.credit(framework_role, resources);
 }

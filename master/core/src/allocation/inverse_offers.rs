@@ -41,7 +41,7 @@ struct InverseOfferNumber(u64);
 /// The state of an inverse offer, and the time of its last change.
 #[derive(Debug, Clone)]
 struct InverseOffer {
-    at: Timestamp,
+    updated_at: Timestamp,
     state: State,
 }
 
@@ -54,8 +54,8 @@ enum State {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct InverseOffers {
-    made: u64,
-    asked: BTreeMap<Key, InverseOffer>,
+    last_number: u64,
+    entries: BTreeMap<Key, InverseOffer>,
     open: BTreeMap<InverseOfferNumber, Key>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct InverseOffers {
 /// A description of the first violation.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     let inverse = &allocation.inverse;
-    for key @ (agent, framework, _) in inverse.asked.keys() {
+    for key @ (agent, framework, _) in inverse.entries.keys() {
         if allocation.agents.get(*agent).is_none() || allocation.frameworks.get(*framework).is_none() {
             return Err(format!(
                 "an inverse offer refers to a removed agent or framework: {key:?}"
@@ -73,9 +73,9 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         }
     }
     let open = inverse
-        .asked
+        .entries
         .values()
-        .filter(|asked| matches!(asked.state, State::Open(_)));
+        .filter(|entry| matches!(entry.state, State::Open(_)));
     match open.count() == inverse.open.len() {
         true => Ok(()),
         false => Err("the index of open inverse offers is inconsistent".to_owned()),
@@ -83,7 +83,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
 }
 
 /// Creates an inverse offer. The caller sends it.
-pub(crate) fn ask(
+pub(crate) fn create(
     allocation: &mut Allocation,
     now: Timestamp,
     key: Key,
@@ -91,17 +91,17 @@ pub(crate) fn ask(
     resources: Vec<v1::Resource>,
 ) -> v1::InverseOffer {
     let inverse = &mut allocation.inverse;
-    inverse.made += 1;
-    let number = InverseOfferNumber(inverse.made);
+    inverse.last_number += 1;
+    let number = InverseOfferNumber(inverse.last_number);
     inverse.open.insert(number, key);
     let state = State::Open(number);
-    inverse.asked.insert(key, InverseOffer { at: now, state });
-    let known = &allocation.agents[key.0];
+    inverse.entries.insert(key, InverseOffer { updated_at: now, state });
+    let agent = &allocation.agents[key.0];
     v1::InverseOffer {
         id: id(allocation, number),
-        url: Some(known.url()),
+        url: Some(agent.url()),
         framework_id: allocation.frameworks[key.1].id.clone(),
-        agent_id: Some(known.id.clone()),
+        agent_id: Some(agent.id.clone()),
         unavailability,
         resources,
     }
@@ -112,25 +112,25 @@ fn id(allocation: &Allocation, number: InverseOfferNumber) -> v1::OfferId {
 }
 
 /// Returns true if an inverse offer exists, answered or not.
-pub(crate) fn is_asked(allocation: &Allocation, key: Key) -> bool {
-    allocation.inverse.asked.contains_key(&key)
+pub(crate) fn exists(allocation: &Allocation, key: Key) -> bool {
+    allocation.inverse.entries.contains_key(&key)
 }
 
 /// Returns the frameworks that have an inverse offer for an agent.
-pub(crate) fn asked_on(allocation: &Allocation, agent: AgentSlot, cause: Cause) -> Vec<FrameworkSlot> {
-    let asked = allocation.inverse.asked.keys();
-    asked
-        .filter(|(on, _, why)| *on == agent && *why == cause)
+pub(crate) fn frameworks_on(allocation: &Allocation, agent: AgentSlot, cause: Cause) -> Vec<FrameworkSlot> {
+    let entry = allocation.inverse.entries.keys();
+    entry
+        .filter(|(agent_slot, _, entry_cause)| *agent_slot == agent && *entry_cause == cause)
         .map(|(_, framework, _)| *framework)
         .collect()
 }
 
 /// Drops an inverse offer silently, so that a new one can be made.
-pub(crate) fn forget(allocation: &mut Allocation, key: Key) {
+pub(crate) fn discard(allocation: &mut Allocation, key: Key) {
     if let Some(InverseOffer {
         state: State::Open(number),
         ..
-    }) = allocation.inverse.asked.remove(&key)
+    }) = allocation.inverse.entries.remove(&key)
     {
         allocation.inverse.open.remove(&number);
     }
@@ -139,8 +139,8 @@ pub(crate) fn forget(allocation: &mut Allocation, key: Key) {
 /// Drops an inverse offer, and notifies the framework if it was unanswered.
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, key: Key) {
     allocation.timers.cancel(Timer::InverseOffer(key.0, key.1));
-    if let Some(asked) = allocation.inverse.asked.remove(&key)
-        && let State::Open(number) = asked.state
+    if let Some(entry) = allocation.inverse.entries.remove(&key)
+        && let State::Open(number) = entry.state
     {
         allocation.inverse.open.remove(&number);
         let rescinded = scheduler_events::rescind_inverse(id(allocation, number));
@@ -150,7 +150,7 @@ pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, key: Key
 
 /// Rescinds all inverse offers for an agent that have this cause.
 pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, cause: Cause) {
-    for framework in asked_on(allocation, agent, cause) {
+    for framework in frameworks_on(allocation, agent, cause) {
         rescind(allocation, step, (agent, framework, cause));
     }
 }
@@ -158,18 +158,18 @@ pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, ag
 /// Drops a framework's inverse offers when its stream ends or is replaced, so that they are sent again on the new
 /// stream. Returns the affected agents.
 pub(crate) fn withdraw(allocation: &mut Allocation, framework: FrameworkSlot) -> Vec<AgentSlot> {
-    let asked = allocation.inverse.asked.keys();
-    let asked: Vec<Key> = asked.filter(|(_, of, _)| *of == framework).copied().collect();
-    for key in &asked {
-        forget(allocation, *key);
+    let entry = allocation.inverse.entries.keys();
+    let entry: Vec<Key> = entry.filter(|(_, owner, _)| *owner == framework).copied().collect();
+    for key in &entry {
+        discard(allocation, *key);
         allocation.timers.cancel(Timer::InverseOffer(key.0, key.1));
     }
-    asked.into_iter().map(|(agent, ..)| agent).collect()
+    entry.into_iter().map(|(agent, ..)| agent).collect()
 }
 
 /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. After a decline, the framework is not asked again for
 /// `filter_duration`. An inverse offer that has already ended is not an error.
-pub(crate) fn answer(
+pub(crate) fn handle_response(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -201,14 +201,17 @@ pub(crate) fn answer(
             true => State::Accepted,
             false => State::Declined,
         };
-        allocation
-            .inverse
-            .asked
-            .insert(key, InverseOffer { at: step.now, state });
+        allocation.inverse.entries.insert(
+            key,
+            InverseOffer {
+                updated_at: step.now,
+                state,
+            },
+        );
         // Declining does not stop a preemption.
         if !accepted && key.2 == Cause::Maintenance {
-            let again = step.now.plus(filter_duration.max(step.config.decline_pause));
-            allocation.timers.set(Timer::InverseOffer(key.0, key.1), again);
+            let retry_at = step.now.plus(filter_duration.max(step.config.decline_pause));
+            allocation.timers.set(Timer::InverseOffer(key.0, key.1), retry_at);
         }
     }
     Ok(())
@@ -219,14 +222,17 @@ fn find(
     allocation: &Allocation,
     slot: FrameworkSlot,
     index: usize,
-    wanted: &v1::OfferId,
+    offer_id: &v1::OfferId,
 ) -> Result<Option<InverseOfferNumber>, Rejection> {
     let unknown = || {
-        let problem = format!("is {:?}, which is not an inverse offer to this framework", wanted.value);
+        let problem = format!(
+            "is {:?}, which is not an inverse offer to this framework",
+            offer_id.value
+        );
         let accepted = "the id of an inverse offer from an INVERSE_OFFERS event";
         Rejection::new(format!("inverse_offer_ids[{index}]"), problem, accepted)
     };
-    let (incarnation, number) = wanted.value.rsplit_once("-I").ok_or_else(unknown)?;
+    let (incarnation, number) = offer_id.value.rsplit_once("-I").ok_or_else(unknown)?;
     let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
     let number = InverseOfferNumber(canonical.ok_or_else(unknown)?);
     if incarnation != allocation.incarnation {
@@ -235,26 +241,26 @@ fn find(
     let inverse = &allocation.inverse;
     match inverse.open.get(&number) {
         Some((_, framework, _)) if *framework == slot => Ok(Some(number)),
-        None if number.0 > 0 && number.0 <= inverse.made => Ok(None),
+        None if number.0 > 0 && number.0 <= inverse.last_number => Ok(None),
         _ => Err(unknown()),
     }
 }
 
 /// Returns the frameworks' responses to maintenance inverse offers.
-pub(crate) fn statuses(allocation: &Allocation, on: impl Fn(AgentSlot) -> bool) -> Vec<InverseOfferStatus> {
-    let asked = allocation.inverse.asked.iter();
-    let status_of = |(key, asked): (&Key, &InverseOffer)| InverseOfferStatus {
-        status: match asked.state {
+pub(crate) fn statuses(allocation: &Allocation, agent_slot: impl Fn(AgentSlot) -> bool) -> Vec<InverseOfferStatus> {
+    let entry = allocation.inverse.entries.iter();
+    let status_of = |(key, entry): (&Key, &InverseOffer)| InverseOfferStatus {
+        status: match entry.state {
             State::Open(_) => Status::Unknown,
             State::Accepted => Status::Accept,
             State::Declined => Status::Decline,
         }
         .into(),
         framework_id: allocation.frameworks[key.1].id.clone(),
-        timestamp: asked.at.to_wire(),
+        timestamp: entry.updated_at.to_wire(),
     };
-    asked
-        .filter(|(key, _)| key.2 == Cause::Maintenance && on(key.0))
+    entry
+        .filter(|(key, _)| key.2 == Cause::Maintenance && agent_slot(key.0))
         .map(status_of)
         .collect()
 }

@@ -115,10 +115,10 @@ impl Launcher {
         self.launched = true;
         if let Some(connection) = allocation.agents[self.agent].connection() {
             let framework = &allocation.frameworks[self.framework];
-            let kept_from_root = step.registry.access.is_kept_from_root(framework.caller.as_ref());
+            let deny_root = step.registry.access.is_kept_from_root(framework.caller.as_ref());
             let launch = link::Launch {
                 framework: v1::FrameworkInfo {
-                    not_as_root: kept_from_root.then_some(true),
+                    not_as_root: deny_root.then_some(true),
                     ..framework.info.clone()
                 },
                 ..launch

@@ -1,6 +1,6 @@
 //! Resource allocation: offers, resource accounting, quota, gangs, revocable resources and inverse offers.
 //!
-//! The layers above report events, such as [`agent_left`]. This layer never needs to know their cause.
+//! The layers above report events, for example with [`deactivate_agent`]. This layer never needs to know their cause.
 
 pub(crate) mod agent_usage;
 pub mod allocator;
@@ -48,7 +48,7 @@ use parked_resources::ParkedResources;
 use quota::RecoveredCapacity;
 use revocable::RevocableState;
 
-pub(crate) use cycle::{review, set_timers};
+pub(crate) use cycle::{run, set_timers};
 
 /// The allocation state. It contains the [`BaseState`] and dereferences to it.
 #[derive(Debug, Default)]
@@ -128,7 +128,7 @@ pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot 
 }
 
 /// Sends an agent's current resources and attributes to the allocator.
-pub(crate) fn describe_agent(allocation: &mut Allocation, slot: AgentSlot) {
+pub(crate) fn sync_agent(allocation: &mut Allocation, slot: AgentSlot) {
     let agent = &allocation.base.agents[slot];
     let description = AgentDescription {
         total: &agent.total,
@@ -140,27 +140,27 @@ pub(crate) fn describe_agent(allocation: &mut Allocation, slot: AgentSlot) {
 }
 
 /// Stops offering an agent and rescinds its offers. Its tasks keep running.
-pub(crate) fn agent_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn deactivate_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     allocation.allocator.set_agent_active(slot, false);
     gangs::leave_agent(allocation, slot);
     offers::rescind_agent(allocation, step, slot);
 }
 
 /// Resumes offering an agent, unless an operator has deactivated it.
-pub(crate) fn agent_returned(allocation: &mut Allocation, slot: AgentSlot) {
+pub(crate) fn reactivate_agent(allocation: &mut Allocation, slot: AgentSlot) {
     let offered = allocation.agents[slot].takes_tasks();
     allocation.allocator.set_agent_active(slot, offered);
 }
 
 /// Removes an agent from the allocator. All its resources must have been released.
-pub(crate) fn agent_lost(allocation: &mut Allocation, slot: AgentSlot) {
+pub(crate) fn remove_from_allocator(allocation: &mut Allocation, slot: AgentSlot) {
     allocation.allocator.remove_agent(slot);
     quota::agent_resolved(allocation, slot);
 }
 
 /// Removes an agent that has left the registry. All its resources must have been released.
 pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Option<Agent> {
-    agent_lost(allocation, slot);
+    remove_from_allocator(allocation, slot);
     demand::forget_agent(allocation, slot);
     allocation.agent_usage.reset(slot);
     let agent = allocation.agents.remove(slot)?;
@@ -177,15 +177,15 @@ pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -
 }
 
 /// Withdraws the offers and gangs of a framework whose scheduler disconnected.
-pub(crate) fn framework_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(crate) fn deactivate_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     offers::withdraw_framework(allocation, step, slot);
-    gangs::end_framework(allocation, step, slot);
+    gangs::cancel_for_framework(allocation, step, slot);
 }
 
 /// Removes a framework that has left the registry. All its resources must have been released.
 pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) -> Option<Framework> {
     allocation.timers.cancel(Timer::Trust(slot));
-    optimistic::forget(allocation, slot);
+    optimistic::remove_framework(allocation, slot);
     let framework = allocation.frameworks.remove(slot)?;
     allocation.framework_allocations.reset(slot);
     allocation.framework_ids.remove(&framework.id);

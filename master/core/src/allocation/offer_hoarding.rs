@@ -10,7 +10,7 @@
 //! wants.
 //!
 //! ```text
-//! Trusted --rescinded early--> Last --30 x the time it held---> Trial --answers in time--> Trusted
+//! Trusted --rescinded early--> Penalized --30 x time held-----> Trial --answers in time--> Trusted
 //!                                ^------- rescinded, or answered late --+
 //! ```
 //!
@@ -44,13 +44,13 @@ const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(crate) struct Hoarding {
     /// All offers up to this number are older than the contended offer timeout.
-    aged: OfferNumber,
+    newest_aged: OfferNumber,
     /// Demand may have grown since the last scan.
     demand_changed: bool,
     /// The earliest time of the next scan for changed demand.
-    next: Timestamp,
+    next_scan: Timestamp,
     /// The earliest end of a trial whose offer is older than the timeout.
-    trial_ends: Option<Timestamp>,
+    next_trial_end: Option<Timestamp>,
     /// The earliest start of the next trial.
     next_trial: Timestamp,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Trust {
     /// The number of consecutive early rescinds.
     strikes: u32,
     /// The time at which the framework last became trusted.
-    restored: Timestamp,
+    trusted_since: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -70,16 +70,16 @@ enum TrustLevel {
     #[default]
     Trusted,
     /// Served last until this time.
-    Last(Timestamp),
+    Penalized(Timestamp),
     /// Offered one agent at regular priority. Holds the offer once it is made.
     Trial(Option<OfferNumber>),
 }
 
 impl Trust {
     /// Returns the end of the framework's penalty, if it has one.
-    pub(crate) fn last_until(&self) -> Option<Timestamp> {
+    pub(crate) fn penalized_until(&self) -> Option<Timestamp> {
         match self.level {
-            TrustLevel::Last(until) => Some(until),
+            TrustLevel::Penalized(until) => Some(until),
             TrustLevel::Trusted | TrustLevel::Trial(_) => None,
         }
     }
@@ -88,7 +88,7 @@ impl Trust {
         match self.level {
             TrustLevel::Trusted => OfferPriority::Regular,
             TrustLevel::Trial(None) => OfferPriority::Once,
-            TrustLevel::Last(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Last,
+            TrustLevel::Penalized(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Penalized,
         }
     }
 
@@ -99,53 +99,53 @@ impl Trust {
 }
 
 /// Sets the priority of the framework's roles in the allocator.
-pub(crate) fn apply(allocation: &mut Allocation, slot: FrameworkSlot) {
+pub(crate) fn update_priority(allocation: &mut Allocation, slot: FrameworkSlot) {
     let priority = allocation.framework_allocations[slot].trust.priority();
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.set_priority(*framework_role, priority);
     }
 }
 
-/// Records a new offer, and returns how long it may be held under contention. `in_turn` is true if the offer used up a
+/// Records a new offer, and returns how long it may be held under contention. `is_trial` is true if the offer used up a
 /// trial.
-pub(crate) fn made(
+pub(crate) fn on_created(
     allocation: &mut Allocation,
     step: &Step<'_>,
     slot: FrameworkSlot,
     number: OfferNumber,
-    in_turn: bool,
+    is_trial: bool,
 ) -> Option<Duration> {
     let timeout = step.config.contended_offer_timeout?;
     let trust = &mut allocation.framework_allocations[slot].trust;
-    if !in_turn || trust.level != TrustLevel::Trial(None) {
+    if !is_trial || trust.level != TrustLevel::Trial(None) {
         return Some(timeout);
     }
     trust.level = TrustLevel::Trial(Some(number));
     let allowance = trust.allowance(timeout);
-    apply(allocation, slot);
+    update_priority(allocation, slot);
     Some(allowance)
 }
 
 /// Handles an accepted or declined offer.
-pub(crate) fn answered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
+pub(crate) fn on_answered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
     if allocation.framework_allocations[offer.framework].trust.level != TrustLevel::Trial(Some(number)) {
         return;
     }
-    if step.now > offer.made.plus(timeout) && offers::is_held_for(allocation, step, offer, timeout) {
+    if step.now > offer.created_at.plus(timeout) && offers::is_held_for(allocation, step, offer, timeout) {
         return penalize_trial(allocation, step, offer, timeout);
     }
     let trust = &mut allocation.framework_allocations[offer.framework].trust;
     trust.level = TrustLevel::Trusted;
-    trust.restored = step.now;
+    trust.trusted_since = step.now;
     allocation.hoarding.next_trial = step.now;
-    apply(allocation, offer.framework);
+    update_priority(allocation, offer.framework);
 }
 
 /// Handles an offer that ended unanswered.
-pub(crate) fn unanswered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
+pub(crate) fn on_unanswered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
@@ -155,7 +155,7 @@ pub(crate) fn unanswered(allocation: &mut Allocation, step: &mut Step<'_>, numbe
 }
 
 /// Handles an offer that reached its deadline. If another framework waits for it, this counts as a strike.
-pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: OfferNumber) {
+pub(crate) fn on_expired(allocation: &mut Allocation, step: &Step<'_>, number: OfferNumber) {
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
@@ -163,32 +163,38 @@ pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: Offe
     let (slot, agent) = (offer.framework, offer.agent);
     let framework_roles: Vec<FrameworkRoleSlot> =
         allocation.frameworks[slot].framework_roles.values().copied().collect();
-    let held = [(offer.framework_role, &offer.resources)];
-    if allocation.allocator.is_contended(agent, &held, &framework_roles) {
-        strike(allocation, step, slot, number, timeout);
+    let hoarded = [(offer.framework_role, &offer.resources)];
+    if allocation.allocator.is_contended(agent, &hoarded, &framework_roles) {
+        record_strike(allocation, step, slot, number, timeout);
     }
 }
 
 /// Penalizes a framework for a failed trial.
 fn penalize_trial(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offer, timeout: Duration) {
-    let held = Duration::from_millis(step.now.0.saturating_sub(offer.made.0));
-    let held = held.min(
+    let hoarded = Duration::from_millis(step.now.0.saturating_sub(offer.created_at.0));
+    let hoarded = hoarded.min(
         allocation.framework_allocations[offer.framework]
             .trust
             .allowance(timeout),
     );
-    penalize(allocation, offer.framework, step.now.plus(held * PENALTY_FACTOR));
+    penalize(allocation, offer.framework, step.now.plus(hoarded * PENALTY_FACTOR));
 }
 
 /// Records a strike for an offer that is rescinded early.
-fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, number: OfferNumber, timeout: Duration) {
+fn record_strike(
+    allocation: &mut Allocation,
+    step: &Step<'_>,
+    slot: FrameworkSlot,
+    number: OfferNumber,
+    timeout: Duration,
+) {
     let trust = &mut allocation.framework_allocations[slot].trust;
     match trust.level {
-        TrustLevel::Trusted if step.now >= trust.restored.plus(STRIKE_RESET_AFTER) => trust.strikes = 0,
+        TrustLevel::Trusted if step.now >= trust.trusted_since.plus(STRIKE_RESET_AFTER) => trust.strikes = 0,
         TrustLevel::Trusted => {}
-        TrustLevel::Trial(Some(own)) if own == number => {}
+        TrustLevel::Trial(Some(trial_offer)) if trial_offer == number => {}
         // The offer was uncontended when it was made, so it does not count.
-        TrustLevel::Last(_) | TrustLevel::Trial(_) => return,
+        TrustLevel::Penalized(_) | TrustLevel::Trial(_) => return,
     }
     trust.strikes = (trust.strikes + 1).min(STRIKES_MAX);
     let until = step.now.plus(trust.allowance(timeout) * PENALTY_FACTOR);
@@ -196,9 +202,9 @@ fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, num
 }
 
 fn penalize(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
-    allocation.framework_allocations[slot].trust.level = TrustLevel::Last(until);
+    allocation.framework_allocations[slot].trust.level = TrustLevel::Penalized(until);
     allocation.timers.set(Timer::Trust(slot), until);
-    apply(allocation, slot);
+    update_priority(allocation, slot);
 }
 
 /// Ends a framework's penalty and starts its trial.
@@ -212,31 +218,35 @@ pub(crate) fn start_trial(allocation: &mut Allocation, step: &mut Step<'_>, slot
     let trust = &mut allocation.framework_allocations[slot].trust;
     let next_trial = allocation.hoarding.next_trial;
     if step.now < next_trial {
-        trust.level = TrustLevel::Last(next_trial);
+        trust.level = TrustLevel::Penalized(next_trial);
         return allocation.timers.set(Timer::Trust(slot), next_trial);
     }
     trust.level = TrustLevel::Trial(None);
-    let price = trust.allowance(timeout) * PENALTY_FACTOR;
+    let trial_cost = trust.allowance(timeout) * PENALTY_FACTOR;
     let agents = u32::try_from(allocation.agents.iter().count()).unwrap_or(u32::MAX);
-    allocation.hoarding.next_trial = step.now.plus(price / agents.max(1));
-    apply(allocation, slot);
+    allocation.hoarding.next_trial = step.now.plus(trial_cost / agents.max(1));
+    update_priority(allocation, slot);
 }
 
 /// Returns the time of the next check: the first offer deadline, or the next timeout of an offer that may be contended.
-pub(crate) fn due(allocation: &Allocation, step: &Step<'_>) -> Option<Timestamp> {
+pub(crate) fn next_check(allocation: &Allocation, step: &Step<'_>) -> Option<Timestamp> {
     let (first, offer) = allocation.offers.first_key_value()?;
-    let deadline = offer.deadline.into_iter().chain(optimistic::due(allocation)).min();
+    let deadline = offer
+        .deadline
+        .into_iter()
+        .chain(optimistic::next_scan(allocation))
+        .min();
     let hoarding = &allocation.hoarding;
     let timeout = step.config.contended_offer_timeout;
     let Some(timeout) = timeout.filter(|_| is_contended(allocation)) else {
         return deadline;
     };
     // Past that time the offer waits for probes, and every probe causes a step.
-    let oldest_unaged = oldest_unaged(allocation).map(|(_, offer)| offer.made.plus(timeout));
-    let oldest_unaged = oldest_unaged.filter(|at| *at > step.now);
-    let demand_changed = (hoarding.demand_changed && *first <= hoarding.aged).then_some(hoarding.next);
-    let all = [deadline, oldest_unaged, demand_changed, hoarding.trial_ends];
-    all.into_iter().flatten().min()
+    let oldest_unaged = oldest_unaged(allocation).map(|(_, offer)| offer.created_at.plus(timeout));
+    let oldest_unaged = oldest_unaged.filter(|time| *time > step.now);
+    let demand_changed = (hoarding.demand_changed && *first <= hoarding.newest_aged).then_some(hoarding.next_scan);
+    let deadlines = [deadline, oldest_unaged, demand_changed, hoarding.next_trial_end];
+    deadlines.into_iter().flatten().min()
 }
 
 /// Returns true if a framework may be waiting for another's offer. The holder need not be active: it may have
@@ -255,8 +265,8 @@ fn is_contended(allocation: &Allocation) -> bool {
 
 /// Returns the oldest offer that has not reached the contended offer timeout.
 fn oldest_unaged(allocation: &Allocation) -> Option<(&OfferNumber, &Offer)> {
-    let after = (Bound::Excluded(allocation.hoarding.aged), Bound::Unbounded);
-    allocation.offers.range(after).next()
+    let after = (Bound::Excluded(allocation.hoarding.newest_aged), Bound::Unbounded);
+    allocation.offers.range(after).next_scan()
 }
 
 #[derive(Debug, Default)]
@@ -267,7 +277,7 @@ pub(super) struct HoardedOffers {
 }
 
 /// Finds the hoarded offers, if they or the demand may have changed.
-pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> HoardedOffers {
+pub(super) fn find_hoarded(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> HoardedOffers {
     let Some(timeout) = step.config.contended_offer_timeout else {
         return HoardedOffers::default();
     };
@@ -275,43 +285,43 @@ pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed:
     if !is_contended(allocation) {
         return HoardedOffers::default();
     }
-    let mut aged = false;
+    let mut has_aged = false;
     while let Some((number, offer)) = oldest_unaged(allocation)
         && offers::is_held_for(allocation, step, offer, timeout)
     {
-        allocation.hoarding.aged = *number;
-        aged = true;
+        allocation.hoarding.newest_aged = *number;
+        has_aged = true;
     }
     let hoarding = &mut allocation.hoarding;
     let first = allocation.offers.first_key_value().map(|(number, _)| *number);
-    if first.is_none_or(|first| first > hoarding.aged) {
+    if first.is_none_or(|first| first > hoarding.newest_aged) {
         hoarding.demand_changed = false;
-        hoarding.trial_ends = None;
+        hoarding.next_trial_end = None;
         return HoardedOffers::default();
     }
-    let trial_ended = hoarding.trial_ends.is_some_and(|at| at <= step.now);
-    if !aged && !trial_ended && (!hoarding.demand_changed || step.now < hoarding.next) {
+    let trial_ended = hoarding.next_trial_end.is_some_and(|time| time <= step.now);
+    if !has_aged && !trial_ended && (!hoarding.demand_changed || step.now < hoarding.next_scan) {
         return HoardedOffers::default();
     }
     hoarding.demand_changed = false;
-    hoarding.next = step.now.plus(timeout / 4);
-    list(allocation, step)
+    hoarding.next_scan = step.now.plus(timeout / 4);
+    collect_hoarded(allocation, step)
 }
 
-fn list(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffers {
+fn collect_hoarded(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffers {
     let mut by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>> = BTreeMap::new();
     let mut holders: BTreeSet<FrameworkSlot> = BTreeSet::new();
-    let mut trial_ends: Option<Timestamp> = None;
-    for (number, offer) in allocation.offers.range(..=allocation.hoarding.aged) {
+    let mut next_trial_end: Option<Timestamp> = None;
+    for (number, offer) in allocation.offers.range(..=allocation.hoarding.newest_aged) {
         match offer.patient_until {
             // Backfill offers are preempted by their gang.
             _ if offer.backfill.is_some() => {}
-            Some(until) if !offers::is_held_for(allocation, step, offer, until.since(offer.made)) => {
+            Some(until) if !offers::is_held_for(allocation, step, offer, until.since(offer.created_at)) => {
                 let until = match until > step.now {
                     true => until,
                     false => offer_clock::next_reading(step.config, step.now),
                 };
-                trial_ends = Some(trial_ends.map_or(until, |first| first.min(until)));
+                next_trial_end = Some(next_trial_end.map_or(until, |first| first.min(until)));
             }
             _ => {
                 by_agent.entry(offer.agent).or_default().push(*number);
@@ -319,24 +329,24 @@ fn list(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffers {
             }
         }
     }
-    allocation.hoarding.trial_ends = trial_ends;
+    allocation.hoarding.next_trial_end = next_trial_end;
     let framework_roles = |slot: &FrameworkSlot| allocation.frameworks[*slot].framework_roles.values().copied();
     let holders = holders.iter().flat_map(framework_roles).collect();
     HoardedOffers { by_agent, holders }
 }
 
 /// Rescinds the hoarded offers of the next contended agent. Returns false if there is none.
-pub(super) fn rescind_next(allocation: &mut Allocation, step: &mut Step<'_>, held: &mut HoardedOffers) -> bool {
+pub(super) fn rescind_next(allocation: &mut Allocation, step: &mut Step<'_>, hoarded: &mut HoardedOffers) -> bool {
     let Some(timeout) = step.config.contended_offer_timeout else {
         return false;
     };
-    while let Some((agent, mut numbers)) = held.by_agent.pop_first() {
+    while let Some((agent, mut numbers)) = hoarded.by_agent.pop_first() {
         // A gang may have had some of them rescinded already.
         numbers.retain(|number| allocation.offers.contains_key(number));
         let viewers = numbers
             .iter()
-            .flat_map(|number| optimistic::viewers(allocation, *number));
-        let except: Vec<FrameworkRoleSlot> = held.holders.iter().copied().chain(viewers).collect();
+            .flat_map(|number| optimistic::copy_holders(allocation, *number));
+        let except: Vec<FrameworkRoleSlot> = hoarded.holders.iter().copied().chain(viewers).collect();
         let offers: Vec<(FrameworkRoleSlot, &Resources)> = numbers
             .iter()
             .map(|number| &allocation.offers[number])
@@ -347,7 +357,7 @@ pub(super) fn rescind_next(allocation: &mut Allocation, step: &mut Step<'_>, hel
         }
         for number in numbers {
             let slot = allocation.offers[&number].framework;
-            strike(allocation, step, slot, number, timeout);
+            record_strike(allocation, step, slot, number, timeout);
             offers::rescind(allocation, step, number);
         }
         return true;

@@ -23,7 +23,7 @@ pub(crate) struct SubscriptionOptions {
     /// The compiled offer constraints, by role.
     pub(crate) constraints: BTreeMap<String, Arc<Constraints>>,
     /// The offer constraints as submitted.
-    pub(crate) stated: Option<scheduler::OfferConstraints>,
+    pub(crate) raw_constraints: Option<scheduler::OfferConstraints>,
 }
 
 /// Returns the roles named in a `FrameworkInfo`.
@@ -33,10 +33,10 @@ pub(crate) fn roles_of(info: &v1::FrameworkInfo) -> BTreeSet<String> {
 
 /// Compiles offer constraints for the allocator.
 pub(crate) fn compile(
-    stated: &scheduler::OfferConstraints,
+    raw_constraints: &scheduler::OfferConstraints,
     roles: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, Arc<Constraints>>, Rejection> {
-    let of = |(role, constraints): (&String, &scheduler::offer_constraints::RoleConstraints)| {
+    let compile_role = |(role, constraints): (&String, &scheduler::offer_constraints::RoleConstraints)| {
         let field = format!("role_constraints[{role:?}]");
         if !roles.contains(role) {
             let problem = "is not a role of the framework";
@@ -45,11 +45,11 @@ pub(crate) fn compile(
         let compiled = Constraints::compile(constraints).map_err(|rejection| rejection.within(field))?;
         Ok((role.clone(), Arc::new(compiled)))
     };
-    stated.role_constraints.iter().map(of).collect()
+    raw_constraints.role_constraints.iter().map(compile_role).collect()
 }
 
 /// Returns the framework's minimum offer size, or `None` for the allocator's default.
-pub(crate) fn minimum(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantities>>, Rejection> {
+pub(crate) fn minimum_offer_size(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantities>>, Rejection> {
     let Some(minimum) = &filters.min_allocatable_resources else {
         return Ok(None);
     };
@@ -67,25 +67,25 @@ pub(crate) fn minimum(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantitie
 }
 
 /// Returns the preferences of one role of a framework.
-pub(super) fn of_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) -> OfferPreferences {
-    of(
+pub(super) fn for_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) -> OfferPreferences {
+    build(
         &allocation.frameworks[slot],
         &allocation.framework_allocations[slot],
         role,
     )
 }
 
-/// Like `of_role`, for a framework that is already borrowed.
-pub(super) fn of(framework: &Framework, allocation: &FrameworkAllocation, role: &str) -> OfferPreferences {
+/// Like `for_role`, for a framework that is already borrowed.
+pub(super) fn build(framework: &Framework, allocation: &FrameworkAllocation, role: &str) -> OfferPreferences {
     let filters = framework.info.offer_filters.get(role);
     OfferPreferences {
         role: role.to_owned(),
-        minimum: filters.and_then(|filters| minimum(filters).ok().flatten()),
+        minimum: filters.and_then(|filters| minimum_offer_size(filters).ok().flatten()),
         gpus: framework.has(Capability::GpuResources),
         regions: framework.has(Capability::RegionAware),
         revocable: framework.has(Capability::RevocableResources),
         no_refinement: framework.speaks_mesos() && !framework.has(Capability::ReservationRefinement),
         constraints: allocation.options.constraints.get(role).cloned(),
-        demand: allocation.demand.as_ref().map(|demand| demand.of(role)),
+        demand: allocation.demand.as_ref().map(|demand| demand.shapes_for(role)),
     }
 }

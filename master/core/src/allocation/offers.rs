@@ -27,9 +27,9 @@ pub(crate) struct Offer {
     pub(crate) agent: AgentSlot,
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    pub(crate) made: Timestamp,
+    pub(crate) created_at: Timestamp,
     /// The reading of the offer clock when it was made.
-    pub(crate) made_reading: Duration,
+    pub(crate) clock_reading: Duration,
     /// The time at which the offer is rescinded unconditionally.
     pub(crate) deadline: Option<Timestamp>,
     /// After this time, the offer is rescinded as soon as another framework waits for it.
@@ -49,30 +49,30 @@ pub(crate) enum OfferLookup {
     Unknown,
 }
 
-/// Creates an offer of free resources that are already charged to the framework role. `in_turn` is true if the offer
+/// Creates an offer of free resources that are already charged to the framework role. `is_trial` is true if the offer
 /// uses up a hoarding trial.
-pub(crate) fn make(
+pub(crate) fn create(
     allocation: &mut Allocation,
     step: &Step<'_>,
     framework_role: FrameworkRoleSlot,
     agent: AgentSlot,
     resources: Resources,
-    in_turn: bool,
+    is_trial: bool,
 ) -> OfferNumber {
     if allocation.offers.is_empty() && step.config.plants(PlantedBug::OfferNumbersAgain) {
-        allocation.made.offers = 0;
+        allocation.counters.offers = 0;
     }
-    allocation.made.offers += 1;
-    let number = OfferNumber(allocation.made.offers);
+    allocation.counters.offers += 1;
+    let number = OfferNumber(allocation.counters.offers);
     let framework = allocation.framework_roles[framework_role].framework;
-    let allowance = offer_hoarding::made(allocation, step, framework, number, in_turn);
+    let allowance = offer_hoarding::on_created(allocation, step, framework, number, is_trial);
     let offer = Offer {
         framework,
         framework_role,
         agent,
         resources,
-        made: step.now,
-        made_reading: allocation.offer_clock.start(allowance),
+        created_at: step.now,
+        clock_reading: allocation.offer_clock.start(allowance),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
         patient_until: allowance.map(|allowance| step.now.plus(allowance)),
         backfill: None,
@@ -86,7 +86,7 @@ pub(crate) fn make(
 
 /// Returns true if the framework has held an offer for `age`, excluding delays in the master.
 pub(crate) fn is_held_for(allocation: &Allocation, step: &Step<'_>, offer: &Offer, age: Duration) -> bool {
-    offer.made.plus(age) <= step.now && allocation.offer_clock.has_passed(step.config, offer.made_reading, age)
+    offer.created_at.plus(age) <= step.now && allocation.offer_clock.has_passed(step.config, offer.clock_reading, age)
 }
 
 pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
@@ -95,13 +95,13 @@ pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
         && offer.deadline.is_some_and(|deadline| deadline <= step.now)
     {
         let number = *number;
-        offer_hoarding::expired(allocation, step, number);
+        offer_hoarding::on_expired(allocation, step, number);
         rescind(allocation, step, number);
     }
 }
 
 /// Creates a backfill offer of resources that are already charged to the framework role. The caller sends it.
-pub(crate) fn lend(
+pub(crate) fn create_backfill(
     allocation: &mut Allocation,
     step: &Step<'_>,
     decision: Decision,
@@ -110,21 +110,21 @@ pub(crate) fn lend(
     let Decision {
         agent, framework_role, ..
     } = decision;
-    let number = make(allocation, step, framework_role, agent, decision.resources, false);
+    let number = create(allocation, step, framework_role, agent, decision.resources, false);
     if let Some(offer) = allocation.offers.get_mut(&number) {
         offer.backfill = Some(backfill);
         // No other framework can wait for a gang's resources.
         offer.patient_until = None;
     }
     let offer = &allocation.offers[&number];
-    (offer.framework, wire(allocation, number, offer))
+    (offer.framework, to_wire(allocation, number, offer))
 }
 
-pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
+pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
     let agent = &allocation.agents[offer.agent];
     let role = &allocation.framework_roles[offer.framework_role].role;
     v1::Offer {
-        id: id(allocation, number),
+        id: offer_id(allocation, number),
         framework_id: allocation.frameworks[offer.framework].id.clone(),
         agent_id: agent.id.clone(),
         hostname: agent.info.hostname.clone(),
@@ -144,13 +144,13 @@ pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) 
     }
 }
 
-pub(crate) fn id(allocation: &Allocation, number: OfferNumber) -> v1::OfferId {
+pub(crate) fn offer_id(allocation: &Allocation, number: OfferNumber) -> v1::OfferId {
     v1::OfferId::from(format!("{}-O{}", allocation.incarnation, number.0))
 }
 
 /// Parses an offer id. Returns `None` unless it belongs to this leadership term.
-pub(crate) fn number(allocation: &Allocation, wanted: &v1::OfferId) -> Option<OfferNumber> {
-    let (incarnation, number) = parse_id(wanted)?;
+pub(crate) fn parse_number(allocation: &Allocation, id: &v1::OfferId) -> Option<OfferNumber> {
+    let (incarnation, number) = parse_id(id)?;
     (incarnation == allocation.incarnation).then_some(number)
 }
 
@@ -164,8 +164,8 @@ fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
     Some((incarnation, OfferNumber(canonical)))
 }
 
-pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v1::OfferId) -> OfferLookup {
-    let number = match parse_id(wanted) {
+pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, id: &v1::OfferId) -> OfferLookup {
+    let number = match parse_id(id) {
         None => return OfferLookup::Unknown,
         // Made by another master, or by this one in an earlier term.
         Some((incarnation, _)) if incarnation != allocation.incarnation => return OfferLookup::Stale,
@@ -173,7 +173,7 @@ pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v
     };
     match allocation.offers.get(&number) {
         Some(offer) if offer.framework == framework => OfferLookup::Open(number),
-        None if number.0 > 0 && number.0 <= allocation.made.offers => OfferLookup::Stale,
+        None if number.0 > 0 && number.0 <= allocation.counters.offers => OfferLookup::Stale,
         _ => OfferLookup::Unknown,
     }
 }
@@ -183,7 +183,7 @@ pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<O
     let offer = allocation.offers.remove(&number)?;
     allocation.agent_usage[offer.agent].offers.remove(&number);
     allocation.framework_allocations[offer.framework].offers.remove(&number);
-    optimistic::ended(allocation, number);
+    optimistic::detach_copies(allocation, number);
     Some(offer)
 }
 
@@ -207,8 +207,8 @@ pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: 
     if !step.config.plants(PlantedBug::RescindedStaysInUse) {
         release(allocation, &offer);
     }
-    offer_hoarding::unanswered(allocation, step, number, &offer);
-    let rescinded = scheduler_events::rescind(id(allocation, number));
+    offer_hoarding::on_unanswered(allocation, step, number, &offer);
+    let rescinded = scheduler_events::rescind(offer_id(allocation, number));
     send::event(allocation, step, offer.framework, rescinded);
 }
 
@@ -227,8 +227,9 @@ pub(crate) fn rescind_framework(allocation: &mut Allocation, step: &mut Step<'_>
 /// Rescinds the offers for roles that the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     let offers = allocation.framework_allocations[slot].offers.iter();
-    let left = offers.filter(|offer| !allocation.framework_roles[allocation.offers[offer].framework_role].subscribed);
-    for offer in left.copied().collect::<Vec<_>>() {
+    let obsolete =
+        offers.filter(|offer| !allocation.framework_roles[allocation.offers[offer].framework_role].subscribed);
+    for offer in obsolete.copied().collect::<Vec<_>>() {
         rescind(allocation, step, offer);
     }
 }
@@ -238,18 +239,18 @@ pub(crate) fn withdraw_framework(allocation: &mut Allocation, step: &mut Step<'_
     for number in allocation.framework_allocations[slot].offers.clone() {
         if let Some(offer) = take(allocation, number) {
             release(allocation, &offer);
-            offer_hoarding::unanswered(allocation, step, number, &offer);
+            offer_hoarding::on_unanswered(allocation, step, number, &offer);
         }
     }
     optimistic::withdraw(allocation, slot);
     for agent in inverse_offers::withdraw(allocation, slot) {
-        revocable::touch(allocation, agent);
+        revocable::mark_dirty(allocation, agent);
     }
-    evacuation::touch_all(allocation);
+    evacuation::mark_all_dirty(allocation);
 }
 
 /// Adds an offer filter for these resources of the agent, and any subset.
-pub(crate) fn refuse(
+pub(crate) fn add_filter(
     allocation: &mut Allocation,
     (framework_role, agent): (FrameworkRoleSlot, AgentSlot),
     resources: Resources,

@@ -93,7 +93,7 @@ impl OptimisticOffers {
         Some(copy)
     }
 
-    fn lose(&mut self, number: OfferNumber, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
+    fn record_lost(&mut self, number: OfferNumber, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
         self.lost.insert(number, LostOffer { framework_role, agent });
         if self.lost.len() > LOST_MAX {
             self.lost.pop_first();
@@ -101,14 +101,14 @@ impl OptimisticOffers {
     }
 
     /// The numbers of a framework's copies.
-    fn of_framework(&self, slot: FrameworkSlot) -> Vec<OfferNumber> {
+    fn copies_of(&self, slot: FrameworkSlot) -> Vec<OfferNumber> {
         let copies = self.copies.iter().filter(|(_, copy)| copy.framework == slot);
         copies.map(|(number, _)| *number).collect()
     }
 }
 
 /// Updates a framework's participation after its roles or capabilities changed.
-pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
+pub(crate) fn update_participation(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
     let opted_in = framework.has(Capability::OptimisticOffers);
     for framework_role in framework.framework_roles.values() {
@@ -119,7 +119,7 @@ pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
         }
     }
     let optimistic = &mut allocation.optimistic;
-    for number in optimistic.of_framework(slot) {
+    for number in optimistic.copies_of(slot) {
         if !optimistic
             .framework_roles
             .contains(&optimistic.copies[&number].framework_role)
@@ -129,28 +129,28 @@ pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
         }
     }
     // Offers to roles that no longer take part become exclusive.
-    let led = allocation.framework_allocations[slot].offers.iter();
-    let led = led.filter(|number| {
+    let led_offers = allocation.framework_allocations[slot].offers.iter();
+    let led_offers = led_offers.filter(|number| {
         !allocation
             .optimistic
             .framework_roles
             .contains(&allocation.offers[number].framework_role)
     });
-    for offer in led.copied().collect::<Vec<_>>() {
-        ended(allocation, offer);
+    for offer in led_offers.copied().collect::<Vec<_>>() {
+        detach_copies(allocation, offer);
     }
 }
 
 /// Silently drops the copies of a disconnected framework.
 pub(crate) fn withdraw(allocation: &mut Allocation, slot: FrameworkSlot) {
     let optimistic = &mut allocation.optimistic;
-    for number in optimistic.of_framework(slot) {
+    for number in optimistic.copies_of(slot) {
         optimistic.remove(number);
     }
     optimistic.detached.retain(|_, copy| copy.framework != slot);
 }
 
-pub(crate) fn forget(allocation: &mut Allocation, slot: FrameworkSlot) {
+pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) {
     withdraw(allocation, slot);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.optimistic.framework_roles.remove(framework_role);
@@ -167,7 +167,7 @@ pub(crate) fn is_shared(allocation: &Allocation, framework_role: FrameworkRoleSl
 }
 
 /// Returns true if the framework role has a copy on the agent.
-pub(crate) fn is_shown(allocation: &Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
+pub(crate) fn has_copy(allocation: &Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
     let copies = allocation.optimistic.copies.values();
     is_shared(allocation, framework_role)
         && copies
@@ -176,36 +176,36 @@ pub(crate) fn is_shown(allocation: &Allocation, framework_role: FrameworkRoleSlo
 }
 
 /// Returns the framework roles that have a copy of an offer, and so do not wait for it.
-pub(crate) fn viewers(allocation: &Allocation, offer: OfferNumber) -> impl Iterator<Item = FrameworkRoleSlot> {
+pub(crate) fn copy_holders(allocation: &Allocation, offer: OfferNumber) -> impl Iterator<Item = FrameworkRoleSlot> {
     let copies = allocation.optimistic.by_offer.get(&offer).into_iter().flatten();
     copies.map(|number| allocation.optimistic.copies[number].framework_role)
 }
 
 /// Copies a new offer to the other frameworks that opted in.
-pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, made: &mut NewOffers) {
+pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, new_offers: &mut NewOffers) {
     let lead = allocation.offers[&offer].framework_role;
     if allocation.optimistic.framework_roles.len() < 2 || !is_shared(allocation, lead) {
         return;
     }
     let others = allocation.optimistic.framework_roles.clone();
     for framework_role in others {
-        show(allocation, step, offer, framework_role, made);
+        create_copy(allocation, step, offer, framework_role, new_offers);
     }
 }
 
 /// Copies an offer to a framework role, if that is eligible.
-fn show(
+fn create_copy(
     allocation: &mut Allocation,
     step: &Step<'_>,
     number: OfferNumber,
     framework_role: FrameworkRoleSlot,
-    made: &mut NewOffers,
+    new_offers: &mut NewOffers,
 ) {
     let framework = allocation.framework_roles[framework_role].framework;
     let offer = &allocation.offers[&number];
-    let is_last = |slot: FrameworkSlot| allocation.framework_allocations[slot].trust.last_until().is_some();
+    let is_penalized = |slot: FrameworkSlot| allocation.framework_allocations[slot].trust.penalized_until().is_some();
     // A penalized framework gets copies only of offers that no regular framework wants.
-    if offer.framework_role == framework_role || (is_last(framework) && !is_last(offer.framework)) {
+    if offer.framework_role == framework_role || (is_penalized(framework) && !is_penalized(offer.framework)) {
         return;
     }
     let held = Some(offer.framework_role);
@@ -223,38 +223,44 @@ fn show(
         resources,
     };
     let detached = &mut allocation.optimistic.detached;
-    let same = |stray: &OfferCopy| {
-        (stray.framework_role, stray.agent, &stray.resources) == (framework_role, copy.agent, &copy.resources)
+    let is_identical = |orphan: &OfferCopy| {
+        (orphan.framework_role, orphan.agent, &orphan.resources) == (framework_role, copy.agent, &copy.resources)
     };
-    if let Some(stray) = detached
+    if let Some(orphan) = detached
         .iter()
-        .find(|(_, stray)| same(stray))
+        .find(|(_, orphan)| is_identical(orphan))
         .map(|(number, _)| *number)
     {
-        detached.remove(&stray);
-        return allocation.optimistic.insert(stray, copy);
+        detached.remove(&orphan);
+        return allocation.optimistic.insert(orphan, copy);
     }
-    allocation.base.made.offers += 1;
-    let own = OfferNumber(allocation.made.offers);
-    let told = Offer {
+    allocation.base.counters.offers += 1;
+    let original = OfferNumber(allocation.counters.offers);
+    let copied_offer = Offer {
         framework,
         framework_role,
         agent: copy.agent,
         resources: copy.resources.clone(),
-        made: step.now,
-        made_reading: offer.made_reading,
+        created_at: step.now,
+        clock_reading: offer.clock_reading,
         deadline: offer.deadline,
         patient_until: offer.patient_until,
         backfill: None,
     };
-    made.entry(framework)
+    new_offers
+        .entry(framework)
         .or_default()
-        .push(offers::wire(allocation, own, &told));
-    allocation.optimistic.insert(own, copy);
+        .push(offers::to_wire(allocation, original, &copied_offer));
+    allocation.optimistic.insert(original, copy);
 }
 
 /// Copies offers to newly eligible frameworks, and rescinds the copies that ended.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_changed: bool, made: &mut NewOffers) {
+pub(crate) fn update_copies(
+    allocation: &mut Allocation,
+    step: &mut Step<'_>,
+    demand_changed: bool,
+    new_offers: &mut NewOffers,
+) {
     allocation.optimistic.demand_changed |= demand_changed;
     if allocation.optimistic.demand_changed && allocation.optimistic.framework_roles.len() > 1 {
         let shared = allocation
@@ -263,35 +269,37 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_ch
             .filter(|(_, offer)| is_shared(allocation, offer.framework_role));
         let shared: Vec<OfferNumber> = shared.map(|(number, _)| *number).collect();
         let framework_roles: Vec<FrameworkRoleSlot> = allocation.optimistic.framework_roles.iter().copied().collect();
-        if shared.len() * framework_roles.len() <= CHECKS_MAX || step.now >= allocation.optimistic.next {
+        if shared.len() * framework_roles.len() <= CHECKS_MAX || step.now >= allocation.optimistic.next_scan {
             allocation.optimistic.demand_changed = false;
-            allocation.optimistic.next = step.now.plus(SCAN_INTERVAL);
+            allocation.optimistic.next_scan = step.now.plus(SCAN_INTERVAL);
             for offer in shared {
-                let shown: BTreeSet<FrameworkRoleSlot> = viewers(allocation, offer).collect();
+                let holders: BTreeSet<FrameworkRoleSlot> = copy_holders(allocation, offer).collect();
                 for framework_role in framework_roles
                     .iter()
-                    .filter(|framework_role| !shown.contains(framework_role))
+                    .filter(|framework_role| !holders.contains(framework_role))
                 {
-                    show(allocation, step, offer, *framework_role, made);
+                    create_copy(allocation, step, offer, *framework_role, new_offers);
                 }
             }
         }
     }
     for (number, copy) in std::mem::take(&mut allocation.optimistic.detached) {
-        allocation.optimistic.lose(number, copy.framework_role, copy.agent);
-        let rescinded = scheduler_events::rescind(offers::id(allocation, number));
+        allocation
+            .optimistic
+            .record_lost(number, copy.framework_role, copy.agent);
+        let rescinded = scheduler_events::rescind(offers::offer_id(allocation, number));
         send::event(allocation, step, copy.framework, rescinded);
     }
 }
 
 /// Returns the time of a postponed scan.
-pub(crate) fn due(allocation: &Allocation) -> Option<Timestamp> {
+pub(crate) fn next_scan(allocation: &Allocation) -> Option<Timestamp> {
     let optimistic = &allocation.optimistic;
     (optimistic.demand_changed && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
 }
 
 /// Detaches the copies of an ended offer. They end too, unless a new offer in this step adopts them.
-pub(crate) fn ended(allocation: &mut Allocation, offer: OfferNumber) {
+pub(crate) fn detach_copies(allocation: &mut Allocation, offer: OfferNumber) {
     let optimistic = &mut allocation.optimistic;
     for number in optimistic.by_offer.remove(&offer).into_iter().flatten() {
         if let Some(copy) = optimistic.copies.remove(&number) {
@@ -302,7 +310,7 @@ pub(crate) fn ended(allocation: &mut Allocation, offer: OfferNumber) {
 
 /// Declines a copy. Does nothing if the id is not a copy.
 pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1::OfferId, until: Timestamp) {
-    let Some(number) = offers::number(allocation, id) else {
+    let Some(number) = offers::parse_number(allocation, id) else {
         return;
     };
     let copies = &allocation.optimistic.copies;
@@ -329,39 +337,39 @@ pub(crate) fn redeem(
     }
     let wanted = requested_resources(&call.operations);
     let mut ids: Vec<v1::OfferId> = Vec::new();
-    let mut named: BTreeMap<OfferNumber, v1::OfferId> = BTreeMap::new();
+    let mut resolved: BTreeMap<OfferNumber, v1::OfferId> = BTreeMap::new();
     for id in std::mem::take(&mut call.offer_ids) {
-        let Some(own) = offers::number(allocation, &id) else {
+        let Some(original) = offers::parse_number(allocation, &id) else {
             ids.push(id);
             continue;
         };
         // Keep a duplicate id, so that validation rejects it.
-        if let Some(id) = named.get(&own) {
+        if let Some(id) = resolved.get(&original) {
             ids.push(id.clone());
             continue;
         }
-        let found = current(allocation, slot, own, wanted.as_ref());
-        if found != own {
+        let found = find_replacement(allocation, slot, original, wanted.as_ref());
+        if found != original {
             // An ACCEPT of the replacement may be in flight too.
-            let LostOffer { framework_role, agent } = allocation.optimistic.lost[&own];
-            allocation.optimistic.lose(found, framework_role, agent);
+            let LostOffer { framework_role, agent } = allocation.optimistic.lost[&original];
+            allocation.optimistic.record_lost(found, framework_role, agent);
         }
         let copy = allocation.optimistic.copies.get(&found);
         let is_own = copy.is_some_and(|copy| copy.framework == slot);
-        let taken = is_own.then(|| take_over(allocation, step, found)).flatten();
+        let taken = is_own.then(|| redeem_copy(allocation, step, found)).flatten();
         redeemed.extend(taken);
-        let id = offers::id(allocation, taken.unwrap_or(found));
-        if found == own || !ids.contains(&id) {
+        let id = offers::offer_id(allocation, taken.unwrap_or(found));
+        if found == original || !ids.contains(&id) {
             ids.push(id.clone());
         }
-        named.insert(own, id);
+        resolved.insert(original, id);
     }
     call.offer_ids = ids;
     redeemed
 }
 
 /// Returns `number`, or, if it has lost, a newer offer or copy on the same agent that contains the wanted resources.
-fn current(
+fn find_replacement(
     allocation: &Allocation,
     slot: FrameworkSlot,
     number: OfferNumber,
@@ -370,17 +378,18 @@ fn current(
     let (Some(lost), Some(wanted)) = (allocation.optimistic.lost.get(&number), wanted) else {
         return number;
     };
-    let like = |framework_role, agent, resources: &Resources| {
+    let is_match = |framework_role, agent, resources: &Resources| {
         (framework_role, agent) == (lost.framework_role, lost.agent) && resources.contains(wanted)
     };
-    let own = allocation.framework_allocations[slot].offers.iter();
-    let mut own = own.filter(|own| {
-        let offer = &allocation.offers[own];
-        like(offer.framework_role, offer.agent, &offer.resources)
+    let original = allocation.framework_allocations[slot].offers.iter();
+    let mut original = original.filter(|original| {
+        let offer = &allocation.offers[original];
+        is_match(offer.framework_role, offer.agent, &offer.resources)
     });
     let mut copies = allocation.optimistic.copies.iter();
-    let copy = copies.find(|(_, copy)| like(copy.framework_role, copy.agent, &copy.resources));
-    own.next()
+    let copy = copies.find(|(_, copy)| is_match(copy.framework_role, copy.agent, &copy.resources));
+    original
+        .next()
         .copied()
         .or(copy.map(|(number, _)| *number))
         .unwrap_or(number)
@@ -405,25 +414,27 @@ fn requested_resources(operations: &[Operation]) -> Option<Resources> {
 }
 
 /// Redeems a copy: rescinds the lead's offer, and offers the usable part to the copy's framework role.
-fn take_over(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
+fn redeem_copy(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
     let copy = allocation.optimistic.remove(number)?;
     let offer = offers::take(allocation, copy.offer)?;
     offers::release(allocation, &offer);
-    offer_hoarding::unanswered(allocation, step, copy.offer, &offer);
+    offer_hoarding::on_unanswered(allocation, step, copy.offer, &offer);
     allocation
         .optimistic
-        .lose(copy.offer, offer.framework_role, offer.agent);
-    let rescinded = scheduler_events::rescind(offers::id(allocation, copy.offer));
+        .record_lost(copy.offer, offer.framework_role, offer.agent);
+    let rescinded = scheduler_events::rescind(offers::offer_id(allocation, copy.offer));
     send::event(allocation, step, offer.framework, rescinded);
     let Some(resources) = allocation
         .allocator
         .view(copy.framework_role, copy.agent, None, &offer.resources)
     else {
-        allocation.optimistic.lose(number, copy.framework_role, copy.agent);
+        allocation
+            .optimistic
+            .record_lost(number, copy.framework_role, copy.agent);
         return None;
     };
     allocation.allocator.charge(copy.framework_role, &resources);
-    Some(offers::make(
+    Some(offers::create(
         allocation,
         step,
         copy.framework_role,
@@ -435,7 +446,7 @@ fn take_over(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumb
 
 /// Returns true if one of the offers was lost to another framework.
 pub(crate) fn has_lost(allocation: &Allocation, slot: FrameworkSlot, ids: &[v1::OfferId]) -> bool {
-    let mut numbers = ids.iter().filter_map(|id| offers::number(allocation, id));
+    let mut numbers = ids.iter().filter_map(|id| offers::parse_number(allocation, id));
     numbers.any(|number| {
         let lost = allocation.optimistic.lost.get(&number);
         lost.is_some_and(|lost| allocation.framework_roles[lost.framework_role].framework == slot)
@@ -454,21 +465,21 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let Some(offer) = allocation.offers.get(&copy.offer) else {
             return Err(format!("{number:?} is a copy of an offer that has ended"));
         };
-        let listed = optimistic
+        let indexed = optimistic
             .by_offer
             .get(&copy.offer)
             .is_some_and(|copies| copies.contains(number));
-        let alike = offer.agent == copy.agent && offer.resources.contains(&copy.resources);
+        let is_subset = offer.agent == copy.agent && offer.resources.contains(&copy.resources);
         let opted_in = optimistic.framework_roles.contains(&copy.framework_role)
             && optimistic.framework_roles.contains(&offer.framework_role);
-        let other = offer.framework_role != copy.framework_role && seen.insert((copy.offer, copy.framework_role));
-        let there = allocation.frameworks[copy.framework].stream().is_some();
-        if !(listed && alike && opted_in && other && there) {
+        let is_unique = offer.framework_role != copy.framework_role && seen.insert((copy.offer, copy.framework_role));
+        let is_connected = allocation.frameworks[copy.framework].stream().is_some();
+        if !(indexed && is_subset && opted_in && is_unique && is_connected) {
             return Err(format!("{number:?} is an invalid copy of {:?}: {copy:?}", copy.offer));
         }
     }
-    let listed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();
-    if listed != optimistic.copies.len() {
+    let indexed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();
+    if indexed != optimistic.copies.len() {
         return Err("an ended copy is still indexed".to_owned());
     }
     Ok(())

@@ -32,14 +32,14 @@ pub(crate) struct ParkedResources {
 }
 
 impl ParkedResources {
-    pub(crate) fn is_of(&self, framework: FrameworkSlot) -> bool {
+    pub(crate) fn is_owned_by(&self, framework: FrameworkSlot) -> bool {
         self.owner.is_some_and(|(owner, _)| owner == framework)
     }
 }
 
 pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
-    allocation.made.parked += 1;
-    let number = ParkedNumber(allocation.made.parked);
+    allocation.counters.parked += 1;
+    let number = ParkedNumber(allocation.counters.parked);
     if let Some((_, framework_role)) = parked.owner {
         allocation.allocator.charge(framework_role, &parked.resources);
     }
@@ -81,11 +81,15 @@ pub(crate) fn kill(
     task: &v1::TaskId,
 ) -> bool {
     let mut killed = Vec::new();
-    for parked in allocation.parked.values_mut().filter(|parked| parked.is_of(framework)) {
-        let (together, others) = parked.waiting.drain(..).partition(|tasks| tasks.contains(task));
+    for parked in allocation
+        .parked
+        .values_mut()
+        .filter(|parked| parked.is_owned_by(framework))
+    {
+        let (groups, others) = parked.waiting.drain(..).partition(|tasks| tasks.contains(task));
         parked.waiting = others;
-        let together: Vec<Vec<v1::TaskId>> = together;
-        for id in together.into_iter().flatten() {
+        let groups: Vec<Vec<v1::TaskId>> = groups;
+        for id in groups.into_iter().flatten() {
             parked.killed.insert(id.clone());
             killed.push((parked.agent, id));
         }
@@ -107,6 +111,9 @@ pub(crate) fn waiting(
     allocation: &Allocation,
     framework: FrameworkSlot,
 ) -> impl Iterator<Item = (&v1::TaskId, AgentSlot)> {
-    let own = allocation.parked.values().filter(move |parked| parked.is_of(framework));
-    own.flat_map(|parked| parked.waiting.iter().flatten().map(|task| (task, parked.agent)))
+    let owned = allocation
+        .parked
+        .values()
+        .filter(move |parked| parked.is_owned_by(framework));
+    owned.flat_map(|parked| parked.waiting.iter().flatten().map(|task| (task, parked.agent)))
 }

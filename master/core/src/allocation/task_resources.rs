@@ -18,7 +18,7 @@ pub(crate) fn launch(
     (wire, resources): (v1::Task, Resources),
     lent: Option<BackfillState>,
 ) {
-    demand::met(allocation, framework_role, agent, &resources);
+    demand::record_launch(allocation, framework_role, agent, &resources);
     let task = insert(allocation, slot, agent, framework_role, resources, wire, false);
     allocation.tasks[task].lent = lent;
     allocation.made.tasks += 1;
@@ -78,7 +78,7 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
         allocation.allocator.charge(task.framework_role, &task.resources);
         allocation.agent_usage[agent].hold(&task.resources);
     }
-    evacuation::touch(allocation, agent);
+    evacuation::mark_dirty(allocation, agent);
     agent_usage::refresh(allocation, agent);
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     allocation.allocator.credit(task.framework_role, &resources);
     agent_usage::release(allocation, agent, &resources);
     allocation.tasks[slot].resources = resources;
-    evacuation::touch(allocation, agent);
+    evacuation::mark_dirty(allocation, agent);
 }
 
 pub(crate) fn allocation_role(resources: &Resources) -> Option<String> {

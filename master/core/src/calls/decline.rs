@@ -34,9 +34,9 @@ pub(crate) fn decline(
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {
                     offers::release(leader, &offer);
-                    offer_hoarding::answered(leader, step, number, &offer);
+                    offer_hoarding::on_answered(leader, step, number, &offer);
                     revocable::answered(leader, step, offer.framework_role, offer.agent, false);
-                    offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
+                    offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
                 }
             }
             for id in &call.offer_ids {

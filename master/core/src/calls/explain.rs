@@ -141,9 +141,9 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
             .into_iter()
             .map(|(key, found)| found.into_wire(leader, key))
             .collect(),
-        last_until: leader.framework_allocations[framework_role.framework]
+        penalized_until: leader.framework_allocations[framework_role.framework]
             .trust
-            .last_until()
+            .penalized_until()
             .map(Timestamp::to_wire),
     }
 }
@@ -198,7 +198,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         .iter()
         .map(|number| &leader.offers[number])
         .collect();
-    if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::is_shown(leader, slot, at) {
+    if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::has_copy(leader, slot, at) {
         return Kind::Offered;
     }
     let role = &leader.framework_roles[slot].role;
@@ -301,7 +301,7 @@ impl Holder {
         Holder {
             framework_role: offer.framework_role,
             resources: offer.resources.clone(),
-            since: Some(offer.made),
+            since: Some(offer.created_at),
             patient_until: offer.patient_until,
             deadline: offer.deadline,
         }

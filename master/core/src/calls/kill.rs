@@ -24,7 +24,7 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     let Some(task) = leader.frameworks[slot].tasks.get(&call.task_id) else {
         step.effects.answer(request, Answer::Accepted);
         if parked_resources::kill(leader, step, slot, &call.task_id)
-            || gangs::withdraw(leader, step, slot, &call.task_id)
+            || gangs::kill_member(leader, step, slot, &call.task_id)
         {
             return;
         }

@@ -71,7 +71,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
         role: role.map(str::to_owned),
         shape: Shape {
             agent,
-            resources: Quantities::of(&resources),
+            resources: Quantities::from_resources(&resources),
             count: request.count(),
         },
     })

@@ -200,7 +200,7 @@ fn answer_inverse(
     filters: Option<&v1::Filters>,
 ) -> Result<(), CallError> {
     let refusal = decline::filter_duration(filters)?;
-    inverse_offers::answer(leader, step, slot, request, ids, accepted, refusal)
+    inverse_offers::handle_response(leader, step, slot, request, ids, accepted, refusal)
 }
 
 /// Returns the named framework roles, or all of them if none is named.
@@ -240,7 +240,7 @@ fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[Fr
             framework_roles::revive(leader, *framework_role);
         }
     }
-    framework_roles::refresh(leader, slot);
+    framework_roles::update_active(leader, slot);
 }
 
 /// Returns the connection of the named agent, or `None` while it is disconnected.

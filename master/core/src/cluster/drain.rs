@@ -141,9 +141,9 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
         agent.standing = known.standing.unwrap_or_default();
     }
     if !agent.is_offered() {
-        allocation::agent_left(cluster, step, slot);
+        allocation::deactivate_agent(cluster, step, slot);
     } else if agent.connection().is_some() {
-        allocation::agent_returned(cluster, slot);
+        allocation::reactivate_agent(cluster, slot);
         cluster.gangs.touch(slot);
     }
     resume(cluster, step, slot);

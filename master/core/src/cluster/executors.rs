@@ -81,7 +81,7 @@ pub(crate) fn reconcile_reported(
                 allocated.unwrap_or_else(|| proffer_proto::roles::ANY.to_owned())
             }
         };
-        let framework_role = framework.map(|framework| framework_roles::framework_role(cluster, framework, &role));
+        let framework_role = framework.map(|framework| framework_roles::get_or_create(cluster, framework, &role));
         let key = (framework_id, info.executor_id.clone());
         if cluster.agents[agent].executors.contains_key(&key) {
             continue;
@@ -133,7 +133,7 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
         let own = executors.filter(|((framework, _), _)| *framework == id);
         let held = own.filter_map(|(_, executor)| Some((executor.framework_role.take()?, executor.resources.clone())));
         for (framework_role, resources) in held.collect::<Vec<_>>() {
-            framework_roles::disown(cluster, framework_role, &resources);
+            framework_roles::uncharge(cluster, framework_role, &resources);
         }
     }
 }

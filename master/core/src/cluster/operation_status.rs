@@ -229,7 +229,7 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
     };
     let every = |wanted| cluster.agents.iter().flat_map(move |(_, agent)| known(agent, wanted));
     let under_way = |wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
-        let parked = cluster.parked.values().filter(|parked| parked.is_of(framework));
+        let parked = cluster.parked.values().filter(|parked| parked.is_owned_by(framework));
         let operations = parked.flat_map(|parked| parked.operations.iter().map(|id| (parked.agent, id)));
         operations
             .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == *id))

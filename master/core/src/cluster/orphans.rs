@@ -21,7 +21,7 @@ pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
     if !task.held {
         return;
     }
-    framework_roles::disown(cluster, task.framework_role, &task.resources);
+    framework_roles::uncharge(cluster, task.framework_role, &task.resources);
     let role = cluster.framework_roles[task.framework_role].role.clone();
     let orphan = Orphan {
         resources: task.resources,

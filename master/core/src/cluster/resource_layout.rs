@@ -93,7 +93,7 @@ pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
     let known = step.registry.agents.get(&agent.id);
     agent.set_layout(known.and_then(|known| known.layout.as_ref()));
     if !matches!(agent.phase, Phase::Unreachable { .. }) {
-        allocation::describe_agent(cluster, slot);
+        allocation::sync_agent(cluster, slot);
     }
     agent_usage::refresh(cluster, slot);
     quota::enforce_limits(cluster, step, slot);

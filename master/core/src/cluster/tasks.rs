@@ -211,7 +211,7 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
 fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut wire: v1::Task) -> TaskSlot {
     let resources = Resources::from_wire(&wire.resources).unwrap_or_default();
     let role = task_resources::role_of(cluster, framework, task_resources::allocation_role(&resources));
-    let framework_role = framework_roles::framework_role(cluster, framework, &role);
+    let framework_role = framework_roles::get_or_create(cluster, framework, &role);
     wire.agent_id = cluster.agents[agent].id.clone();
     task_resources::insert(
         cluster,

@@ -164,7 +164,7 @@ impl HierarchicalAllocator {
         if !self.roles.has_quota() {
             return None;
         }
-        let mut bound = self.roles.left(framework_role, self.kinds.len());
+        let mut bound = self.roles.remaining_limit(framework_role, self.kinds.len());
         let entitled = if self.roles.under_guarantee().contains(framework_role.index()) {
             self.roles.entitled(framework_role)
         } else {
@@ -177,7 +177,7 @@ impl HierarchicalAllocator {
             } else {
                 entitled.get(kind).saturating_add(self.surplus(kind))
             };
-            let bound = bound.agent_slot(kind);
+            let bound = bound.at(kind);
             eligibility.reduced_by_limit |= *bound < free;
             eligibility.reduced_by_headroom |= allowed < free && stage == Stage::Fair;
             *bound = (*bound).min(allowed);
@@ -263,11 +263,11 @@ impl HierarchicalAllocator {
 
     /// Returns the quota limit that leaves the least room for the agent's free resources.
     fn limit(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
-        let left = self.roles.left(framework_role, self.kinds.len());
+        let left = self.roles.remaining_limit(framework_role, self.kinds.len());
         let limited_kinds = agent.plain.iter().filter(|(kind, free)| left.get(*kind) < *free);
         let (kind, _) = limited_kinds.min_by_key(|(kind, _)| (left.get(*kind), *kind))?;
         Some(Reason::Limit {
-            role: self.roles.tightest(framework_role, kind)?,
+            role: self.roles.tightest_limit(framework_role, kind)?,
             resource: self.kinds.name(kind).to_owned(),
         })
     }

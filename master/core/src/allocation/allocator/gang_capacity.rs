@@ -25,7 +25,7 @@ impl HierarchicalAllocator {
 
     /// Returns the part of these free resources that quota, reservations and agent preferences allow the framework role
     /// to use. Ignores the minimum offer size and offer filters.
-    pub fn room(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot, resources: &Resources) -> Resources {
+    pub fn usable_part(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot, resources: &Resources) -> Resources {
         let Some((framework_role, _)) = self.find_eligible(slot, agent_slot) else {
             return Resources::new();
         };
@@ -54,7 +54,7 @@ impl HierarchicalAllocator {
     }
 
     /// Returns the active ones of these framework roles, in the current allocation order.
-    pub fn in_order(&mut self, framework_roles: &[FrameworkRoleSlot]) -> Vec<FrameworkRoleSlot> {
+    pub fn sort_by_rank(&mut self, framework_roles: &[FrameworkRoleSlot]) -> Vec<FrameworkRoleSlot> {
         self.roles.refresh();
         let mut candidates = BitSet::default();
         let active = framework_roles

@@ -74,11 +74,11 @@ pub(super) struct Agent {
 
 impl Agent {
     /// Creates a placeholder agent that has only free resources.
-    pub(super) fn from_free(free: Resources, all: ResourceVector, plain: ResourceVector) -> Self {
+    pub(super) fn from_free(free: Resources, all_roles: ResourceVector, plain: ResourceVector) -> Self {
         Agent {
             is_plain: free.iter().all(is_plain),
             free,
-            all,
+            all: all_roles,
             plain,
             ..Agent::default()
         }
@@ -270,16 +270,16 @@ impl HierarchicalAllocator {
     }
 
     /// Allocates the free resources of one agent.
-    fn allocate_agent(&mut self, slot: AgentSlot, all: bool, decisions: &mut Vec<Decision>) {
+    fn allocate_agent(&mut self, slot: AgentSlot, all_roles: bool, decisions: &mut Vec<Decision>) {
         let first = decisions.len();
-        let mut all = all;
+        let mut all_roles = all_roles;
         // One decision may leave resources for the next: reservations can go to different framework roles, and quota
         // can split an agent.
-        while let Some((stage, framework_role, grant)) = self.choose(slot, all) {
+        while let Some((stage, framework_role, grant)) = self.choose(slot, all_roles) {
             // Quota may now cut other ports or set items for the other framework roles, which their filters do not
             // cover.
-            all |= self.roles.has_quota();
-            let consumed_priority = self.consume_once(slot, framework_role, all);
+            all_roles |= self.roles.has_quota();
+            let consumed_priority = self.consume_once(slot, framework_role, all_roles);
             let decision = Decision {
                 consumed_priority,
                 ..self.grant(slot, framework_role, grant)
@@ -306,32 +306,32 @@ impl HierarchicalAllocator {
     }
 
     /// Chooses the next framework role and its grant. Those with priority `Last` get only what no other takes.
-    pub(super) fn choose(&mut self, slot: AgentSlot, all: bool) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
-        let chosen = self.choose_among(slot, all, &CandidateFilter::Regular);
+    pub(super) fn choose(&mut self, slot: AgentSlot, all_roles: bool) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
+        let chosen = self.choose_among(slot, all_roles, &CandidateFilter::Regular);
         if chosen.is_some() || self.last.is_empty() {
             return chosen;
         }
-        self.choose_among(slot, all, &CandidateFilter::Last)
+        self.choose_among(slot, all_roles, &CandidateFilter::Last)
     }
 
     /// Chooses the next framework role among some, serving guarantees first.
     pub(super) fn choose_among(
         &mut self,
         slot: AgentSlot,
-        all: bool,
+        all_roles: bool,
         filter: &CandidateFilter,
     ) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
         let guaranteed = if self.roles.under_guarantee().is_empty() {
             None
         } else {
-            self.choose_in(slot, Stage::Guaranteed, all, filter)
+            self.choose_in(slot, Stage::Guaranteed, all_roles, filter)
         };
         let stage = if guaranteed.is_some() {
             Stage::Guaranteed
         } else {
             Stage::Fair
         };
-        let (framework_role, grant) = guaranteed.or_else(|| self.choose_in(slot, Stage::Fair, all, filter))?;
+        let (framework_role, grant) = guaranteed.or_else(|| self.choose_in(slot, Stage::Fair, all_roles, filter))?;
         Some((stage, framework_role, grant))
     }
 
@@ -339,11 +339,11 @@ impl HierarchicalAllocator {
         &mut self,
         slot: AgentSlot,
         stage: Stage,
-        all: bool,
+        all_roles: bool,
         filter: &CandidateFilter,
     ) -> Option<(FrameworkRoleSlot, Grant)> {
         let mut candidates = std::mem::take(&mut self.candidates);
-        let count = self.find_candidates(slot, stage, all, filter, &mut candidates);
+        let count = self.find_candidates(slot, stage, all_roles, filter, &mut candidates);
         let mut chosen = None;
         if count > 0 {
             let mut limited = Vec::new();
@@ -377,7 +377,7 @@ impl HierarchicalAllocator {
         &mut self,
         slot: AgentSlot,
         stage: Stage,
-        all: bool,
+        all_roles: bool,
         filter: &CandidateFilter,
         candidates: &mut BitSet,
     ) -> usize {
@@ -406,7 +406,7 @@ impl HierarchicalAllocator {
                 return 0;
             }
             word &= !agent.rejected_by.word(index);
-            if !all {
+            if !all_roles {
                 word &= self.awake.word(index);
             }
             if gpus {
@@ -428,9 +428,9 @@ impl HierarchicalAllocator {
                 let with_minimum = self.with_minimum.word(index);
                 word &= !exhausted.word(index) | with_minimum;
                 if no_surplus {
-                    let find_eligible = under_guarantee.word(index) | with_minimum;
-                    withheld |= word & !find_eligible != 0;
-                    word &= find_eligible;
+                    let exempt = under_guarantee.word(index) | with_minimum;
+                    withheld |= word & !exempt != 0;
+                    word &= exempt;
                 }
             }
             count += word.count_ones() as usize;
@@ -442,27 +442,27 @@ impl HierarchicalAllocator {
 
     pub(super) fn grant(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, grant: Grant) -> Decision {
         let agent = self.agents[slot.index()].as_mut().expect("the chosen agent exists");
-        let (resources, all, plain) = match grant {
+        let (resources, all_roles, plain) = match grant {
             Grant::Whole => (
                 std::mem::take(&mut agent.free),
                 std::mem::take(&mut agent.all),
                 std::mem::take(&mut agent.plain),
             ),
             Grant::Part(part) => {
-                let (all, plain) = self.kinds.sum_all_and_plain(&part);
+                let (all_roles, plain) = self.kinds.sum_all_and_plain(&part);
                 agent.free = agent
                     .free
                     .checked_sub(&part)
                     .expect("a grant is part of the free resources");
-                agent.all.subtract(&all);
+                agent.all.subtract(&all_roles);
                 agent.plain.subtract(&plain);
                 agent.is_plain = agent.free.iter().all(is_plain);
-                (part, all, plain)
+                (part, all_roles, plain)
             }
         };
         agent.filter_cache_valid = false;
         self.available.subtract(&plain);
-        self.roles.charge(framework_role, &all, &plain);
+        self.roles.charge(framework_role, &all_roles, &plain);
         Decision {
             agent: slot,
             framework_role,
@@ -702,14 +702,14 @@ impl HierarchicalAllocator {
 
     /// Charges resources that `allocate` did not grant, such as a task that a reregistering agent reports.
     pub fn charge(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all, plain) = self.kinds.sum_all_and_plain(resources);
-        self.roles.charge(framework_role, &all, &plain);
+        let (all_roles, plain) = self.kinds.sum_all_and_plain(resources);
+        self.roles.charge(framework_role, &all_roles, &plain);
     }
 
     /// Subtracts resources from the framework role's allocation.
     pub fn credit(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all, plain) = self.kinds.sum_all_and_plain(resources);
-        self.roles.credit(framework_role, &all, &plain);
+        let (all_roles, plain) = self.kinds.sum_all_and_plain(resources);
+        self.roles.credit(framework_role, &all_roles, &plain);
     }
 
     /// Returns the framework role's allocation.
@@ -795,8 +795,8 @@ impl HierarchicalAllocator {
         if !self.visited.is_empty() {
             self.demand_changed = true;
             let visited = std::mem::take(&mut self.visited);
-            for (_, slot, all) in &visited {
-                self.allocate_agent(*slot, *all, decisions);
+            for (_, slot, all_roles) in &visited {
+                self.allocate_agent(*slot, *all_roles, decisions);
                 self.update_idle(*slot);
                 self.dirty.remove(slot.index());
             }
@@ -806,7 +806,7 @@ impl HierarchicalAllocator {
         self.awake.clear();
         if self.withheld {
             for kind in 0..self.kinds.len() {
-                *self.surplus_when_withheld.candidate(kind) = self.surplus(kind);
+                *self.surplus_when_withheld.at(kind) = self.surplus(kind);
             }
         }
     }
@@ -871,12 +871,12 @@ impl HierarchicalAllocator {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
         };
-        let (all, plain) = self.kinds.sum_all_and_plain(&free);
+        let (all_roles, plain) = self.kinds.sum_all_and_plain(&free);
         if agent.active {
             self.available.subtract(&agent.plain);
             self.available.add(&plain);
         }
-        (agent.all, agent.plain) = (all, plain);
+        (agent.all, agent.plain) = (all_roles, plain);
         agent.is_plain = free.iter().all(is_plain);
         agent.free = free;
         agent.filter_cache_valid = false;

@@ -28,7 +28,7 @@ struct FilterGroup {
 
 #[derive(Debug, Default)]
 pub(super) struct AgentFilters {
-    group: Vec<FilterGroup>,
+    groups: Vec<FilterGroup>,
     /// A lower bound for the next expiry.
     earliest_expiry: Option<Timestamp>,
 }
@@ -43,7 +43,7 @@ pub(super) struct OfferFilters {
 }
 
 static NO_FILTERS: AgentFilters = AgentFilters {
-    group: Vec::new(),
+    groups: Vec::new(),
     earliest_expiry: None,
 };
 
@@ -90,7 +90,7 @@ impl AgentFilters {
     /// Returns true if a filter of the framework role covers these resources.
     pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let mut by_framework_role = self
-            .group
+            .groups
             .iter()
             .filter(|group| group.framework_roles.contains(framework_role.index()));
         by_framework_role.any(|group| group.resources.contains(resources))
@@ -98,7 +98,7 @@ impl AgentFilters {
 
     /// Returns the latest expiry of the framework role's filters that cover these resources.
     pub(super) fn until(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> Option<Timestamp> {
-        let covering = self.group.iter().filter(|group| group.resources.contains(resources));
+        let covering = self.groups.iter().filter(|group| group.resources.contains(resources));
         covering.filter_map(|group| group.until(framework_role)).max()
     }
 
@@ -110,7 +110,7 @@ impl AgentFilters {
         {
             return Vec::new();
         }
-        let all = self.group.iter().flat_map(|group| &group.until);
+        let all = self.groups.iter().flat_map(|group| &group.until);
         all.filter(|(_, expiry)| *expiry < until)
             .map(|(framework_role, _)| *framework_role)
             .collect()
@@ -119,7 +119,7 @@ impl AgentFilters {
     /// Fills the set with the framework roles whose filters cover these resources.
     pub(super) fn collect_filtered_roles(&self, resources: &Resources, framework_roles: &mut BitSet) {
         framework_roles.clear();
-        for group in &self.group {
+        for group in &self.groups {
             if group.resources.contains(resources) {
                 framework_roles.extend(&group.framework_roles);
             }
@@ -127,7 +127,7 @@ impl AgentFilters {
     }
 
     fn first_expiry(&self) -> Option<Timestamp> {
-        let expiries = self.group.iter().flat_map(|group| &group.until);
+        let expiries = self.groups.iter().flat_map(|group| &group.until);
         expiries.map(|entry| entry.1).min()
     }
 }
@@ -149,11 +149,11 @@ impl OfferFilters {
             let covered = old.until(framework_role).is_some_and(|expiry| expiry >= until);
             covered && old.resources.contains(&resources)
         };
-        if for_agent.group.iter().any(covers) {
+        if for_agent.groups.iter().any(covers) {
             return false;
         }
         let (mut dropped, mut kept, mut first) = (0, 0, None);
-        for (index, old) in for_agent.group.iter_mut().enumerate() {
+        for (index, old) in for_agent.groups.iter_mut().enumerate() {
             let Some(expiry) = old.until(framework_role) else {
                 continue;
             };
@@ -169,14 +169,14 @@ impl OfferFilters {
         }
         let evicted = first.filter(|_| kept >= FILTERS_PER_PAIR_MAX);
         if let Some((first, _)) = evicted {
-            for_agent.group[first].remove_role(framework_role);
+            for_agent.groups[first].remove_role(framework_role);
             dropped += 1;
         }
         if dropped > 0 {
-            for_agent.group.retain(|group| !group.until.is_empty());
+            for_agent.groups.retain(|group| !group.until.is_empty());
         }
         let hash = hash(&resources);
-        let mut groups = for_agent.group.iter_mut();
+        let mut groups = for_agent.groups.iter_mut();
         match groups.find(|group| group.hash == hash && group.resources == resources) {
             Some(group) => group.put(framework_role, until),
             None => {
@@ -187,7 +187,7 @@ impl OfferFilters {
                     until: Vec::new(),
                 };
                 group.put(framework_role, until);
-                for_agent.group.push(group);
+                for_agent.groups.push(group);
             }
         }
         if self.counts.len() <= framework_role.index() {
@@ -234,16 +234,16 @@ impl OfferFilters {
         for index in 0..self.agents.len() {
             let for_agent = &mut self.agents[index];
             let mut found = false;
-            for group in &mut for_agent.group {
+            for group in &mut for_agent.groups {
                 found |= group.remove_role(framework_role);
             }
             if !found {
                 continue;
             }
-            for_agent.group.retain(|group| !group.until.is_empty());
+            for_agent.groups.retain(|group| !group.until.is_empty());
             let agent = AgentSlot::from_index(index as u32);
             agents.push(agent);
-            if self.agents[index].group.is_empty() {
+            if self.agents[index].groups.is_empty() {
                 self.set_earliest_expiry(agent, None);
             }
         }
@@ -254,7 +254,7 @@ impl OfferFilters {
         let Some(for_agent) = self.agents.get_mut(agent.index()) else {
             return;
         };
-        for (framework_role, _) in for_agent.group.drain(..).flat_map(|group| group.until) {
+        for (framework_role, _) in for_agent.groups.drain(..).flat_map(|group| group.until) {
             self.counts[framework_role.index()] -= 1;
         }
         self.set_earliest_expiry(agent, None);
@@ -283,7 +283,7 @@ impl OfferFilters {
         {
             let for_agent = &mut self.agents[agent.index()];
             let mut any_expired = false;
-            for group in &mut for_agent.group {
+            for group in &mut for_agent.groups {
                 let (framework_roles, counts) = (&mut group.framework_roles, &mut self.counts);
                 group.until.retain(|(framework_role, until)| {
                     let is_expired = *until <= now;
@@ -295,7 +295,7 @@ impl OfferFilters {
                     !is_expired
                 });
             }
-            for_agent.group.retain(|group| !group.until.is_empty());
+            for_agent.groups.retain(|group| !group.until.is_empty());
             let first = for_agent.first_expiry();
             self.set_earliest_expiry(agent, first);
             if any_expired {
@@ -321,7 +321,7 @@ impl OfferFilters {
             {
                 return Err(format!("offer filters of {agent:?} have no scheduled expiry"));
             }
-            for group in &for_agent.group {
+            for group in &for_agent.groups {
                 if group.framework_roles.len() != group.until.len() {
                     return Err(format!("an offer filter group of {agent:?} has an inconsistent size"));
                 }

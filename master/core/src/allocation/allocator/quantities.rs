@@ -16,7 +16,7 @@ impl Quantities {
     }
 
     /// Sums the resources, ignoring reservations.
-    pub fn of(resources: &Resources) -> Self {
+    pub fn from_resources(resources: &Resources) -> Self {
         let mut quantities = Self::default();
         quantities.add(resources);
         quantities

@@ -12,29 +12,33 @@ use super::placement::Remaining;
 
 /// Assigns the agent's remaining resources to the members that accumulate there, then to those that have no agent yet.
 /// `capacity` is the agent's total that the gang may use.
-pub(super) fn accumulate(members: &mut [Member], left: &mut Remaining, capacity: &Resources, may_grow: bool) {
+pub(super) fn accumulate(members: &mut [Member], remaining: &mut Remaining, capacity: &Resources, may_grow: bool) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
-    let here = placements.filter(|placement| placement.agent == left.agent);
-    let mut wanted: Resources = here.map(|placement| &placement.resources).sum();
-    for known in [true, false] {
-        let at = if known { Some(left.agent) } else { None };
+    let local = placements.filter(|placement| placement.agent == remaining.agent);
+    let mut committed: Resources = local.map(|placement| &placement.resources).sum();
+    for already_here in [true, false] {
+        let expected_agent = if already_here { Some(remaining.agent) } else { None };
         for member in members.iter_mut() {
-            let fits = member.shape.agent.is_none_or(|agent| agent == left.agent);
-            if member.placement.is_some() || member.accumulating_on != at || !fits || (!known && !may_grow) {
+            let fits = member.shape.agent.is_none_or(|agent| agent == remaining.agent);
+            if member.placement.is_some()
+                || member.accumulating_on != expected_agent
+                || !fits
+                || (!already_here && !may_grow)
+            {
                 continue;
             }
             member.accumulating_on = None;
             let needs = &member.shape.resources;
-            let (part, sum) = (left.room.common(needs), wanted.clone() + needs);
+            let (part, sum) = (remaining.available.common(needs), committed.clone() + needs);
             // Require some of every resource kind: holding only the plentiful kinds gains nothing.
-            let of_each = needs
+            let has_every_kind = needs
                 .iter()
-                .all(|entry| part.iter().any(|own| own.key() == entry.key()));
-            if of_each && capacity.contains(&sum) {
-                left.room = left.room.without(&part);
-                left.held += &part;
-                wanted = sum;
-                member.accumulating_on = Some(left.agent);
+                .all(|entry| part.iter().any(|found| found.key() == entry.key()));
+            if has_every_kind && capacity.contains(&sum) {
+                remaining.available = remaining.available.without(&part);
+                remaining.held += &part;
+                committed = sum;
+                member.accumulating_on = Some(remaining.agent);
             }
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct BackfillLease {
 }
 
 /// Returns the backfill resources of an agent, both offered and in use.
-pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
+pub(super) fn lent_resources(allocation: &Allocation, agent: AgentSlot) -> Resources {
     let Some(state) = allocation.agents.get(agent) else {
         return Resources::new();
     };
@@ -62,11 +62,11 @@ pub(crate) fn check_backfill_task(
     now: Timestamp,
     info: &v1::TaskInfo,
 ) -> Result<(), Rejection> {
-    let left = backfill.until.since(now);
+    let remaining = backfill.until.since(now);
     let accepted = || {
         format!(
             "at most {} nanoseconds, the remaining time of the backfill offer",
-            left.as_nanos()
+            remaining.as_nanos()
         )
     };
     if info.executor.is_some() {
@@ -78,7 +78,7 @@ pub(crate) fn check_backfill_task(
             let problem = "is missing, but a backfill offer requires it";
             Err(Rejection::new("max_completion_time", problem, accepted()))
         }
-        Some(time) if u128::try_from(time.nanoseconds).unwrap_or(0) > left.as_nanos() => {
+        Some(time) if u128::try_from(time.nanoseconds).unwrap_or(0) > remaining.as_nanos() => {
             let problem = format!("is {}", time.nanoseconds);
             Err(Rejection::new("max_completion_time.nanoseconds", problem, accepted()))
         }
@@ -122,9 +122,9 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
 
 fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
-    let willing = frameworks
+    let capable = frameworks
         .filter(|framework| framework.stream().is_some() && !framework.removing && framework.has(Capability::Backfill));
-    allocation.wanting_offers(willing)
+    allocation.wanting_offers(capable)
 }
 
 fn lend_on(
@@ -145,13 +145,13 @@ fn lend_on(
     placement::release(allocation, backfill.gang, agent);
     let chosen = allocation
         .allocator
-        .in_order(borrowers)
+        .sort_by_rank(borrowers)
         .into_iter()
         .find_map(|framework_role| {
-            let part = allocation.allocator.room(framework_role, agent, &held);
-            let wanted = allocation.allocator.meets_preferences(framework_role, &part)
+            let part = allocation.allocator.usable_part(framework_role, agent, &held);
+            let is_acceptable = allocation.allocator.meets_preferences(framework_role, &part)
                 && !allocation.allocator.refuses(framework_role, agent, &part);
-            wanted.then_some((framework_role, part))
+            is_acceptable.then_some((framework_role, part))
         });
     if let Some((framework_role, resources)) = chosen {
         allocation.allocator.charge(framework_role, &resources);
@@ -161,7 +161,7 @@ fn lend_on(
             resources,
             consumed_priority: false,
         };
-        let (framework, offer) = offers::lend(allocation, step, decision, backfill);
+        let (framework, offer) = offers::create_backfill(allocation, step, decision, backfill);
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));
     }
     let now = step.now;
@@ -192,7 +192,7 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: 
         let parked = allocation.gangs.waiting[&number].parked.get(&agent);
         let here = parked.and_then(|parked| allocation.parked.get(parked));
         let here = here.map(|parked| parked.resources.clone()).unwrap_or_default();
-        let missing = without(needed, &here);
+        let missing = subtract_common(needed, &here);
         if !missing.is_empty() {
             preempt_on(allocation, step, agent, missing);
         }
@@ -218,7 +218,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         .collect();
     for number in offers {
         if !missing.common(&allocation.offers[&number].resources).is_empty() {
-            missing = without(missing, &allocation.offers[&number].resources);
+            missing = subtract_common(missing, &allocation.offers[&number].resources);
             offers::rescind(allocation, step, number);
         }
     }
@@ -229,7 +229,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         if missing.common(&task.resources).is_empty() {
             continue;
         }
-        missing = without(missing, &task.resources);
+        missing = subtract_common(missing, &task.resources);
         if lent == BackfillState::Running {
             allocation.tasks[slot].lent = Some(BackfillState::Preempting);
             send::kill_preempted(allocation, step, slot);
@@ -238,15 +238,18 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
 }
 
 /// Returns `resources` minus the part that it has in common with `part`.
-fn without(resources: Resources, part: &Resources) -> Resources {
+fn subtract_common(resources: Resources, part: &Resources) -> Resources {
     resources.checked_sub(&resources.common(part)).unwrap_or_default()
 }
 
 pub(super) fn rescind_offers(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {
-    let of = |backfill: Option<BackfillLease>| backfill.is_some_and(|backfill| backfill.gang == gang);
-    let open = allocation.offers.iter().filter(|(_, offer)| of(offer.backfill));
-    let open: Vec<OfferNumber> = open.map(|(number, _)| *number).collect();
-    for number in open {
+    let is_from_gang = |backfill: Option<BackfillLease>| backfill.is_some_and(|backfill| backfill.gang == gang);
+    let outstanding = allocation
+        .offers
+        .iter()
+        .filter(|(_, offer)| is_from_gang(offer.backfill));
+    let outstanding: Vec<OfferNumber> = outstanding.map(|(number, _)| *number).collect();
+    for number in outstanding {
         offers::rescind(allocation, step, number);
     }
 }

@@ -9,39 +9,39 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-pub(crate) fn deadline(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
-    give_up(allocation, step, number);
+pub(crate) fn on_deadline(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
+    cancel_unplaced(allocation, step, number);
 }
 
 /// Cancels the gang for lack of capacity.
-pub(super) fn give_up(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
+pub(super) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let Some(gang) = allocation.gangs.waiting.get(&number) else {
         return;
     };
-    let waited = step.now.since(gang.arrived).as_secs_f64();
+    let waited = step.now.since(gang.submitted_at).as_secs_f64();
     let message = format!(
         "gang {:?} was not launched within {waited} s: at most {} of its {} members could be placed, and it \
          needs {}",
         gang.id,
-        gang.best,
+        gang.max_placed,
         gang.members.len(),
         gang.minimum
     );
-    finish(allocation, step, number, Reason::GangDeadline, &message);
+    cancel_gang(allocation, step, number, Reason::GangDeadline, &message);
 }
 
 /// Removes a gang without launching it. If it held resources, the framework's gangs may hold none for as long as it
 /// waited.
-fn finish(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, reason: Reason, message: &str) {
-    let Some(gang) = launch::take(allocation, step, number) else {
+fn cancel_gang(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, reason: Reason, message: &str) {
+    let Some(gang) = launch::dequeue(allocation, step, number) else {
         return;
     };
     if gang.has_held {
-        let rest = step.now.plus(step.now.since(gang.arrived));
+        let cooldown_end = step.now.plus(step.now.since(gang.submitted_at));
         let cooldowns = &mut allocation.gangs.cooldowns;
         cooldowns.retain(|_, until| *until > step.now);
-        let until = cooldowns.entry(gang.framework).or_insert(rest);
-        *until = rest.max(*until);
+        let until = cooldowns.entry(gang.framework).or_insert(cooldown_end);
+        *until = cooldown_end.max(*until);
     }
     let infos: Vec<v1::TaskInfo> = gang.members.into_iter().map(|member| member.info).collect();
     launch::report_dropped(allocation, step, gang.framework, &infos, reason, message);
@@ -50,33 +50,33 @@ fn finish(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, 
 }
 
 /// Cancels a framework's gangs when its subscription ends or is replaced, since a new scheduler does not know them.
-pub(crate) fn end_framework(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
-    for number in allocation.gangs.of(framework) {
+pub(crate) fn cancel_for_framework(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
+    for number in allocation.gangs.waiting_for_framework(framework) {
         let message = "the framework's subscription ended before the gang was launched";
-        finish(allocation, step, number, Reason::GangCancelled, message);
+        cancel_gang(allocation, step, number, Reason::GangCancelled, message);
     }
 }
 
 /// Cancels the gangs in roles that the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
-    for number in allocation.gangs.of(framework) {
+    for number in allocation.gangs.waiting_for_framework(framework) {
         let framework_role = allocation.gangs.waiting[&number].framework_role;
         if !allocation.framework_roles[framework_role].subscribed {
             let message = "the framework left the gang's role before the gang was launched";
-            finish(allocation, step, number, Reason::GangCancelled, message);
+            cancel_gang(allocation, step, number, Reason::GangCancelled, message);
         }
     }
 }
 
 /// Handles KILL for a member of a waiting gang. The gang keeps waiting if enough members remain. Returns false if the
 /// task is not such a member.
-pub(crate) fn withdraw(
+pub(crate) fn kill_member(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
     task: &v1::TaskId,
 ) -> bool {
-    let Some(number) = allocation.gangs.with_member(framework, task) else {
+    let Some(number) = allocation.gangs.gang_of_task(framework, task) else {
         return false;
     };
     let Some(gang) = allocation.gangs.waiting.get_mut(&number) else {
@@ -87,12 +87,12 @@ pub(crate) fn withdraw(
             "task {task} was killed, which leaves gang {:?} below its minimum size",
             gang.id
         );
-        finish(allocation, step, number, Reason::GangCancelled, &message);
+        cancel_gang(allocation, step, number, Reason::GangCancelled, &message);
         return true;
     }
-    if let Some(at) = gang.members.iter().position(|member| member.info.task_id == *task) {
-        let member = gang.members.remove(at);
-        allocation.gangs.forget(framework, task);
+    if let Some(index) = gang.members.iter().position(|member| member.info.task_id == *task) {
+        let member = gang.members.remove(index);
+        allocation.gangs.remove_member(framework, task);
         allocation
             .gangs
             .changed

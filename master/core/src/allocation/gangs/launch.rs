@@ -16,7 +16,7 @@ use crate::state::{scheduler_events, send};
 
 /// Launches the members whose resources are held, and drops the others.
 pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
-    let Some(gang) = take(allocation, step, number) else {
+    let Some(gang) = dequeue(allocation, step, number) else {
         return;
     };
     let (framework, framework_role) = (gang.framework, gang.framework_role);
@@ -51,7 +51,7 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
 }
 
 /// Removes a waiting gang, releases its resources and rescinds its backfill offers.
-pub(super) fn take(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) -> Option<Gang> {
+pub(super) fn dequeue(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) -> Option<Gang> {
     let gang = allocation.gangs.waiting.get(&number)?;
     let agents: Vec<AgentSlot> = gang.parked.keys().copied().collect();
     for agent in agents {

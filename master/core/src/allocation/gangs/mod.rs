@@ -1,9 +1,9 @@
 //! Gang scheduling: tasks on one or many agents that are launched atomically.
 //!
 //! ```text
-//! ACCEPT with a gang --room for enough members--> (launched: all in one step)
-//! ACCEPT with a gang --room for fewer--> waiting --room for enough--> (launched)
-//! waiting --deadline; a member is killed; the framework leaves--> (ended: none is launched, each gets an update)
+//! ACCEPT with a gang --enough members fit--> (launched: all in one step)
+//! ACCEPT with a gang --too few fit--> waiting --enough fit--> (launched)
+//! waiting --deadline; a member is killed; the framework leaves--> (cancelled: none is launched, each gets an update)
 //! ```
 //!
 //! *Launched* means that all members become tasks in one step, and the driver gets the messages for all agents
@@ -34,7 +34,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 pub(crate) use backfill::{BackfillLease, check_backfill_task};
-pub(crate) use cancel::{deadline, end_framework, leave_roles, withdraw};
+pub(crate) use cancel::{cancel_for_framework, kill_member, leave_roles, on_deadline};
 pub(crate) use placement::leave_agent;
 pub(crate) use schedule::{request_full_scan, review};
 pub(crate) use startup::{forget_framework, task_state_changed};
@@ -50,7 +50,7 @@ use crate::state::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(crate) struct Gangs {
-    made: u64,
+    last_number: u64,
     /// The waiting gangs, oldest first.
     pub(crate) waiting: BTreeMap<GangNumber, Gang>,
     /// The members of waiting gangs, by framework.
@@ -75,7 +75,7 @@ pub(crate) struct Gang {
     /// Sorted by size, largest first.
     pub(crate) members: Vec<Member>,
     pub(crate) minimum: usize,
-    arrived: Timestamp,
+    submitted_at: Timestamp,
     pub(crate) deadline: Timestamp,
     together: bool,
     /// The resources held for the gang, by agent.
@@ -83,7 +83,7 @@ pub(crate) struct Gang {
     /// True if the gang has ever held resources.
     has_held: bool,
     /// The largest number of members that were placed at once.
-    best: usize,
+    max_placed: usize,
 }
 
 #[derive(Debug)]
@@ -124,13 +124,13 @@ impl Gangs {
         }
     }
 
-    pub(crate) fn of(&self, framework: FrameworkSlot) -> Vec<GangNumber> {
-        let own = self.waiting.iter().filter(|(_, gang)| gang.framework == framework);
-        own.map(|(number, _)| *number).collect()
+    pub(crate) fn waiting_for_framework(&self, framework: FrameworkSlot) -> Vec<GangNumber> {
+        let gangs = self.waiting.iter().filter(|(_, gang)| gang.framework == framework);
+        gangs.map(|(number, _)| *number).collect()
     }
 
     /// Returns the waiting gang that contains a task.
-    pub(crate) fn with_member(&self, framework: FrameworkSlot, task: &v1::TaskId) -> Option<GangNumber> {
+    pub(crate) fn gang_of_task(&self, framework: FrameworkSlot, task: &v1::TaskId) -> Option<GangNumber> {
         self.members.get(&framework)?.get(task).copied()
     }
 
@@ -167,11 +167,11 @@ impl Gangs {
                     ));
                 }
             }
-            let listed = self.members.get(&gang.framework);
+            let indexed = self.members.get(&gang.framework);
             if gang
                 .members
                 .iter()
-                .any(|member| listed.is_none_or(|listed| !listed.contains_key(&member.info.task_id)))
+                .any(|member| indexed.is_none_or(|indexed| !indexed.contains_key(&member.info.task_id)))
             {
                 return Err(format!("a member of gang {} is missing from the index", gang.id));
             }
@@ -184,8 +184,8 @@ impl Gangs {
     }
 
     fn insert(&mut self, gang: Gang) -> GangNumber {
-        self.made += 1;
-        let number = GangNumber(self.made);
+        self.last_number += 1;
+        let number = GangNumber(self.last_number);
         let members = self.members.entry(gang.framework).or_default();
         members.extend(gang.members.iter().map(|member| (member.info.task_id.clone(), number)));
         self.waiting.insert(number, gang);
@@ -195,12 +195,12 @@ impl Gangs {
     fn remove(&mut self, number: GangNumber) -> Option<Gang> {
         let gang = self.waiting.remove(&number)?;
         for member in &gang.members {
-            self.forget(gang.framework, &member.info.task_id);
+            self.remove_member(gang.framework, &member.info.task_id);
         }
         Some(gang)
     }
 
-    fn forget(&mut self, framework: FrameworkSlot, task: &v1::TaskId) {
+    fn remove_member(&mut self, framework: FrameworkSlot, task: &v1::TaskId) {
         if let Some(members) = self.members.get_mut(&framework) {
             members.remove(task);
             if members.is_empty() {
@@ -222,15 +222,15 @@ impl Gang {
 
 impl MemberShape {
     /// Selects a member's resources from `resources`, or returns `None` if they do not suffice.
-    fn of(&self, resources: &Resources) -> Option<Resources> {
+    fn select_from(&self, resources: &Resources) -> Option<Resources> {
         if !resources.contains(&self.resources) {
             return None;
         }
         if self.ports == 0 {
             return Some(self.resources.clone());
         }
-        let open = resources.checked_sub(&self.resources)?.unreserved().non_revocable();
-        let chosen = open.ports().lowest(self.ports)?;
+        let unreserved = resources.checked_sub(&self.resources)?.unreserved().non_revocable();
+        let chosen = unreserved.ports().lowest(self.ports)?;
         Some(self.resources.clone() + &Resources::of_ranges("ports", chosen))
     }
 }

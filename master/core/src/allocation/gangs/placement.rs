@@ -14,9 +14,9 @@ use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 
 /// Returns the agents on which a gang has placements or holds resources.
-pub(super) fn taken(allocation: &Allocation) -> BTreeSet<AgentSlot> {
+pub(super) fn occupied_agents(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     let gangs = allocation.gangs.waiting.values();
-    let of = |gang: &Gang| {
+    let agents_of = |gang: &Gang| {
         let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
         let agents: Vec<AgentSlot> = placements
             .map(|placement| placement.agent)
@@ -24,39 +24,39 @@ pub(super) fn taken(allocation: &Allocation) -> BTreeSet<AgentSlot> {
             .collect();
         agents
     };
-    gangs.flat_map(of).collect()
+    gangs.flat_map(agents_of).collect()
 }
 
-/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_taken` must be true if a gang
+/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_occupied` must be true if a gang
 /// may have a placement there.
 pub(super) fn place_on_agent(
     allocation: &mut Allocation,
     agent: AgentSlot,
-    is_taken: bool,
-    resting: impl Fn(&Allocation, GangNumber) -> bool,
+    is_occupied: bool,
+    is_cooling_down: impl Fn(&Allocation, GangNumber) -> bool,
 ) -> bool {
-    let is_used_up = allocation.allocator.free(agent).is_none_or(Resources::is_empty);
-    let mut loans = backfill::loans(allocation, agent);
-    if loans.is_empty() && is_used_up && !is_taken {
+    let is_full = allocation.allocator.free(agent).is_none_or(Resources::is_empty);
+    let mut backfill_lent = backfill::lent_resources(allocation, agent);
+    if backfill_lent.is_empty() && is_full && !is_occupied {
         return false;
     }
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in &numbers {
         release(allocation, *number, agent);
     }
-    let mut lost = false;
+    let mut lost_placement = false;
     for number in numbers {
-        let in_cooldown = resting(allocation, number);
-        lost |= place_gang(allocation, number, agent, &mut loans, !in_cooldown);
+        let in_cooldown = is_cooling_down(allocation, number);
+        lost_placement |= place_gang(allocation, number, agent, &mut backfill_lent, !in_cooldown);
     }
-    lost
+    lost_placement
 }
 
 /// The resources of an agent that remain for one gang.
 pub(super) struct Remaining {
     pub(super) agent: AgentSlot,
     /// The free resources that the gang may use.
-    pub(super) room: Resources,
+    pub(super) available: Resources,
     /// The resources lent to backfill.
     lent: Resources,
     /// The free resources that the gang has taken so far.
@@ -65,32 +65,32 @@ pub(super) struct Remaining {
 
 impl Remaining {
     fn is_empty(&self) -> bool {
-        self.room.is_empty() && self.lent.is_empty()
+        self.available.is_empty() && self.lent.is_empty()
     }
 
     /// Places a member on free resources if they suffice, and otherwise partly on lent ones.
-    fn take(&mut self, wanted: Resources) -> Option<Placement> {
-        let held = self.room.contains(&wanted);
+    fn take(&mut self, required: Resources) -> Option<Placement> {
+        let held = self.available.contains(&required);
         let part = if held {
-            wanted.clone()
+            required.clone()
         } else {
-            self.room.common(&wanted)
+            self.available.common(&required)
         };
-        self.lent = self.lent.checked_sub(&wanted.checked_sub(&part)?)?;
-        self.room = self.room.checked_sub(&part)?;
+        self.lent = self.lent.checked_sub(&required.checked_sub(&part)?)?;
+        self.available = self.available.checked_sub(&part)?;
         self.held += &part;
         Some(Placement {
             agent: self.agent,
-            resources: wanted,
+            resources: required,
             held,
         })
     }
 
     /// Finds a placement for an unplaced member.
     fn find(&mut self, shape: &MemberShape) -> Option<Placement> {
-        let wanted = shape.of(&self.room);
-        let wanted = wanted.or_else(|| shape.of(&(self.room.clone() + &self.lent)))?;
-        self.take(wanted)
+        let required = shape.select_from(&self.available);
+        let required = required.or_else(|| shape.select_from(&(self.available.clone() + &self.lent)))?;
+        self.take(required)
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn place_gang(
     allocation: &mut Allocation,
     number: GangNumber,
     agent: AgentSlot,
-    loans: &mut Resources,
+    backfill_lent: &mut Resources,
     may_grow: bool,
 ) -> bool {
     release(allocation, number, agent);
@@ -108,72 +108,73 @@ pub(super) fn place_gang(
     };
     let mut placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
     let free = allocation.allocator.free(agent).cloned().unwrap_or_default();
-    if free.is_empty() && loans.is_empty() && !placements.any(|placement| placement.agent == agent) {
+    if free.is_empty() && backfill_lent.is_empty() && !placements.any(|placement| placement.agent == agent) {
         return false;
     }
     // An agent that cannot be offered gets no placements, even on lent resources.
-    let is_open = allocation.allocator.is_open(gang.framework_role, agent);
-    let room = allocation.allocator.room(gang.framework_role, agent, &free);
-    let is_cut = room != free.available_to(&allocation.base.framework_roles[gang.framework_role].role);
-    let mut left = Remaining {
+    let is_eligible = allocation.allocator.is_open(gang.framework_role, agent);
+    let available = allocation.allocator.usable_part(gang.framework_role, agent, &free);
+    let is_quota_limited = available != free.available_to(&allocation.base.framework_roles[gang.framework_role].role);
+    let mut remaining = Remaining {
         agent,
-        room,
-        lent: if is_open {
-            std::mem::take(loans)
+        available,
+        lent: if is_eligible {
+            std::mem::take(backfill_lent)
         } else {
             Resources::new()
         },
         held: Resources::new(),
     };
-    let mut lost = false;
+    let mut lost_placement = false;
     for member in &mut gang.members {
         if let Some(placement) = member.placement.take_if(|placement| placement.agent == agent) {
-            member.placement = left.take(placement.resources);
-            lost |= member.placement.is_none();
+            member.placement = remaining.take(placement.resources);
+            lost_placement |= member.placement.is_none();
         }
     }
     let mut unplaceable = BTreeSet::new();
     // Members that accumulate here come first, and those that accumulate elsewhere come last.
-    let mut deserted = BTreeSet::new();
-    for turn in 0..3 {
+    let mut abandoned = BTreeSet::new();
+    for pass in 0..3 {
         let is_due = |accumulating_on: Option<AgentSlot>| match accumulating_on {
-            Some(at) if at == agent => turn == 0,
-            None => turn == 1,
-            Some(_) => turn == 2,
+            Some(other) if other == agent => pass == 0,
+            None => pass == 1,
+            Some(_) => pass == 2,
         };
-        let without = gang.members.iter_mut();
-        let without = without.filter(|member| member.placement.is_none() && may_grow && is_due(member.accumulating_on));
-        for member in without.filter(|member| member.shape.agent.is_none_or(|at| at == agent)) {
-            if left.is_empty() {
+        let unplaced = gang.members.iter_mut();
+        let unplaced =
+            unplaced.filter(|member| member.placement.is_none() && may_grow && is_due(member.accumulating_on));
+        for member in unplaced.filter(|member| member.shape.agent.is_none_or(|other| other == agent)) {
+            if remaining.is_empty() {
                 break;
             }
             if !unplaceable.contains(&member.shape_class) {
-                member.placement = left.find(&member.shape);
+                member.placement = remaining.find(&member.shape);
                 if member.placement.is_none() {
                     unplaceable.insert(member.shape_class);
                 } else {
-                    deserted.extend(member.accumulating_on.take().filter(|at| *at != agent));
+                    abandoned.extend(member.accumulating_on.take().filter(|other| *other != agent));
                 }
             }
         }
     }
     // If quota restricts the gang, waiting for tasks on this agent to finish does not help.
     let role = &allocation.base.framework_roles[gang.framework_role].role;
-    let capacity = match is_open && !is_cut {
+    let capacity = match is_eligible && !is_quota_limited {
         true => allocation.base.agents[agent].total.available_to(role),
         false => Resources::new(),
     };
-    accumulate::accumulate(&mut gang.members, &mut left, &capacity, may_grow);
-    gang.has_held |= !left.held.is_empty();
-    gang.best = gang.best.max(gang.placed().0);
+    accumulate::accumulate(&mut gang.members, &mut remaining, &capacity, may_grow);
+    gang.has_held |= !remaining.held.is_empty();
+    gang.max_placed = gang.max_placed.max(gang.placed().0);
     let owner = (gang.framework, gang.framework_role);
-    if is_open {
-        *loans = left.lent;
+    if is_eligible {
+        *backfill_lent = remaining.lent;
     }
-    hold(allocation, number, agent, owner, left.held);
+    hold(allocation, number, agent, owner, remaining.held);
     // Resources accumulated on the abandoned agents are now available to others.
-    allocation.gangs.changed.extend(deserted);
-    lost
+    allocation.gangs.changed.extend(abandoned);
+    lost_placement
 }
 
 fn hold(
@@ -236,8 +237,8 @@ pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
             {
                 member.accumulating_on = None;
             }
-            let here = gang.members.iter_mut();
-            for member in here.filter(|member| {
+            let members = gang.members.iter_mut();
+            for member in members.filter(|member| {
                 member
                     .placement
                     .as_ref()

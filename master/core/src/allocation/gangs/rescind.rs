@@ -11,7 +11,7 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
 /// Rescinds offers whose resources would fit an unplaced member.
-pub(super) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>) {
+pub(super) fn rescind_blocking_offers(allocation: &mut Allocation, step: &mut Step<'_>) {
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
         let gang = &allocation.gangs.waiting[&number];
@@ -28,10 +28,10 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
         if missing == 0 {
             return;
         }
-        let old = unanswered(allocation, step, agent);
-        if !old.is_empty() && would_fit(allocation, number, agent, &old) {
+        let stale = stale_offers(allocation, step, agent);
+        if !stale.is_empty() && would_fit(allocation, number, agent, &stale) {
             missing -= 1;
-            for number in old {
+            for number in stale {
                 offers::rescind(allocation, step, number);
             }
         }
@@ -39,7 +39,7 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
 }
 
 /// Returns the agent's offers that have been outstanding for a while. Backfill offers are preempted separately.
-fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
+fn stale_offers(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
     let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
         let offer = &allocation.offers[number];
@@ -58,13 +58,13 @@ fn would_fit(allocation: &Allocation, number: GangNumber, agent: AgentSlot, offe
     let free = allocation.allocator.free(agent).cloned().unwrap_or_default()
         + &offered
         + &accumulated(allocation, number, agent);
-    let open = free.available_to(&allocation.framework_roles[gang.framework_role].role);
+    let usable = free.available_to(&allocation.framework_roles[gang.framework_role].role);
     let mut seen = BTreeSet::new();
-    let mut without = gang.members.iter().filter(|member| member.placement.is_none());
-    without.any(|member| {
-        member.shape.agent.is_none_or(|at| at == agent)
+    let mut unplaced = gang.members.iter().filter(|member| member.placement.is_none());
+    unplaced.any(|member| {
+        member.shape.agent.is_none_or(|pinned| pinned == agent)
             && seen.insert(member.shape_class)
-            && member.shape.of(&open).is_some()
+            && member.shape.select_from(&usable).is_some()
     })
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
         allocation.timers.cancel(Timer::GangScan);
         return;
     }
-    let mut seen = BTreeSet::new();
+    let mut scanned = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         let full_scan = std::mem::take(&mut allocation.gangs.full_scan);
         let changed = std::mem::take(&mut allocation.gangs.changed);
@@ -35,14 +35,14 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
         if agents.is_empty() {
             break;
         }
-        seen.extend(agents.iter().copied());
+        scanned.extend(agents.iter().copied());
         scan(allocation, step, &agents, full_scan);
         launch_ready(allocation, step);
         if full_scan {
-            rescind::rescind(allocation, step);
+            rescind::rescind_blocking_offers(allocation, step);
         }
     }
-    backfill::lend(allocation, step, &seen);
+    backfill::lend(allocation, step, &scanned);
     if allocation.timers.at(Timer::GangScan).is_none() && !allocation.gangs.waiting.is_empty() {
         allocation
             .timers
@@ -58,25 +58,26 @@ pub(crate) fn request_full_scan(allocation: &mut Allocation) {
 fn scan(allocation: &mut Allocation, step: &Step<'_>, agents: &[AgentSlot], full_scan: bool) {
     let now = step.now;
     allocation.gangs.placing = true;
-    let mut lost = false;
-    let taken = placement::taken(allocation);
+    let mut lost_placement = false;
+    let occupied = placement::occupied_agents(allocation);
     for agent in agents {
         if allocation.agents.get(*agent).is_some() {
-            lost |= placement::place_on_agent(allocation, *agent, taken.contains(agent), |allocation, number| {
-                in_cooldown(allocation, number, now)
-            });
+            lost_placement |=
+                placement::place_on_agent(allocation, *agent, occupied.contains(agent), |allocation, number| {
+                    in_cooldown(allocation, number, now)
+                });
         }
     }
     if full_scan {
         let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
         for number in numbers {
             if in_cooldown(allocation, number, now) {
-                try_whole(allocation, number, agents);
+                try_place_all(allocation, number, agents);
             }
         }
     }
     allocation.gangs.placing = false;
-    allocation.gangs.full_scan |= lost;
+    allocation.gangs.full_scan |= lost_placement;
 }
 
 /// Returns true if the gang may not hold resources at present.
@@ -87,21 +88,21 @@ pub(super) fn in_cooldown(allocation: &Allocation, number: GangNumber, now: Time
 }
 
 /// Tries to place the whole gang on free resources. Releases everything if that fails.
-pub(super) fn try_whole(allocation: &mut Allocation, number: GangNumber, agents: &[AgentSlot]) -> bool {
-    let looked = std::mem::replace(&mut allocation.gangs.placing, true);
+pub(super) fn try_place_all(allocation: &mut Allocation, number: GangNumber, agents: &[AgentSlot]) -> bool {
+    let was_placing = std::mem::replace(&mut allocation.gangs.placing, true);
     let has_held = allocation.gangs.waiting.get(&number).is_some_and(|gang| gang.has_held);
     for agent in agents {
         placement::place_gang(allocation, number, *agent, &mut Default::default(), true);
     }
-    let enough = is_ready(allocation, number);
-    if !enough {
+    let is_placed = is_ready(allocation, number);
+    if !is_placed {
         placement::clear(allocation, number);
         if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
             gang.has_held = has_held;
         }
     }
-    allocation.gangs.placing = looked;
-    enough
+    allocation.gangs.placing = was_placing;
+    is_placed
 }
 
 fn is_ready(allocation: &Allocation, number: GangNumber) -> bool {

@@ -71,8 +71,8 @@ pub(crate) fn task_state_changed(allocation: &mut Allocation, step: &mut Step<'_
 fn needs_kill(allocation: &Allocation, slot: TaskSlot) -> bool {
     let task = &allocation.tasks[slot];
     let connection = allocation.agents[task.agent].connection();
-    let is_going = connection.is_some_and(|connection| !allocation.connections.contains_key(&connection));
-    !task.state().is_terminal() && !is_going
+    let is_disconnecting = connection.is_some_and(|connection| !allocation.connections.contains_key(&connection));
+    !task.state().is_terminal() && !is_disconnecting
 }
 
 /// Drops the state of a removed framework, whose tasks are killed anyway.

@@ -16,7 +16,7 @@ pub(crate) fn status(
     framework: FrameworkSlot,
     task: &v1::TaskId,
 ) -> Option<TaskStatus> {
-    let number = allocation.gangs.with_member(framework, task)?;
+    let number = allocation.gangs.gang_of_task(framework, task)?;
     let gang = &allocation.gangs.waiting[&number];
     let message = format!(
         "the task is waiting in gang {:?}: {} of its {} members are placed, and it needs {}",

@@ -37,31 +37,31 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         filter_duration,
         ..
     } = submission;
-    let taken: Vec<Offer> = offers
+    let accepted: Vec<Offer> = offers
         .iter()
         .filter_map(|number| offers::take(allocation, *number))
         .collect();
-    for (number, offer) in offers.iter().zip(&taken) {
+    for (number, offer) in offers.iter().zip(&accepted) {
         offers::release(allocation, offer);
-        offer_hoarding::answered(allocation, step, *number, offer);
+        offer_hoarding::on_answered(allocation, step, *number, offer);
     }
-    let members = sorted(allocation, submission.members);
+    let members = sort_members(allocation, submission.members);
     let number = allocation.gangs.insert(Gang {
         id: submission.id,
         framework: submission.framework,
         framework_role: submission.framework_role,
         members,
         minimum: submission.minimum,
-        arrived: step.now,
+        submitted_at: step.now,
         deadline: step.now.plus(max_wait),
         together: submission.together,
         parked: Default::default(),
         has_held: false,
-        best: 0,
+        max_placed: 0,
     });
     // Try the offered agents first, then all others. As with any ACCEPT, no other framework has priority for these
     // resources.
-    let mut agents: Vec<AgentSlot> = taken.iter().map(|offer| offer.agent).collect();
+    let mut agents: Vec<AgentSlot> = accepted.iter().map(|offer| offer.agent).collect();
     agents.dedup();
     let others: Vec<AgentSlot> = allocation
         .agents
@@ -70,12 +70,12 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         .filter(|agent| !agents.contains(agent))
         .collect();
     agents.extend(others);
-    let is_launched = schedule::try_whole(allocation, number, &agents);
-    let used = used(allocation, number);
+    let is_launched = schedule::try_place_all(allocation, number, &agents);
+    let used = placed_resources(allocation, number);
     if is_launched {
         launch::launch(allocation, step, number);
     } else if max_wait.is_zero() {
-        cancel::give_up(allocation, step, number);
+        cancel::cancel_unplaced(allocation, step, number);
     } else {
         allocation.timers.set(Timer::Gang(number), step.now.plus(max_wait));
         schedule::request_full_scan(allocation);
@@ -85,11 +85,11 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     } else {
         filter_duration.max(step.config.decline_pause)
     };
-    refuse_rest(allocation, step, taken, used, filter_duration);
+    filter_unused(allocation, step, accepted, used, filter_duration);
 }
 
 /// Sorts the members in placement order: those bound to an agent first, then by descending size.
-fn sorted(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, MemberShape)>) -> Vec<Member> {
+fn sort_members(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, MemberShape)>) -> Vec<Member> {
     list.sort_by_key(|(_, shape)| {
         let share = allocation.allocator.share(&shape.resources);
         (shape.agent.is_none(), u64::MAX - share, u64::MAX - shape.ports)
@@ -112,7 +112,7 @@ fn sorted(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, MemberShape)>) -
 }
 
 /// Returns the resources of a gang's placements.
-fn used(allocation: &Allocation, number: GangNumber) -> Vec<(AgentSlot, Resources)> {
+fn placed_resources(allocation: &Allocation, number: GangNumber) -> Vec<(AgentSlot, Resources)> {
     let gang = allocation.gangs.waiting.get(&number);
     let members = gang.into_iter().flat_map(|gang| &gang.members);
     let placements = members.filter_map(|member| member.placement.as_ref());
@@ -122,10 +122,10 @@ fn used(allocation: &Allocation, number: GangNumber) -> Vec<(AgentSlot, Resource
 }
 
 /// Adds offer filters for the unused part of the offers.
-fn refuse_rest(
+fn filter_unused(
     allocation: &mut Allocation,
     step: &Step<'_>,
-    taken: Vec<Offer>,
+    accepted: Vec<Offer>,
     used: Vec<(AgentSlot, Resources)>,
     filter_duration: Duration,
 ) {
@@ -133,15 +133,15 @@ fn refuse_rest(
         return;
     }
     let until = step.now.plus(filter_duration);
-    for offer in taken {
-        let mut left = offer.resources;
+    for offer in accepted {
+        let mut unused = offer.resources;
         for (_, part) in used.iter().filter(|(agent, _)| *agent == offer.agent) {
-            left = left.checked_sub(&left.common(part)).unwrap_or_default();
+            unused = unused.checked_sub(&unused.common(part)).unwrap_or_default();
         }
-        if !left.is_empty() {
+        if !unused.is_empty() {
             allocation
                 .allocator
-                .refuse(offer.framework_role, offer.agent, left, until);
+                .refuse(offer.framework_role, offer.agent, unused, until);
         }
     }
 }

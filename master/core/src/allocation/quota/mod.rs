@@ -34,8 +34,8 @@ pub(crate) struct RecoveredCapacity {
 impl RecoveredCapacity {
     /// Returns true if the subtracted amounts are over a tenth too large.
     fn is_stale(&self) -> bool {
-        let mut all = self.subtracted.iter();
-        all.any(|(name, subtracted)| match self.sum.get(name) {
+        let mut amounts = self.subtracted.iter();
+        amounts.any(|(name, subtracted)| match self.sum.get(name) {
             Some(sum) if *sum > 0 => *sum < subtracted - subtracted / 10,
             _ => *subtracted > 0,
         })
@@ -79,7 +79,7 @@ pub(crate) fn agent_resolved(allocation: &mut Allocation, slot: AgentSlot) {
 }
 
 /// Relaxes the limits as agents return. Runs after every step.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
+pub(crate) fn relax_limits(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.recovered_capacity.subtracted.is_empty() || !allocation.recovered_capacity.is_stale() {
         return;
     }
@@ -91,9 +91,9 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
 
 /// Copies a role's quota and weight from the registry to the allocator.
 pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &str) {
-    let known = &step.registry.roles;
-    allocation.allocator.set_weight(role, Some(known.weight(role)));
-    match known.quota(role) {
+    let roles = &step.registry.roles;
+    allocation.allocator.set_weight(role, Some(roles.weight(role)));
+    match roles.quota(role) {
         Some(quota) if step.config.plants(PlantedBug::LimitsIgnored) => {
             let limits = Default::default();
             set_quota(
@@ -112,8 +112,11 @@ pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &st
 fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
     let recovered_capacity = &allocation.recovered_capacity.subtracted;
     let limit = |(name, limit): (&String, &u64)| {
-        let away = recovered_capacity.get(name).copied().unwrap_or_default();
-        (name.clone(), Scalar::from_thousandths(limit.saturating_sub(away)))
+        let unaccounted = recovered_capacity.get(name).copied().unwrap_or_default();
+        (
+            name.clone(),
+            Scalar::from_thousandths(limit.saturating_sub(unaccounted)),
+        )
     };
     let guarantees = quota.guarantees.iter();
     let guarantees = guarantees.map(|(name, amount)| (name.clone(), Scalar::from_thousandths(*amount)));
@@ -154,17 +157,17 @@ pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_
     let Some(quota) = step.registry.roles.quota(role) else {
         return;
     };
-    let over = |allocation: &Allocation, resource: &str, limit: u64| {
+    let is_over_limit = |allocation: &Allocation, resource: &str, limit: u64| {
         let consumed = allocation.allocator.consumed(role);
         consumed.get(resource).thousandths() > limit
     };
     for (resource, limit) in &quota.limits {
-        if !over(allocation, resource, *limit) {
+        if !is_over_limit(allocation, resource, *limit) {
             continue;
         }
         for number in offers_with(allocation, role, resource) {
             offers::rescind(allocation, step, number);
-            if !over(allocation, resource, *limit) {
+            if !is_over_limit(allocation, resource, *limit) {
                 break;
             }
         }
@@ -173,14 +176,14 @@ pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_
 
 /// Returns the offers that count towards a role and contain an unreserved part of a resource, newest first.
 fn offers_with(allocation: &Allocation, role: &str, resource: &str) -> Vec<OfferNumber> {
-    let counts = |offer: &Offer| {
+    let is_counted = |offer: &Offer| {
         let mut entries = offer.resources.iter();
         is_within(&allocation.framework_roles[offer.framework_role].role, role)
             && entries.any(|entry| entry.name() == resource && is_plain(entry))
     };
     let offers = allocation.offers.iter().rev();
     offers
-        .filter(|(_, offer)| counts(offer))
+        .filter(|(_, offer)| is_counted(offer))
         .map(|(number, _)| *number)
         .collect()
 }

@@ -25,8 +25,8 @@ pub(crate) struct Usage {
 impl Usage {
     /// Returns the usage that counts towards limits and cannot be rescinded.
     pub(crate) fn consumed(&self, resource: &str) -> u64 {
-        let of = |amounts: &Amounts| amounts.get(resource).copied().unwrap_or_default();
-        of(&self.allocated).saturating_add(of(&self.reserved))
+        let amount_in = |amounts: &Amounts| amounts.get(resource).copied().unwrap_or_default();
+        amount_in(&self.allocated).saturating_add(amount_in(&self.reserved))
     }
 }
 
@@ -52,14 +52,14 @@ pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -
     if roles.is_empty() {
         return BTreeMap::new();
     }
-    let mut sums = Sums {
+    let mut sums = UsageAccumulator {
         roles,
-        used: BTreeMap::new(),
+        usage_by_role: BTreeMap::new(),
     };
     for (slot, agent) in allocation.agents.iter() {
         for entry in &agent.total {
             if let Some(role) = entry.key().reservation_role() {
-                sums.each(role, |usage| add(&mut usage.reserved, entry));
+                sums.update_path(role, |usage| add(&mut usage.reserved, entry));
             }
         }
         for task in agent.tasks.iter().map(|task| &allocation.tasks[*task]) {
@@ -77,10 +77,10 @@ pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -
         {
             let role = &allocation.framework_roles[offer.framework_role].role;
             let plain = offer.resources.iter().filter(|entry| is_plain(entry));
-            plain.for_each(|entry| sums.each(role, |usage| add(&mut usage.offered, entry)));
+            plain.for_each(|entry| sums.update_path(role, |usage| add(&mut usage.offered, entry)));
         }
     }
-    sums.used
+    sums.usage_by_role
 }
 
 /// Returns true if the entry is neither reserved nor revocable.
@@ -96,22 +96,22 @@ pub(crate) fn plain(resources: &Resources) -> Amounts {
     amounts
 }
 
-struct Sums<'a, 'b> {
+struct UsageAccumulator<'a, 'b> {
     roles: &'b BTreeSet<&'a str>,
-    used: BTreeMap<&'a str, Usage>,
+    usage_by_role: BTreeMap<&'a str, Usage>,
 }
 
-impl Sums<'_, '_> {
+impl UsageAccumulator<'_, '_> {
     fn allocated(&mut self, role: &str, resources: &Resources) {
         let plain = resources.iter().filter(|entry| is_plain(entry));
-        plain.for_each(|entry| self.each(role, |usage| add(&mut usage.allocated, entry)));
+        plain.for_each(|entry| self.update_path(role, |usage| add(&mut usage.allocated, entry)));
     }
 
     /// Updates the usage of a role and its ancestors.
-    fn each(&mut self, role: &str, mut count: impl FnMut(&mut Usage)) {
+    fn update_path(&mut self, role: &str, mut update: impl FnMut(&mut Usage)) {
         for role in self_and_ancestors(role) {
             if let Some(role) = self.roles.get(role) {
-                count(self.used.entry(role).or_default());
+                update(self.usage_by_role.entry(role).or_default());
             }
         }
     }
@@ -125,7 +125,7 @@ pub(super) fn self_and_ancestors(role: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(role), |role| parent(role))
 }
 
-/// Returns true if `role` is `top` or one of its descendants.
-pub(crate) fn is_within(role: &str, top: &str) -> bool {
-    role == top || proffer_proto::roles::is_below(role, top)
+/// Returns true if `role` is `ancestor` or one of its descendants.
+pub(crate) fn is_within(role: &str, ancestor: &str) -> bool {
+    role == ancestor || proffer_proto::roles::is_below(role, ancestor)
 }

@@ -10,7 +10,7 @@ use proffer_proto::resources::{Entry, Resources};
 use crate::allocation::agent_usage::{AgentUsage, saturating_sub};
 
 /// Strips reservations and revocability, so that revocable resources can be compared with their backing.
-pub(super) fn bare(resources: &Resources) -> Resources {
+pub(super) fn normalize(resources: &Resources) -> Resources {
     resources.clone().to_unreserved().to_firm()
 }
 
@@ -21,16 +21,16 @@ fn can_back(entry: &&Entry) -> bool {
 }
 
 /// Selects the amounts of `wanted` from `supply`, reserved resources first.
-pub(super) fn pick(supply: &Resources, wanted: &Resources) -> Resources {
-    let mut wanted = bare(wanted);
+pub(super) fn select_backing(supply: &Resources, wanted: &Resources) -> Resources {
+    let mut wanted = normalize(wanted);
     let mut picked = Resources::new();
     let (reserved, plain): (Vec<&Entry>, Vec<&Entry>) = supply
         .iter()
         .filter(can_back)
         .partition(|entry| entry.key().reservation_role().is_some());
     for entry in reserved.into_iter().chain(plain) {
-        let own = supply.filter(|other| other.key() == entry.key());
-        let part = bare(&own).common(&wanted);
+        let same_key = supply.filter(|other| other.key() == entry.key());
+        let part = normalize(&same_key).common(&wanted);
         if part.is_empty() {
             continue;
         }
@@ -43,7 +43,7 @@ pub(super) fn pick(supply: &Resources, wanted: &Resources) -> Resources {
 
 impl AgentUsage {
     /// Returns true if the agent has revocable resources in use, or backing for them.
-    pub(crate) fn lends(&self) -> bool {
+    pub(crate) fn is_lending(&self) -> bool {
         !self.backing.is_empty() || self.used.iter().any(|entry| entry.key().is_revocable())
     }
 
@@ -53,17 +53,17 @@ impl AgentUsage {
         if !idle.contains(&self.backing) {
             self.backing = self.backing.common(&idle);
         }
-        let missing = bare(&self.used.revocable()).without(&bare(&self.backing));
+        let missing = normalize(&self.used.revocable()).without(&normalize(&self.backing));
         if !missing.is_empty() {
-            self.backing += &pick(&idle.without(&self.backing), &missing);
+            self.backing += &select_backing(&idle.without(&self.backing), &missing);
         }
     }
 
     /// Releases excess backing, reserved resources first.
     pub(super) fn release_excess_backing(&mut self) {
-        let excess = bare(&self.backing).without(&bare(&self.used.revocable()));
+        let excess = normalize(&self.backing).without(&normalize(&self.used.revocable()));
         if !excess.is_empty() {
-            self.backing = self.backing.without(&pick(&self.backing, &excess));
+            self.backing = self.backing.without(&select_backing(&self.backing, &excess));
         }
     }
 }

@@ -45,7 +45,7 @@ const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct RevocableState {
     /// True if resources are lent, or a framework accepts revocable resources.
-    watching: bool,
+    enabled: bool,
     /// Agents with lent resources.
     pub(crate) lending: BTreeSet<AgentSlot>,
     /// Agents that changed since the last scan.
@@ -73,8 +73,8 @@ impl RevocableState {
 }
 
 /// Marks an agent dirty after its free or used resources changed.
-pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
-    if allocation.revocable.watching {
+pub(crate) fn mark_dirty(allocation: &mut Allocation, agent: AgentSlot) {
+    if allocation.revocable.enabled {
         allocation.revocable.dirty.insert(agent);
     }
 }
@@ -112,13 +112,13 @@ pub(super) struct Scan {
 }
 
 /// Starts a scan, unless nothing is lent and no framework would borrow.
-pub(super) fn begin(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> Option<Scan> {
-    let lends = !allocation.revocable.lending.is_empty();
-    let watching = lends || allocation.allocator.has_borrowers();
+pub(super) fn begin_scan(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> Option<Scan> {
+    let is_lending = !allocation.revocable.lending.is_empty();
+    let enabled = is_lending || allocation.allocator.has_borrowers();
     let state = &mut allocation.revocable;
-    state.demand_changed |= demand_changed || (watching && !state.watching);
-    state.watching = watching;
-    if !watching {
+    state.demand_changed |= demand_changed || (enabled && !state.enabled);
+    state.enabled = enabled;
+    if !enabled {
         allocation.timers.cancel(Timer::Revocable);
         return None;
     }
@@ -133,7 +133,7 @@ pub(super) fn begin(allocation: &mut Allocation, step: &Step<'_>, demand_changed
 }
 
 /// Finishes completed preemptions and releases excess backing. Returns true if resources were freed.
-pub(super) fn free(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan) -> bool {
+pub(super) fn release_unused(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan) -> bool {
     let ended = preemption::progress(allocation, step, &scan.agents);
     release_backing(allocation, &scan.agents) || ended
 }
@@ -144,12 +144,12 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, scan: &S
 }
 
 /// Offers idle resources. Returns true if an offer was made.
-pub(super) fn lend(allocation: &mut Allocation, step: &Step<'_>, scan: &Scan, made: &mut NewOffers) -> bool {
-    offer::lend(allocation, step, &scan.agents, scan.all, made)
+pub(super) fn lend(allocation: &mut Allocation, step: &Step<'_>, scan: &Scan, new_offers: &mut NewOffers) -> bool {
+    offer::lend(allocation, step, &scan.agents, scan.all, new_offers)
 }
 
 /// Schedules the next scan.
-pub(super) fn end(allocation: &mut Allocation, step: &Step<'_>) {
+pub(super) fn end_scan(allocation: &mut Allocation, step: &Step<'_>) {
     let state = &allocation.revocable;
     let next = state.last_full_scan.plus(if state.demand_changed {
         SCAN_INTERVAL_MIN
@@ -162,23 +162,23 @@ pub(super) fn end(allocation: &mut Allocation, step: &Step<'_>) {
 /// Checks that revocable resources in use are fully backed, as far as the agent has the resources.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     for (slot, agent) in allocation.agents.iter() {
-        let own = &allocation.agent_usage[slot];
-        let held = backing::bare(&own.used.revocable());
-        let behind = backing::bare(&own.backing);
-        if !held.contains(&behind) && !allocation.revocable.preemptions.contains_key(&slot) {
+        let usage = &allocation.agent_usage[slot];
+        let held = backing::normalize(&usage.used.revocable());
+        let backed = backing::normalize(&usage.backing);
+        if !held.contains(&backed) && !allocation.revocable.preemptions.contains_key(&slot) {
             return Err(format!(
-                "agent {}: backing {behind} exceeds the revocable resources {held}",
+                "agent {}: backing {backed} exceeds the revocable resources {held}",
                 agent.id
             ));
         }
-        let missing = held.without(&behind);
-        if !backing::pick(&agent_usage::free(allocation, slot), &missing).is_empty() {
+        let missing = held.without(&backed);
+        if !backing::select_backing(&agent_usage::free(allocation, slot), &missing).is_empty() {
             return Err(format!(
                 "agent {}: revocable resources {missing} have no backing",
                 agent.id
             ));
         }
-        if own.lends() && !allocation.revocable.lending.contains(&slot) {
+        if usage.is_lending() && !allocation.revocable.lending.contains(&slot) {
             return Err(format!(
                 "agent {} lends resources but is missing from the lending set",
                 agent.id
@@ -196,7 +196,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
 fn release_backing(allocation: &mut Allocation, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut freed = false;
     for slot in agents {
-        if allocation.agents.get(*slot).is_none() || !allocation.agent_usage[*slot].lends() {
+        if allocation.agents.get(*slot).is_none() || !allocation.agent_usage[*slot].is_lending() {
             allocation.revocable.lending.remove(slot);
             continue;
         }
@@ -204,10 +204,10 @@ fn release_backing(allocation: &mut Allocation, agents: &BTreeSet<AgentSlot>) ->
         if allocation.revocable.preemptions.contains_key(slot) {
             continue;
         }
-        let own = &mut allocation.agent_usage[*slot];
-        let before = own.backing.clone();
-        own.release_excess_backing();
-        if own.backing != before {
+        let usage = &mut allocation.agent_usage[*slot];
+        let old_backing = usage.backing.clone();
+        usage.release_excess_backing();
+        if usage.backing != old_backing {
             freed = true;
             update_lent(allocation, *slot);
             agent_usage::refresh(allocation, *slot);

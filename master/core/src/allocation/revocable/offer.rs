@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::backing::{bare, pick};
+use super::backing::{normalize, select_backing};
 use crate::allocation::Allocation;
 use crate::allocation::offers::{self, NewOffers};
 use crate::state::framework::Phase;
@@ -14,34 +14,34 @@ use crate::state::time::Timestamp;
 /// The number of agents scanned per step, in addition to the dirty ones.
 const AGENTS_PER_SCAN: usize = 1000;
 
-/// Offers the idle resources of these agents and, if `all` is set, of the next batch. Returns true if an offer was
+/// Offers the idle resources of these agents and, if `full_scan` is set, of the next batch. Returns true if an offer was
 /// made.
 pub(super) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
     agents: &BTreeSet<AgentSlot>,
-    all: bool,
-    made: &mut NewOffers,
+    full_scan: bool,
+    new_offers: &mut NewOffers,
 ) -> bool {
     if !allocation.allocator.has_borrowers() {
         return false;
     }
     let mut agents = agents.clone();
-    if all {
+    if full_scan {
         agents.extend(next_agents(allocation));
     }
     if agents.is_empty() {
         return false;
     }
-    let before = allocation.revocable.totals.offers;
+    let offers_before = allocation.revocable.totals.offers;
     let until = step.now.plus(step.config.idle_after);
-    let returning = returning(allocation, step);
+    let returning = recently_disconnected(allocation, step);
     for agent in agents {
         if !allocation.revocable.preemptions.contains_key(&agent) {
-            lend_on(allocation, step, agent, until, &returning, made);
+            lend_on(allocation, step, agent, until, &returning, new_offers);
         }
     }
-    allocation.revocable.totals.offers > before
+    allocation.revocable.totals.offers > offers_before
 }
 
 /// Returns the next batch of agents, and advances the cursor.
@@ -51,11 +51,11 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
         .cursor
         .take()
         .map_or(Bound::Unbounded, Bound::Excluded);
-    let beyond = |slot: &AgentSlot| match after {
+    let is_after_cursor = |slot: &AgentSlot| match after {
         Bound::Excluded(last) => *slot > last,
         _ => true,
     };
-    let slots = allocation.agents.iter().map(|(slot, _)| slot).filter(beyond);
+    let slots = allocation.agents.iter().map(|(slot, _)| slot).filter(is_after_cursor);
     let next: Vec<AgentSlot> = slots.take(AGENTS_PER_SCAN).collect();
     if next.len() == AGENTS_PER_SCAN {
         allocation.revocable.cursor = next.last().copied();
@@ -65,17 +65,17 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
 }
 
 /// Returns the roles of recently disconnected frameworks, which may soon want their resources.
-fn returning(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
+fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
-    let away = frameworks.filter(|framework| {
-        let left = match framework.phase {
+    let disconnected = frameworks.filter(|framework| {
+        let disconnected_at = match framework.phase {
             Phase::Connected(_) => return false,
             Phase::Away { recovered: true } => allocation.elected,
             Phase::Away { recovered: false } => framework.left,
         };
-        !framework.removing && step.now < left.plus(step.config.idle_after)
+        !framework.removing && step.now < disconnected_at.plus(step.config.idle_after)
     });
-    allocation.wanting_offers(away)
+    allocation.wanting_offers(disconnected)
 }
 
 fn lend_on(
@@ -84,24 +84,25 @@ fn lend_on(
     agent: AgentSlot,
     until: Timestamp,
     returning: &[FrameworkRoleSlot],
-    made: &mut NewOffers,
+    new_offers: &mut NewOffers,
 ) {
     loop {
         let idle = allocation.allocator.lendable(agent, until, returning);
         if idle.is_empty() {
             return;
         }
-        let revocable = bare(&idle).to_revocable();
+        let revocable = normalize(&idle).to_revocable();
         let Some((framework_role, part)) = allocation.allocator.borrower(agent, &revocable) else {
             return;
         };
-        allocation.agent_usage[agent].backing += &pick(&idle, &part);
+        allocation.agent_usage[agent].backing += &select_backing(&idle, &part);
         allocation.allocator.charge(framework_role, &part);
-        let number = offers::make(allocation, step, framework_role, agent, part, false);
+        let number = offers::create(allocation, step, framework_role, agent, part, false);
         allocation.revocable.totals.offers += 1;
         let offer = &allocation.offers[&number];
-        made.entry(offer.framework)
+        new_offers
+            .entry(offer.framework)
             .or_default()
-            .push(offers::wire(allocation, number, offer));
+            .push(offers::to_wire(allocation, number, offer));
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, Unavailability};
 
-use super::backing::bare;
+use super::backing::normalize;
 use super::{preemption_rate, update_lent};
 use crate::allocation::allocator::Quantities;
 use crate::allocation::inverse_offers::{self, Cause};
@@ -152,9 +152,9 @@ fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done:
 pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut freed = false;
     for agent in agents {
-        let lends =
+        let is_lending =
             allocation.revocable.lending.contains(agent) && !allocation.revocable.preemptions.contains_key(agent);
-        if !lends || allocation.agents.get(*agent).is_none() {
+        if !is_lending || allocation.agents.get(*agent).is_none() {
             continue;
         }
         let promised = wanted_on(allocation, step.now, *agent);
@@ -200,10 +200,10 @@ fn needed(
     there: &Resources,
     back: Resources,
 ) -> Resources {
-    let Some(shapes) = demand::wanted(allocation, framework_role) else {
+    let Some(shapes) = demand::unmet_shapes(allocation, framework_role) else {
         return back;
     };
-    let all = Quantities::of(&(there.clone() + &back));
+    let all = Quantities::from_resources(&(there.clone() + &back));
     let mut needed = Quantities::default();
     for shape in shapes.iter().filter(|shape| shape.agent.is_none_or(|at| at == agent)) {
         for _ in 0..shape.count {
@@ -214,7 +214,7 @@ fn needed(
             needed = more;
         }
     }
-    let there = Quantities::of(there);
+    let there = Quantities::from_resources(there);
     let mut taken: BTreeMap<String, u64> = BTreeMap::new();
     back.bounded(|entry| {
         let wanted = needed.get(entry.name()).thousandths();
@@ -232,11 +232,11 @@ fn rescind_offers(
     agent: AgentSlot,
     promised: &[(FrameworkRoleSlot, Resources)],
 ) -> bool {
-    let mut missing = bare(&promised.iter().map(|(_, resources)| resources).sum());
+    let mut missing = normalize(&promised.iter().map(|(_, resources)| resources).sum());
     let numbers: Vec<OfferNumber> = allocation.agent_usage[agent].offers.iter().rev().copied().collect();
     let mut rescinded = false;
     for number in numbers {
-        let lent = bare(&allocation.offers[&number].resources.revocable());
+        let lent = normalize(&allocation.offers[&number].resources.revocable());
         if !missing.common(&lent).is_empty() {
             missing = missing.without(&lent);
             offers::rescind(allocation, step, number);
@@ -259,7 +259,7 @@ fn begin(
     agent: AgentSlot,
     promised: Vec<(FrameworkRoleSlot, Resources)>,
 ) {
-    let mut missing = bare(&promised.iter().map(|(_, resources)| resources).sum());
+    let mut missing = normalize(&promised.iter().map(|(_, resources)| resources).sum());
     let tasks = allocation.agents[agent]
         .tasks
         .iter()
@@ -269,7 +269,7 @@ fn begin(
     tasks.sort_by(|(one, ..), (other, ..)| other.total_cmp(one));
     let mut chosen = BTreeMap::new();
     for (_, slot, task) in tasks {
-        let lent = bare(&task.resources.revocable());
+        let lent = normalize(&task.resources.revocable());
         if !missing.common(&lent).is_empty() {
             missing = missing.without(&lent);
             chosen.insert(
@@ -314,8 +314,8 @@ fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: 
     }
     for (framework, resources) in asked {
         let key = (agent, framework, Cause::Preemption);
-        if allocation.frameworks[framework].stream().is_some() && !inverse_offers::is_asked(allocation, key) {
-            let offer = inverse_offers::ask(allocation, step.now, key, window, resources);
+        if allocation.frameworks[framework].stream().is_some() && !inverse_offers::exists(allocation, key) {
+            let offer = inverse_offers::create(allocation, step.now, key, window, resources);
             send::event(
                 allocation,
                 step,

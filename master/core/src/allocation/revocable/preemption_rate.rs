@@ -52,7 +52,7 @@ pub(super) fn may_preempt(allocation: &Allocation, now: Timestamp, framework_rol
     let under_way = preemptions
         .filter(|preemption| preemption.is_for(framework_role))
         .count() as u64;
-    if let Some(shapes) = demand::wanted(allocation, framework_role) {
+    if let Some(shapes) = demand::unmet_shapes(allocation, framework_role) {
         return under_way < shapes.iter().map(|shape| u64::from(shape.count)).sum();
     }
     match allocation.revocable.rates.get(&framework_role) {

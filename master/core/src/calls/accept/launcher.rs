@@ -289,7 +289,7 @@ fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo
     // Mesos frameworks may use one id per instance, and reuse it once the task has terminated.
     let known = state.tasks.contains(&info.task_id)
         || (!state.speaks_mesos() && state.completed.contains(&info.task_id))
-        || leader.gangs.with_member(framework, &info.task_id).is_some();
+        || leader.gangs.gang_of_task(framework, &info.task_id).is_some();
     if known {
         let problem = format!("is {:?}, which the framework has used before", info.task_id.value);
         return Err(Rejection::new(

@@ -79,7 +79,7 @@ pub(crate) fn accept(
         .collect();
     for (number, offer) in checked.offers.iter().zip(&taken) {
         offers::release(leader, offer);
-        offer_hoarding::answered(leader, step, *number, offer);
+        offer_hoarding::on_answered(leader, step, *number, offer);
     }
     if let Some(stale) = checked.stale {
         let conflict = optimistic::has_lost(leader, slot, &call.offer_ids);
@@ -97,7 +97,7 @@ pub(crate) fn accept(
         let until = step.now.plus(checked.filter_duration);
         // The loser of a conflict gets no filter, so that it is offered the remainder immediately.
         for offer in taken.into_iter().filter(|_| !conflict) {
-            offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
+            offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
         }
         return;
     }
@@ -159,7 +159,7 @@ pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_
     };
     if !left.is_empty() && !filter_duration.is_zero() {
         let until = step.now.plus(filter_duration);
-        offers::refuse(leader, (launcher.framework_role, launcher.agent), left, until);
+        offers::add_filter(leader, (launcher.framework_role, launcher.agent), left, until);
     }
 }
 

@@ -133,7 +133,7 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
         offers: framework_allocation
             .offers
             .iter()
-            .map(|number| offers::wire(allocation, *number, &allocation.offers[number]))
+            .map(|number| offers::to_wire(allocation, *number, &allocation.offers[number]))
             .collect(),
         allocated_resources: sums.allocated.to_wire(),
         offered_resources: sums.offered.to_wire(),

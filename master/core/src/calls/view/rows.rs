@@ -342,7 +342,7 @@ pub struct Offer<'a> {
 
 impl<'a> Offer<'a> {
     pub fn id(self) -> v1::OfferId {
-        offers::id(&self.view.allocation, self.number)
+        offers::offer_id(&self.view.allocation, self.number)
     }
 
     /// The recipient.

@@ -40,7 +40,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     timeout::detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));
     await_return(cluster, step, slot);
-    allocation::agent_left(cluster, step, slot);
+    allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     if step.config.plants(PlantedBug::WrittenOffAtOnce) {
         let end = tasks::Termination {
@@ -131,7 +131,7 @@ pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
     tasks::agent_unreachable(cluster, step, slot, since);
     orphans::forget(cluster, slot);
     executors::forget(cluster, slot);
-    allocation::agent_lost(cluster, slot);
+    allocation::remove_from_allocator(cluster, slot);
     cluster.changes.note(|| TrackedChange::AgentRemoved(id.clone()));
     send::event_to_all(cluster, step, &scheduler_events::failure(id, None));
     super::run_deferred(cluster, step, slot);

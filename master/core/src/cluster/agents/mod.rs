@@ -63,7 +63,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         let slot = allocation::add_agent(cluster, agent);
         if away {
             // Count the agent in the cluster total now, so that shares do not change with every reregistration.
-            allocation::describe_agent(cluster, slot);
+            allocation::sync_agent(cluster, slot);
             agent_usage::refresh(cluster, slot);
             timeout::expect(cluster, step, slot, recorded.get(id).copied());
         }
@@ -78,9 +78,9 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     }
     cluster.agents[slot].disk_full = is_full;
     if is_full {
-        allocation::agent_left(cluster, step, slot);
+        allocation::deactivate_agent(cluster, step, slot);
     } else {
-        allocation::agent_returned(cluster, slot);
+        allocation::reactivate_agent(cluster, slot);
         cluster.gangs.touch(slot);
     }
 }
@@ -128,7 +128,7 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     agent.count_total();
     let shrunk = !agent.total.contains(&before);
     if let Phase::Attached(_) = agent.phase {
-        allocation::describe_agent(cluster, slot);
+        allocation::sync_agent(cluster, slot);
     }
     if shrunk {
         offers::rescind_agent(cluster, step, slot);
@@ -141,7 +141,7 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
 /// Handles a dropped proposal. A disconnected agent's timeout is checked again soon.
 pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     match cluster.agents[slot].phase {
-        Phase::Attached(_) => allocation::agent_returned(cluster, slot),
+        Phase::Attached(_) => allocation::reactivate_agent(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
             cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
         }

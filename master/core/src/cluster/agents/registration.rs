@@ -308,7 +308,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     agent.set_address(from.address);
     agent.boot_id = register.boot_id;
     agent.capabilities = register.capabilities;
-    allocation::describe_agent(cluster, slot);
+    allocation::sync_agent(cluster, slot);
     quota::agent_resolved(cluster, slot);
     send_registered(step, connection, cluster.agents[slot].id.clone());
     timeout::attached(cluster, step, slot);
@@ -319,8 +319,8 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     tasks::reconcile_reported(cluster, step, slot, register.tasks, was_unreachable, unknown);
     quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
-    allocation::agent_returned(cluster, slot);
+    allocation::reactivate_agent(cluster, slot);
     drain::resume(cluster, step, slot);
     maintenance::apply_to_agent(cluster, step, slot);
-    evacuation::touch(cluster, slot);
+    evacuation::mark_dirty(cluster, slot);
 }

@@ -83,7 +83,7 @@ pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     let change = wire::RemoveAgent {
         agent_id: agent.id.clone(),
     };
-    allocation::agent_left(cluster, step, slot);
+    allocation::deactivate_agent(cluster, step, slot);
     propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
 
 /// Removes an agent that is no longer in the registry, and everything on it.
 fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::Termination) {
-    allocation::agent_left(cluster, step, slot);
+    allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);

@@ -34,8 +34,8 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     cluster.frameworks[slot].absence_recorded = true;
     cluster.replays.remove(&slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
-    allocation::framework_left(cluster, step, slot);
-    framework_roles::refresh(cluster, slot);
+    allocation::deactivate_framework(cluster, step, slot);
+    framework_roles::update_active(cluster, slot);
     if !cluster.frameworks[slot].in_flight {
         propose_away(cluster, step, slot);
     }

@@ -105,7 +105,7 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
         }
     }
     for (role, filters) in &info.offer_filters {
-        offer_preferences::minimum(filters)
+        offer_preferences::minimum_offer_size(filters)
             .map_err(|rejection| rejection.within(format!("offer_filters[{role:?}]")))?;
     }
     Ok(())

@@ -71,7 +71,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
             ..Framework::new(id.clone(), known.info.clone(), true, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
-        framework_roles::describe(cluster, slot, known.info.clone(), SubscriptionOptions::default());
+        framework_roles::apply_info(cluster, slot, known.info.clone(), SubscriptionOptions::default());
         failover::expect(cluster, step, slot);
     }
 }
@@ -102,7 +102,7 @@ pub(crate) fn set_behind(cluster: &mut Cluster, stream: StreamId, behind: bool) 
     };
     if cluster.frameworks[slot].is_behind != behind {
         cluster.frameworks[slot].is_behind = behind;
-        framework_roles::refresh(cluster, slot);
+        framework_roles::update_active(cluster, slot);
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
     if cluster.frameworks[slot].stream().is_none() {
         cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
     }
-    framework_roles::refresh(cluster, slot);
+    framework_roles::update_active(cluster, slot);
     drain(cluster, step, slot);
 }
 

@@ -28,9 +28,9 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
         framework_id: framework.id.clone(),
         at_ms: step.now.as_millis_i64(),
     };
-    framework_roles::refresh(cluster, slot);
+    framework_roles::update_active(cluster, slot);
     offers::rescind_framework(cluster, step, slot);
-    gangs::end_framework(cluster, step, slot);
+    gangs::cancel_for_framework(cluster, step, slot);
     propose(
         cluster,
         step,
@@ -41,7 +41,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
 
 pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     answer_removal(step, removal);
-    allocation::framework_left(cluster, step, slot);
+    allocation::deactivate_framework(cluster, step, slot);
     if let Some(stream) = cluster.frameworks[slot].stream() {
         if !matches!(removal, Removal::Teardown(_)) {
             step.effects

@@ -228,7 +228,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
         options,
     } = subscription;
     if let Some(old) = cluster.frameworks[slot].stream() {
-        gangs::end_framework(cluster, step, slot);
+        gangs::cancel_for_framework(cluster, step, slot);
         step.effects
             .send_event(old, scheduler_events::error("Framework failed over"));
         step.effects.push(Effect::CloseStream { stream: old });
@@ -259,7 +259,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     let interval = step.config.heartbeat_interval.as_secs_f64();
     let subscribed = scheduler_events::subscribed(&id, interval, step.config.master_info.as_ref());
     step.effects.send_event(stream, subscribed);
-    framework_roles::begin(cluster, slot, info, options);
+    framework_roles::on_subscribed(cluster, slot, info, options);
     update_replay::begin(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);
     if before == Some(StreamState::Opening { ended: true }) {

@@ -81,7 +81,7 @@ pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
 
 fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     step.effects.answer(update.request, Answer::Accepted);
-    framework_roles::describe(cluster, slot, update.info, update.options);
+    framework_roles::apply_info(cluster, slot, update.info, update.options);
     gangs::leave_roles(cluster, step, slot);
     offers::leave_roles(cluster, step, slot);
     let id = cluster.frameworks[slot].id.clone();

@@ -66,6 +66,6 @@ pub(crate) fn apply_to_agent(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
     }
     let window = schedule::window_of(plan, &agent.info.hostname, &agent.address);
     if window != cluster.evacuations.window(slot) {
-        evacuation::plan(cluster, step, slot, window);
+        evacuation::set_window(cluster, step, slot, window);
     }
 }

@@ -22,7 +22,7 @@ use quota::QuotaState;
 
 /// The default role weight, in thousandths.
 const WEIGHT_DEFAULT: u64 = 1000;
-/// Marks a node in `sole` that has no active framework role, or several.
+/// Marks a node in `only_active` that has no active framework role, or several.
 const NONE_OR_MANY: u32 = u32::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +81,7 @@ pub(super) struct RoleTree {
     root: NodeSlot,
     leaves: Vec<Option<NodeSlot>>,
     /// For each node, the only active framework role in its subtree.
-    sole: Vec<u32>,
+    only_active: Vec<u32>,
     /// The cluster total, the denominator of all shares.
     total: ResourceVector,
     /// True if the total changed since the shares were computed.
@@ -93,7 +93,7 @@ pub(super) struct RoleTree {
     /// Active framework roles under a limit that leaves too little for an offer.
     exhausted: BitSet,
     /// Framework roles that were held back by a limit which now has more room.
-    eased: BitSet,
+    relaxed: BitSet,
     /// True if an unmet guarantee grew since the last `take_headroom_grew`.
     headroom_grew: bool,
 }
@@ -116,13 +116,13 @@ impl RoleTree {
             nodes,
             root,
             leaves: Vec::new(),
-            sole: vec![NONE_OR_MANY],
+            only_active: vec![NONE_OR_MANY],
             total: ResourceVector::default(),
             stale: false,
             quotas: 0,
             under_guarantee: BitSet::default(),
             exhausted: BitSet::default(),
-            eased: BitSet::default(),
+            relaxed: BitSet::default(),
             headroom_grew: false,
         }
     }
@@ -133,10 +133,10 @@ impl RoleTree {
 
     /// Adds an inactive framework role with an empty allocation.
     pub(super) fn insert(&mut self, framework_role: FrameworkRoleSlot, role: &str) {
-        let at = self.role(role);
-        let at = self.child(at, "");
+        let current = self.role(role);
+        let current = self.child(current, "");
         let leaf = self.add(
-            at,
+            current,
             Node {
                 framework_role: Some(framework_role),
                 ..Node::default()
@@ -151,16 +151,18 @@ impl RoleTree {
 
     /// Returns the node of a role, creating it if necessary.
     fn role(&mut self, role: &str) -> NodeSlot {
-        let mut at = self.root;
+        let mut current = self.root;
         for name in role.split('/') {
-            at = self.child(at, name);
+            current = self.child(current, name);
         }
-        at
+        current
     }
 
     fn find(&self, role: &str) -> Option<NodeSlot> {
         let mut names = role.split('/');
-        names.try_fold(self.root, |at, name| self.nodes[at].children.get(name).copied())
+        names.try_fold(self.root, |current, name| {
+            self.nodes[current].children.get(name).copied()
+        })
     }
 
     fn child(&mut self, parent: NodeSlot, name: &str) -> NodeSlot {
@@ -185,10 +187,10 @@ impl RoleTree {
             weight: WEIGHT_DEFAULT,
             ..node
         });
-        if self.sole.len() <= slot.index() {
-            self.sole.resize(slot.index() + 1, NONE_OR_MANY);
+        if self.only_active.len() <= slot.index() {
+            self.only_active.resize(slot.index() + 1, NONE_OR_MANY);
         }
-        self.sole[slot.index()] = NONE_OR_MANY;
+        self.only_active[slot.index()] = NONE_OR_MANY;
         self.nodes[slot].rank = self.rank(slot);
         slot
     }
@@ -201,8 +203,8 @@ impl RoleTree {
     /// Decrements the reference counts, and removes nodes that reach zero.
     fn release_node(&mut self, node: NodeSlot) {
         self.update_path(node, |node| node.references -= 1);
-        let mut at = Some(node);
-        while let Some(node) = at {
+        let mut current = Some(node);
+        while let Some(node) = current {
             let parent = self.nodes[node].parent;
             if let Some(parent) = parent
                 && self.nodes[node].references == 0
@@ -211,7 +213,7 @@ impl RoleTree {
             {
                 self.nodes[parent].children.remove(&removed.name);
             }
-            at = parent;
+            current = parent;
         }
     }
 
@@ -245,8 +247,8 @@ impl RoleTree {
             return false;
         }
         let index = framework_role.index() as u32;
-        let mut at = Some(leaf);
-        while let Some(slot) = at {
+        let mut current = Some(leaf);
+        while let Some(slot) = current {
             let node = &mut self.nodes[slot];
             node.active_xor ^= index;
             if active {
@@ -254,22 +256,22 @@ impl RoleTree {
             } else {
                 node.active -= 1;
             }
-            self.sole[slot.index()] = match node.active {
+            self.only_active[slot.index()] = match node.active {
                 1 => node.active_xor,
                 _ => NONE_OR_MANY,
             };
-            let (parent, entry, listed) = (node.parent, (node.rank, slot), node.active > 0);
+            let (parent, entry, is_active) = (node.parent, (node.rank, slot), node.active > 0);
             if let Some(parent) = parent {
                 let order = &mut self.nodes[parent].order;
-                if listed {
+                if is_active {
                     order.insert(entry);
                 } else {
                     order.remove(&entry);
                 }
             }
-            at = parent;
+            current = parent;
         }
-        self.mark(framework_role, active);
+        self.update_quota_flags(framework_role, active);
         true
     }
 
@@ -307,10 +309,10 @@ impl RoleTree {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let had = std::mem::replace(&mut self.nodes[node].weighted, weight.is_some());
+        let was_weighted = std::mem::replace(&mut self.nodes[node].weighted, weight.is_some());
         self.nodes[node].weight = weight.unwrap_or(WEIGHT_DEFAULT).max(1);
         self.reorder(node);
-        match (had, weight) {
+        match (was_weighted, weight) {
             (false, Some(_)) => self.retain_node(node),
             (true, None) => self.release_node(node),
             _ => {}
@@ -335,13 +337,13 @@ impl RoleTree {
         }
     }
 
-    /// Returns the first of the `count` candidates, in rank order, that `wanted` accepts. Calls `wanted` at most once
+    /// Returns the first of the `count` candidates, in rank order, that `predicate` accepts. Calls `predicate` at most once
     /// for each.
     pub(super) fn first(
         &self,
         candidates: &BitSet,
         count: usize,
-        mut wanted: impl FnMut(FrameworkRoleSlot) -> bool,
+        mut predicate: impl FnMut(FrameworkRoleSlot) -> bool,
     ) -> Option<FrameworkRoleSlot> {
         // With few candidates, sorting them is cheaper than walking the whole tree.
         if count * count <= self.nodes[self.root].active as usize {
@@ -353,24 +355,24 @@ impl RoleTree {
                 .collect();
             leaves.sort_unstable_by(|a, b| self.compare(*a, *b));
             let mut framework_roles = leaves.into_iter().filter_map(|leaf| self.nodes[leaf].framework_role);
-            return framework_roles.find(|framework_role| wanted(*framework_role));
+            return framework_roles.find(|framework_role| predicate(*framework_role));
         }
-        self.walk(self.root, candidates, &mut wanted)
+        self.walk(self.root, candidates, &mut predicate)
     }
 
     fn walk(
         &self,
-        at: NodeSlot,
+        current: NodeSlot,
         candidates: &BitSet,
-        wanted: &mut impl FnMut(FrameworkRoleSlot) -> bool,
+        predicate: &mut impl FnMut(FrameworkRoleSlot) -> bool,
     ) -> Option<FrameworkRoleSlot> {
-        self.nodes[at].order.iter().find_map(|(_, child)| {
-            let sole = self.sole[child.index()];
-            if sole == NONE_OR_MANY {
-                return self.walk(*child, candidates, wanted);
+        self.nodes[current].order.iter().find_map(|(_, child)| {
+            let only_active = self.only_active[child.index()];
+            if only_active == NONE_OR_MANY {
+                return self.walk(*child, candidates, predicate);
             }
-            let framework_role = FrameworkRoleSlot::from_index(sole);
-            (candidates.contains(sole as usize) && wanted(framework_role)).then_some(framework_role)
+            let framework_role = FrameworkRoleSlot::from_index(only_active);
+            (candidates.contains(only_active as usize) && predicate(framework_role)).then_some(framework_role)
         })
     }
 
@@ -410,24 +412,24 @@ impl RoleTree {
     fn reorder(&mut self, slot: NodeSlot) {
         let rank = self.rank(slot);
         let node = &mut self.nodes[slot];
-        let before = std::mem::replace(&mut node.rank, rank);
-        if before == rank || node.active == 0 {
+        let old_rank = std::mem::replace(&mut node.rank, rank);
+        if old_rank == rank || node.active == 0 {
             return;
         }
         if let Some(parent) = node.parent {
             let order = &mut self.nodes[parent].order;
-            order.remove(&(before, slot));
+            order.remove(&(old_rank, slot));
             order.insert((rank, slot));
         }
     }
 
     /// Changes the allocation of a node and its ancestors, and reorders them.
     fn update_and_reorder_path(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
-        let mut at = Some(node);
-        while let Some(slot) = at {
+        let mut current = Some(node);
+        while let Some(slot) = current {
             change(&mut self.nodes[slot]);
-            at = self.nodes[slot].parent;
-            if at.is_some() {
+            current = self.nodes[slot].parent;
+            if current.is_some() {
                 self.reorder(slot);
             }
         }
@@ -435,18 +437,18 @@ impl RoleTree {
 
     /// Changes a node and its ancestors in a way that does not affect ranks.
     fn update_path(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
-        let mut at = Some(node);
-        while let Some(slot) = at {
+        let mut current = Some(node);
+        while let Some(slot) = current {
             let node = &mut self.nodes[slot];
             change(node);
-            at = node.parent;
+            current = node.parent;
         }
     }
 
     /// Iterates over the node and its ancestors, excluding the root.
     fn path(&self, node: NodeSlot) -> impl Iterator<Item = &Node> {
-        let above = |node: &&Node| node.parent.map(|parent| &self.nodes[parent]);
-        let path = std::iter::successors(Some(&self.nodes[node]), above);
+        let parent_of = |node: &&Node| node.parent.map(|parent| &self.nodes[parent]);
+        let path = std::iter::successors(Some(&self.nodes[node]), parent_of);
         path.take_while(|node| node.parent.is_some())
     }
 
@@ -461,8 +463,8 @@ impl RoleTree {
                 return Err(format!("the rank of {slot:?} is stale"));
             }
             if let Some(parent) = node.parent {
-                let listed = self.nodes[parent].order.contains(&(node.rank, slot));
-                if listed != (node.active > 0) {
+                let is_active = self.nodes[parent].order.contains(&(node.rank, slot));
+                if is_active != (node.active > 0) {
                     return Err(format!("{slot:?} is in the wrong place in its parent's order"));
                 }
             }
@@ -471,9 +473,9 @@ impl RoleTree {
                     return Err(format!("{slot:?} orders {child:?}, which is not its child"));
                 }
             }
-            if (node.active == 1) != (self.sole[slot.index()] != NONE_OR_MANY) {
+            if (node.active == 1) != (self.only_active[slot.index()] != NONE_OR_MANY) {
                 return Err(format!(
-                    "{slot:?} has {} active framework roles, which contradicts its cached sole one",
+                    "{slot:?} has {} active framework roles, which contradicts `only_active`",
                     node.active
                 ));
             }

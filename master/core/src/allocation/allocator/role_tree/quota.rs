@@ -18,36 +18,39 @@ pub(super) struct QuotaState {
     guarantees: ResourceVector,
     limits: Vec<(usize, u64)>,
     /// The sum of the children's needs.
-    inner: ResourceVector,
+    children_need: ResourceVector,
     need: ResourceVector,
-    own: ResourceVector,
-    has_own: bool,
+    own_need: ResourceVector,
+    has_own_need: bool,
     exhausted: bool,
     /// True if a limit held back a framework role in the subtree.
     limited: bool,
 }
 
 impl QuotaState {
-    fn left(&self, consumed: &ResourceVector, kind: usize) -> Option<u64> {
+    fn remaining_limit(&self, consumed: &ResourceVector, kind: usize) -> Option<u64> {
         let (_, limit) = self.limits.iter().find(|(limited, _)| *limited == kind)?;
         Some(limit.saturating_sub(consumed.get(kind)))
     }
 
     /// Returns true if the limits leave less than the default minimum offer size.
     fn is_exhausted(&self, consumed: &ResourceVector) -> bool {
-        let less = |kind, least| self.left(consumed, kind).is_some_and(|left| left < least);
-        !self.limits.is_empty() && less(CPUS, CPUS_MIN) && less(MEM, MEM_MIN)
+        let is_below = |kind, minimum| {
+            self.remaining_limit(consumed, kind)
+                .is_some_and(|remaining| remaining < minimum)
+        };
+        !self.limits.is_empty() && is_below(CPUS, CPUS_MIN) && is_below(MEM, MEM_MIN)
     }
 
     fn recompute(&self, consumed: &ResourceVector) -> (ResourceVector, ResourceVector) {
-        let (mut need, mut own) = (self.inner.clone(), ResourceVector::default());
+        let (mut need, mut own_need) = (self.children_need.clone(), ResourceVector::default());
         for (kind, guarantee) in self.guarantees.iter() {
             let missing = guarantee.saturating_sub(consumed.get(kind));
-            let inner = self.inner.get(kind);
-            *own.at(kind) = missing.saturating_sub(inner);
-            *need.at(kind) = missing.max(inner);
+            let children_need = self.children_need.get(kind);
+            *own_need.at(kind) = missing.saturating_sub(children_need);
+            *need.at(kind) = missing.max(children_need);
         }
-        (need, own)
+        (need, own_need)
     }
 }
 
@@ -59,14 +62,14 @@ impl RoleTree {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let had = self.nodes[node]
+        let had_quota = self.nodes[node]
             .quota_state
             .as_ref()
             .is_some_and(|quota_state| quota_state.set);
-        if quota.is_none() && !had {
+        if quota.is_none() && !had_quota {
             return;
         }
-        if quota.is_some() && !had {
+        if quota.is_some() && !had_quota {
             self.quotas += 1;
             self.retain_node(node);
         }
@@ -80,7 +83,7 @@ impl RoleTree {
             (quota_state.guarantees, quota_state.limits) = quota.unwrap_or_default();
         }
         self.consumed_changed(node, true);
-        self.ease(node);
+        self.relax_limit(node);
         if !set {
             self.quotas -= 1;
             self.release_node(node);
@@ -136,9 +139,9 @@ impl RoleTree {
         let mut entitled = ResourceVector::default();
         for quota_state in self
             .quota_states(framework_role)
-            .filter(|(_, quota_state)| quota_state.has_own)
+            .filter(|(_, quota_state)| quota_state.has_own_need)
         {
-            entitled.add(&quota_state.1.own);
+            entitled.add(&quota_state.1.own_need);
         }
         entitled
     }
@@ -150,30 +153,32 @@ impl RoleTree {
     }
 
     /// Returns the room under the framework role's limits, for the first `kinds` resource kinds.
-    pub(crate) fn left(&self, framework_role: FrameworkRoleSlot, kinds: usize) -> ResourceVector {
-        let mut left = ResourceVector::filled(kinds, u64::MAX);
+    pub(crate) fn remaining_limit(&self, framework_role: FrameworkRoleSlot, kinds: usize) -> ResourceVector {
+        let mut remaining = ResourceVector::filled(kinds, u64::MAX);
         for (node, quota_state) in self.quota_states(framework_role) {
             for (kind, limit) in &quota_state.limits {
-                let amount = left.at(*kind);
+                let amount = remaining.at(*kind);
                 *amount = (*amount).min(limit.saturating_sub(node.consumed.get(*kind)));
             }
         }
-        left
+        remaining
     }
 
     /// Returns the role on the path whose limit leaves the least of a resource kind. A tie goes to the outermost role.
-    pub(crate) fn tightest(&self, framework_role: FrameworkRoleSlot, kind: usize) -> Option<String> {
-        let left = |(node, quota_state): &(&Node, &QuotaState)| quota_state.left(&node.consumed, kind);
-        let limited = self.quota_states(framework_role).filter(|entry| left(entry).is_some());
-        let tightest = limited.min_by_key(|entry| (left(entry), entry.0.depth))?;
+    pub(crate) fn tightest_limit(&self, framework_role: FrameworkRoleSlot, kind: usize) -> Option<String> {
+        let remaining = |(node, quota_state): &(&Node, &QuotaState)| quota_state.remaining_limit(&node.consumed, kind);
+        let limited = self
+            .quota_states(framework_role)
+            .filter(|entry| remaining(entry).is_some());
+        let tightest = limited.min_by_key(|entry| (remaining(entry), entry.0.depth))?;
         let mut names: Vec<&str> = self.names(tightest.0).collect();
         names.reverse();
         Some(names.join("/"))
     }
 
     fn names<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a str> {
-        let above = |node: &&'a Node| node.parent.map(|parent| &self.nodes[parent]);
-        let path = std::iter::successors(Some(node), above);
+        let parent_of = |node: &&'a Node| node.parent.map(|parent| &self.nodes[parent]);
+        let path = std::iter::successors(Some(node), parent_of);
         path.take_while(|node| node.parent.is_some())
             .map(|node| node.name.as_str())
     }
@@ -193,12 +198,12 @@ impl RoleTree {
         });
     }
 
-    /// Moves the framework roles whose limit was eased into `into`. Returns true if there were any.
+    /// Moves the framework roles whose limit was relaxed into `into`. Returns true if there were any.
     pub(crate) fn take_relaxed_limits(&mut self, into: &mut BitSet) -> bool {
-        let any = !self.eased.is_empty();
+        let any = !self.relaxed.is_empty();
         if any {
-            into.extend(&self.eased);
-            self.eased.clear();
+            into.extend(&self.relaxed);
+            self.relaxed.clear();
         }
         any
     }
@@ -214,81 +219,83 @@ impl RoleTree {
     }
 
     /// Recomputes quota state after the consumption of a node and its ancestors changed.
-    pub(super) fn consumed_changed(&mut self, node: NodeSlot, fell: bool) {
-        let mut at = Some(node);
-        while let Some(slot) = at {
-            at = self.nodes[slot].parent;
+    pub(super) fn consumed_changed(&mut self, node: NodeSlot, decreased: bool) {
+        let mut current = Some(node);
+        while let Some(slot) = current {
+            current = self.nodes[slot].parent;
             if self.nodes[slot].quota_state.is_some() {
-                self.recompute(slot, fell);
+                self.recompute(slot, decreased);
             }
         }
     }
 
-    fn recompute(&mut self, slot: NodeSlot, fell: bool) {
+    fn recompute(&mut self, slot: NodeSlot, decreased: bool) {
         let node = &mut self.nodes[slot];
         let Some(quota_state) = node.quota_state.as_deref_mut() else {
             return;
         };
-        let (need, own) = quota_state.recompute(&node.consumed);
+        let (need, own_need) = quota_state.recompute(&node.consumed);
         let exhausted = quota_state.is_exhausted(&node.consumed);
-        let ease = fell && (quota_state.limited || quota_state.exhausted);
-        let has_own = !own.is_zero();
-        let remark = has_own != quota_state.has_own || exhausted != quota_state.exhausted;
-        self.headroom_grew |= own.iter().any(|(kind, amount)| amount > quota_state.own.get(kind));
-        quota_state.has_own = has_own;
+        let should_relax = decreased && (quota_state.limited || quota_state.exhausted);
+        let has_own_need = !own_need.is_zero();
+        let flags_changed = has_own_need != quota_state.has_own_need || exhausted != quota_state.exhausted;
+        self.headroom_grew |= own_need
+            .iter()
+            .any(|(kind, amount)| amount > quota_state.own_need.get(kind));
+        quota_state.has_own_need = has_own_need;
         quota_state.exhausted = exhausted;
-        quota_state.own = own;
+        quota_state.own_need = own_need;
         let parent = node.parent;
         if quota_state.need != need {
-            let before = std::mem::replace(&mut quota_state.need, need.clone());
-            if let Some(above) = parent.and_then(|parent| self.nodes[parent].quota_state.as_deref_mut()) {
-                above.inner.add(&need);
-                above.inner.subtract(&before);
+            let old_need = std::mem::replace(&mut quota_state.need, need.clone());
+            if let Some(parent_of) = parent.and_then(|parent| self.nodes[parent].quota_state.as_deref_mut()) {
+                parent_of.children_need.add(&need);
+                parent_of.children_need.subtract(&old_need);
             }
         }
-        if remark {
+        if flags_changed {
             let mut framework_roles = BitSet::default();
-            self.active_below(slot, &mut framework_roles);
+            self.collect_active(slot, &mut framework_roles);
             for framework_role in framework_roles.iter() {
-                self.mark(FrameworkRoleSlot::from_index(framework_role as u32), true);
+                self.update_quota_flags(FrameworkRoleSlot::from_index(framework_role as u32), true);
             }
         }
-        if ease {
-            self.ease(slot);
+        if should_relax {
+            self.relax_limit(slot);
         }
     }
 
-    fn ease(&mut self, slot: NodeSlot) {
+    fn relax_limit(&mut self, slot: NodeSlot) {
         if let Some(quota_state) = self.nodes[slot].quota_state.as_deref_mut() {
             quota_state.limited = false;
         }
-        let mut framework_roles = std::mem::take(&mut self.eased);
-        self.active_below(slot, &mut framework_roles);
-        self.eased = framework_roles;
+        let mut framework_roles = std::mem::take(&mut self.relaxed);
+        self.collect_active(slot, &mut framework_roles);
+        self.relaxed = framework_roles;
     }
 
-    fn active_below(&self, at: NodeSlot, framework_roles: &mut BitSet) {
-        if let Some(framework_role) = self.nodes[at].framework_role {
-            framework_roles.set(framework_role.index(), self.nodes[at].active > 0);
+    fn collect_active(&self, current: NodeSlot, framework_roles: &mut BitSet) {
+        if let Some(framework_role) = self.nodes[current].framework_role {
+            framework_roles.set(framework_role.index(), self.nodes[current].active > 0);
         }
-        for (_, child) in &self.nodes[at].order {
-            self.active_below(*child, framework_roles);
+        for (_, child) in &self.nodes[current].order {
+            self.collect_active(*child, framework_roles);
         }
     }
 
     /// Updates the framework role's bits in `under_guarantee` and `exhausted`. Both are clear while it is inactive.
-    pub(super) fn mark(&mut self, framework_role: FrameworkRoleSlot, active: bool) {
+    pub(super) fn update_quota_flags(&mut self, framework_role: FrameworkRoleSlot, active: bool) {
         if self.quotas == 0 {
             return;
         }
-        let any = |of: fn(&QuotaState) -> bool| {
+        let any = |predicate: fn(&QuotaState) -> bool| {
             active
                 && self
                     .quota_states(framework_role)
-                    .any(|(_, quota_state)| of(quota_state))
+                    .any(|(_, quota_state)| predicate(quota_state))
         };
         let (under_guarantee, exhausted) = (
-            any(|quota_state| quota_state.has_own),
+            any(|quota_state| quota_state.has_own_need),
             any(|quota_state| quota_state.exhausted),
         );
         self.under_guarantee.set(framework_role.index(), under_guarantee);
@@ -300,16 +307,16 @@ impl RoleTree {
             let Some(quota_state) = node.quota_state.as_deref() else {
                 continue;
             };
-            let mut inner = ResourceVector::default();
+            let mut children_need = ResourceVector::default();
             for child in node.children.values() {
                 if let Some(child) = self.nodes[*child].quota_state.as_deref() {
-                    inner.add(&child.need);
+                    children_need.add(&child.need);
                 }
             }
-            if inner != quota_state.inner {
+            if children_need != quota_state.children_need {
                 return Err(format!("the sum of the children's needs of {slot:?} is stale"));
             }
-            if quota_state.recompute(&node.consumed) != (quota_state.need.clone(), quota_state.own.clone()) {
+            if quota_state.recompute(&node.consumed) != (quota_state.need.clone(), quota_state.own_need.clone()) {
                 return Err(format!("the unmet guarantee of {slot:?} is stale"));
             }
             if quota_state.exhausted != quota_state.is_exhausted(&node.consumed) {
@@ -321,13 +328,13 @@ impl RoleTree {
                 continue;
             };
             let active = self.nodes[*leaf].active > 0;
-            let any = |of: fn(&QuotaState) -> bool| {
+            let any = |predicate: fn(&QuotaState) -> bool| {
                 active
                     && self
                         .quota_states(framework_role)
-                        .any(|(_, quota_state)| of(quota_state))
+                        .any(|(_, quota_state)| predicate(quota_state))
             };
-            if self.under_guarantee.contains(framework_role.index()) != any(|quota_state| quota_state.has_own) {
+            if self.under_guarantee.contains(framework_role.index()) != any(|quota_state| quota_state.has_own_need) {
                 return Err(format!("the unmet guarantee flag of {framework_role:?} is stale"));
             }
             if self.exhausted.contains(framework_role.index()) != any(|quota_state| quota_state.exhausted) {

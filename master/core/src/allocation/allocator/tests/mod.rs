@@ -95,5 +95,5 @@ fn release(allocator: &mut HierarchicalAllocator, by: u32, on: u32, what: &str) 
 }
 
 fn quantities(text: &str) -> Quantities {
-    Quantities::of(&resources(text))
+    Quantities::from_resources(&resources(text))
 }
