@@ -108,7 +108,7 @@ impl Background {
     /// Runs a future until it completes or the result is dropped.
     pub(super) fn start(
         name: &str,
-        what: impl Future<Output = ()> + Send + 'static,
+        task: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Background, ConnectError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -116,7 +116,7 @@ impl Background {
             .enable_all()
             .build()
             .map_err(|error| ConnectError::again("failed to start the background thread of a connector", error))?;
-        runtime.spawn(what);
+        runtime.spawn(task);
         Ok(Background(Some(runtime)))
     }
 }

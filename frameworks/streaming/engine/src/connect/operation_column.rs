@@ -25,7 +25,7 @@ pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<
     Ok(Some(Arc::new(Schema::new(fields))))
 }
 
-fn word(operation: i8) -> &'static str {
+fn operation_name(operation: i8) -> &'static str {
     match operation {
         DELETE => "delete",
         UPDATE_BEFORE => "update_before",
@@ -51,15 +51,18 @@ impl WithOperation {
 impl Sink for WithOperation {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let (batch, operations) = changes::split(batch.clone());
-        let words: ArrayRef = match operations {
+        let names: ArrayRef = match operations {
             Some(operations) => {
-                let words = operations.values().iter().map(|operation| word(*operation));
-                Arc::new(StringArray::from_iter_values(words))
+                let names = operations.values().iter().map(|operation| operation_name(*operation));
+                Arc::new(StringArray::from_iter_values(names))
             }
-            None => Arc::new(StringArray::from(vec![word(changes::INSERT); batch.num_rows()])),
+            None => Arc::new(StringArray::from(vec![
+                operation_name(changes::INSERT);
+                batch.num_rows()
+            ])),
         };
         let mut columns = batch.columns().to_vec();
-        columns.push(words);
+        columns.push(names);
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
         self.sink
             .write(&batch.map_err(|error| ConnectError::lost("failed to add the operation column", error))?)

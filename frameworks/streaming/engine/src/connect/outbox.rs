@@ -26,50 +26,54 @@ pub(super) struct Outbox<T> {
 
 /// The sender's end of the queue.
 #[derive(Debug)]
-pub(super) struct Outgoing<T> {
+pub(super) struct OutboxReceiver<T> {
     queue: mpsc::Receiver<T>,
     state: Arc<Mutex<State>>,
 }
 
-pub(super) fn outbox<T>() -> (Outbox<T>, Outgoing<T>) {
+pub(super) fn outbox<T>() -> (Outbox<T>, OutboxReceiver<T>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let state = Arc::<Mutex<State>>::default();
     let outbox = Outbox {
         queue: sender,
         state: Arc::clone(&state),
     };
-    (outbox, Outgoing { queue: receiver, state })
+    (outbox, OutboxReceiver { queue: receiver, state })
 }
 
 impl<T> Outbox<T> {
-    /// Queues the result of `make`, unless the queue is full.
-    pub(super) fn push(&self, make: impl FnOnce() -> T) -> Result<(), ConnectError> {
-        let Ok(place) = self.queue.try_reserve() else {
+    /// Queues the result of `make_item`, unless the queue is full.
+    pub(super) fn push(&self, make_item: impl FnOnce() -> T) -> Result<(), ConnectError> {
+        let Ok(permit) = self.queue.try_reserve() else {
             return Err(self.pending_error());
         };
         self.state.lock().queued += 1;
-        place.send(make());
+        permit.send(make_item());
         Ok(())
     }
 
     /// Fails unless everything was delivered.
     pub(super) fn check_delivered(&self) -> Result<(), ConnectError> {
         let state = self.state.lock();
-        let settled = state.delivered == state.queued;
+        let all_delivered = state.delivered == state.queued;
         drop(state);
-        if settled { Ok(()) } else { Err(self.pending_error()) }
+        if all_delivered {
+            Ok(())
+        } else {
+            Err(self.pending_error())
+        }
     }
 
     /// The reason why delivery is pending: the last error, or backpressure.
     fn pending_error(&self) -> ConnectError {
         match &self.state.lock().error {
-            Some((what, why)) => ConnectError::again(what.clone(), io::Error::other(why.clone())),
+            Some((message, cause)) => ConnectError::again(message.clone(), io::Error::other(cause.clone())),
             None => ConnectError::Busy,
         }
     }
 }
 
-impl<T> Outgoing<T> {
+impl<T> OutboxReceiver<T> {
     /// The next item, or `None` once the sink is dropped.
     pub(super) async fn next(&mut self) -> Option<T> {
         self.queue.recv().await
@@ -82,8 +86,8 @@ impl<T> Outgoing<T> {
     }
 
     /// Records an error for the current item, which will be retried.
-    pub(super) fn record_error(&self, what: String, why: &dyn std::fmt::Display) {
+    pub(super) fn record_error(&self, message: String, cause: &dyn std::fmt::Display) {
         let mut state = self.state.lock();
-        state.error = Some((what, why.to_string()));
+        state.error = Some((message, cause.to_string()));
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Print {
 }
 
 /// Prefixes each record with `+` for an insertion or `-` for a retraction.
-fn signed(records: &Records, operations: &[i8]) -> Vec<u8> {
+fn with_signs(records: &Records, operations: &[i8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(records.bytes().len() + 2 * records.len());
     for (record, operation) in records.iter().zip(operations) {
         text.extend_from_slice(if *operation > 0 { b"+ " } else { b"- " });
@@ -50,7 +50,7 @@ impl Sink for Print {
         let mut output = io::stdout().lock();
         let printed = match operations {
             None => output.write_all(self.records.bytes()),
-            Some(operations) => output.write_all(&signed(&self.records, operations.values())),
+            Some(operations) => output.write_all(&with_signs(&self.records, operations.values())),
         };
         let printed = printed.and_then(|()| output.flush());
         self.records.clear();
@@ -82,7 +82,7 @@ mod tests {
         let mut records = Records::default();
         let encoding = Encoding::parse_lines(&schema, &mut Options::default()).unwrap();
         encoding.encoder().encode(&batch, &mut records);
-        let text = signed(&records, &[INSERT, UPDATE_BEFORE, UPDATE_AFTER]);
+        let text = with_signs(&records, &[INSERT, UPDATE_BEFORE, UPDATE_AFTER]);
         assert_eq!(text, b"+ {\"n\":1}\n- {\"n\":1}\n+ {\"n\":2}\n");
     }
 }

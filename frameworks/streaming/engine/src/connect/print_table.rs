@@ -31,8 +31,8 @@ impl TableConfig {
         TablePrinter {
             widths: fields.map(|field| field.name().chars().count()).collect(),
             schema: self.schema,
-            begun: false,
-            left: self.rows_max,
+            header_printed: false,
+            rows_left: self.rows_max,
         }
     }
 }
@@ -42,9 +42,9 @@ pub(super) struct TablePrinter {
     schema: SchemaRef,
     /// The current column widths.
     widths: Vec<usize>,
-    begun: bool,
+    header_printed: bool,
     /// The number of rows left to print.
-    left: u64,
+    rows_left: u64,
 }
 
 impl TablePrinter {
@@ -56,10 +56,12 @@ impl TablePrinter {
         let columns = batch.columns().iter();
         let columns = columns.map(|column| ArrayFormatter::try_new(column.as_ref(), &options));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let rows = usize::try_from(self.left).unwrap_or(usize::MAX).min(batch.num_rows());
+        let rows = usize::try_from(self.rows_left)
+            .unwrap_or(usize::MAX)
+            .min(batch.num_rows());
         let row = |row: usize| {
             let cells = columns.iter().map(|column| column.value(row).try_to_string());
-            cells.map(|cell| cell.map(|cell| plain(&cell))).collect()
+            cells.map(|cell| cell.map(|cell| escape_controls(&cell))).collect()
         };
         (0..rows).map(row).collect()
     }
@@ -68,23 +70,23 @@ impl TablePrinter {
     fn text(&mut self, batch: &RecordBatch) -> Result<String, arrow_schema::ArrowError> {
         let (batch, operations) = changes::split(batch.clone());
         let cells = self.cells(&batch)?;
-        self.left -= cells.len() as u64;
+        self.rows_left -= cells.len() as u64;
         for row in &cells {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = cell.chars().count().min(WIDTH_MAX).max(*width);
             }
         }
         let mut text = String::new();
-        if !std::mem::replace(&mut self.begun, true) {
+        if !std::mem::replace(&mut self.header_printed, true) {
             if operations.is_some() {
                 text.push_str("  ");
             }
             let names = self.schema.fields().iter().map(|field| field.name().as_str());
             self.line(names, &mut text);
         }
-        for (place, row) in cells.iter().enumerate() {
+        for (index, row) in cells.iter().enumerate() {
             if let Some(operations) = &operations {
-                text.push_str(if operations.value(place) > 0 { "+ " } else { "- " });
+                text.push_str(if operations.value(index) > 0 { "+ " } else { "- " });
             }
             self.line(row.iter().map(String::as_str), &mut text);
         }
@@ -93,37 +95,33 @@ impl TablePrinter {
 
     /// Appends a line, with numbers aligned to the right.
     fn line<'a>(&self, cells: impl Iterator<Item = &'a str>, text: &mut String) {
-        let begin = text.len();
+        let start = text.len();
         for ((cell, width), field) in cells.zip(&self.widths).zip(self.schema.fields()) {
-            if text.len() > begin {
+            if text.len() > start {
                 text.push_str("  ");
             }
-            let room = " ".repeat(width.saturating_sub(cell.chars().count()));
-            let (before, behind) = if is_number(field.data_type()) {
-                (&*room, "")
+            let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
+            let (before, after) = if field.data_type().is_numeric() {
+                (&*padding, "")
             } else {
-                ("", &*room)
+                ("", &*padding)
             };
-            text.extend([before, cell, behind]);
+            text.extend([before, cell, after]);
         }
-        text.truncate(text.trim_end_matches(' ').len().max(begin));
+        text.truncate(text.trim_end_matches(' ').len().max(start));
         text.push('\n');
     }
 }
 
-fn is_number(data_type: &DataType) -> bool {
-    data_type.is_numeric()
-}
-
 /// Escapes control characters, so that a value stays on one line.
-fn plain(cell: &str) -> String {
-    let shown = |character: char| match character {
+fn escape_controls(cell: &str) -> String {
+    let escape = |character: char| match character {
         '\n' => "\\n".to_owned(),
         character if character.is_control() => character.escape_default().to_string(),
         character => character.to_string(),
     };
     match cell.chars().any(char::is_control) {
-        true => cell.chars().map(shown).collect(),
+        true => cell.chars().map(escape).collect(),
         false => cell.to_owned(),
     }
 }

@@ -94,7 +94,7 @@ impl SourceConfig {
             #[cfg(feature = "kafka")]
             "kafka" => SourceConfig::Kafka(Box::new(kafka::SourceConfig::parse(columns, &mut options)?)),
             "socket" => SourceConfig::Socket(socket::SourceConfig::parse(columns, &mut options)?),
-            _ => return Err(unknown(SOURCES)),
+            _ => return Err(unknown_connector(SOURCES)),
         };
         options.finish()?;
         Ok(config)
@@ -145,7 +145,7 @@ impl SinkConfig {
             }
             "print" => SinkConfig::Print(PrintConfig::parse(schema, &mut options)?),
             "socket" => SinkConfig::Socket(socket::SinkConfig::parse(schema, &mut options)?),
-            _ => return Err(unknown(SINKS)),
+            _ => return Err(unknown_connector(SINKS)),
         };
         options.finish()?;
         Ok(match with_operation {
@@ -171,12 +171,12 @@ impl SinkConfig {
     }
 }
 
-fn connector(options: &mut Options, known: &str) -> Result<String, OptionError> {
-    options.text("connector").ok_or_else(|| unknown(known))
+fn connector(options: &mut Options, valid_names: &str) -> Result<String, OptionError> {
+    options.text("connector").ok_or_else(|| unknown_connector(valid_names))
 }
 
-fn unknown(known: &str) -> OptionError {
-    OptionError::new("connector", format!("one of {known}"))
+fn unknown_connector(valid_names: &str) -> OptionError {
+    OptionError::new("connector", format!("one of {valid_names}"))
 }
 
 #[cfg(test)]
@@ -199,9 +199,9 @@ mod tests {
     fn a_connector_that_is_not_there_is_refused_with_those_that_are() {
         for pairs in [&[("connector", "carrier pigeon")][..], &[]] {
             let error = check_source(&schema(), &options(pairs)).unwrap_err();
-            assert_eq!(error, unknown(SOURCES));
+            assert_eq!(error, unknown_connector(SOURCES));
             let error = check_sink(&schema(), &options(pairs)).unwrap_err();
-            assert_eq!(error, unknown(SINKS));
+            assert_eq!(error, unknown_connector(SINKS));
         }
     }
 

@@ -12,6 +12,6 @@ const BLOCK_BYTES: usize = 8 << 20;
 /// only moves rows. When a mapped block is freed, glibc serves blocks of that size from the heap from then on, and
 /// keeps twice as much there (`M_TRIM_THRESHOLD` in mallopt(3)). So this frees one untouched block. It is harmless for
 /// other allocators.
-pub(super) fn keep_freed() {
+pub(super) fn raise_trim_threshold() {
     drop(black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
 }

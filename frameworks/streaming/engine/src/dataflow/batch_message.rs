@@ -35,7 +35,7 @@ pub(super) fn register(schema: &SchemaRef) {
         .insert(fingerprint(schema), Arc::clone(schema));
 }
 
-fn known(fingerprint: u64) -> Option<SchemaRef> {
+fn lookup_schema(fingerprint: u64) -> Option<SchemaRef> {
     let schemas = SCHEMAS.read();
     schemas.as_ref()?.get(&fingerprint).cloned()
 }
@@ -94,13 +94,13 @@ impl BatchMessage {
 
     /// A message for another worker.
     pub(super) fn sent(batch: RecordBatch, origin: u32) -> BatchMessage {
-        let mut parcel = BatchMessage::new(batch);
-        parcel.weigh(origin);
-        parcel
+        let mut message = BatchMessage::new(batch);
+        message.set_origin(origin);
+        message
     }
 
     /// Sets the sender, and computes the weight.
-    pub(super) fn weigh(&mut self, origin: u32) {
+    pub(super) fn set_origin(&mut self, origin: u32) {
         self.weight = self.batch.as_ref().map_or(0, weight);
         self.origin = origin;
     }
@@ -198,7 +198,7 @@ fn decode(bytes: &[u8]) -> Option<BatchMessage> {
     let batch = arrow_ipc::reader::read_record_batch(
         &Buffer::from(body),
         message.header_as_record_batch()?,
-        known(fingerprint)?,
+        lookup_schema(fingerprint)?,
         &HashMap::new(),
         None,
         &message.version(),
@@ -224,14 +224,14 @@ mod tests {
         let batch = RecordBatch::try_from_iter_with_nullable([("n", numbers, true), ("w", words, true)]).unwrap();
         register(&batch.schema());
         for batch in [batch.clone(), batch.slice(1, 2)] {
-            let parcel = BatchMessage::sent(batch.clone(), 3);
+            let message = BatchMessage::sent(batch.clone(), 3);
             let mut bytes = Vec::new();
-            let length = parcel.length_in_bytes();
-            parcel.into_bytes(&mut bytes);
+            let length = message.length_in_bytes();
+            message.into_bytes(&mut bytes);
             assert_eq!((bytes.len(), bytes.len() % 8), (length, 0));
             let arrived = decode(&bytes).unwrap();
             assert_eq!((arrived.batch.as_ref(), arrived.origin), (Some(&batch), 3));
-            assert_eq!(arrived.weight, parcel.weight);
+            assert_eq!(arrived.weight, message.weight);
         }
     }
 

@@ -38,7 +38,7 @@ pub(super) type Activate = Box<dyn Fn()>;
 /// The polling interval for an operator that is blocked on external I/O.
 const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type Rows<'scope> = Stream<'scope, Time, BatchMessage>;
+type BatchStream<'scope> = Stream<'scope, Time, BatchMessage>;
 
 /// The channel on which receivers return credit to senders.
 pub(super) struct Acknowledgements {
@@ -51,26 +51,26 @@ pub(super) struct Acknowledgements {
 pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknowledgements {
     let credit = Rc::new(Credit::new(credit_bytes));
     let peers = worker.peers();
-    let taken = Rc::clone(&credit);
+    let returned_credit = Rc::clone(&credit);
     let (handle, capability) = worker.dataflow::<u64, _, _>(|scope| {
         let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<(u32, u64)>>>();
         let to_sender = Exchange::new(|(origin, _): &(u32, u64)| u64::from(*origin));
         stream.sink(to_sender, "credit", move |(input, _)| {
             input.for_each(|_, acknowledged: &mut Vec<(u32, u64)>| {
-                taken.acknowledged(acknowledged.drain(..).map(|(_, bytes)| bytes).sum());
+                returned_credit.acknowledged(acknowledged.drain(..).map(|(_, bytes)| bytes).sum());
             });
         });
         input
     });
     // Batch acknowledgements, but never withhold so much credit that a sender blocks forever.
-    let least = credit_bytes / (4 * peers as u64);
-    let owed = RefCell::new(vec![0; peers]);
+    let min_batch_bytes = credit_bytes / (4 * peers as u64);
+    let unacknowledged = RefCell::new(vec![0; peers]);
     let handle = RefCell::new(handle);
     let acknowledge = move |origin: u32, bytes: u64| {
-        let owed = &mut owed.borrow_mut()[origin as usize];
-        *owed += bytes;
-        if *owed >= least {
-            let bytes = std::mem::take(owed);
+        let unacknowledged = &mut unacknowledged.borrow_mut()[origin as usize];
+        *unacknowledged += bytes;
+        if *unacknowledged >= min_batch_bytes {
+            let bytes = std::mem::on_message(unacknowledged);
             handle
                 .borrow_mut()
                 .activate()
@@ -87,27 +87,27 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
 /// Builds the side dataflow on which workers exchange source progress.
 pub(super) fn source_progress(worker: &mut Worker, relations: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
     let (index, peers) = (worker.index(), worker.peers());
-    let heard: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
-    let hears = Rc::clone(&heard);
+    let board_cell: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
+    let receiver_cell = Rc::clone(&board_cell);
     let (handle, capability) = worker.dataflow::<u64, _, _>(|scope| {
         let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<ProgressUpdate>>>();
-        let to_worker = Exchange::new(|note: &ProgressUpdate| note.to as u64);
+        let to_worker = Exchange::new(|update: &ProgressUpdate| update.to as u64);
         stream.sink(to_worker, "standings", move |(input, _)| {
-            input.for_each(|_, notes: &mut Vec<ProgressUpdate>| {
-                for note in notes.drain(..) {
-                    hears
+            input.for_each(|_, updates: &mut Vec<ProgressUpdate>| {
+                for update in updates.drain(..) {
+                    receiver_cell
                         .get()
                         .iter()
-                        .for_each(|source_progress| source_progress.receive(note));
+                        .for_each(|source_progress| source_progress.receive(update));
                 }
             });
         });
         input
     });
     let handle = RefCell::new(handle);
-    let post = move |note| handle.borrow_mut().activate().session(&capability).give(note);
-    let source_progress = Rc::new(ProgressBoard::new(index, peers, relations, Box::new(post)));
-    Rc::clone(heard.get_or_init(|| source_progress))
+    let send_update = move |update| handle.borrow_mut().activate().session(&capability).give(update);
+    let source_progress = Rc::new(ProgressBoard::new(index, peers, relations, Box::new(send_update)));
+    Rc::clone(board_cell.get_or_init(|| source_progress))
 }
 
 /// Builds the job's dataflow on this worker. Returns the activators of its sources.
@@ -122,17 +122,17 @@ pub(super) fn build(
     }
     worker.dataflow_named::<Time, _, _>(&settings.job, |scope| {
         let mut activators = Vec::new();
-        let mut streams: Vec<Vec<Rows<'_>>> = Vec::new();
+        let mut streams: Vec<Vec<BatchStream<'_>>> = Vec::new();
         let edges = graph.vertices.iter().flat_map(|vertex| &vertex.inputs);
         let has_side_consumer: HashSet<usize> = edges.filter(|edge| edge.port > 0).map(|edge| edge.from).collect();
         for (number, vertex) in graph.vertices.into_iter().enumerate() {
             let name = vertex.name.clone();
             let added = if has_side_consumer.contains(&number) {
-                add(scope, vertex, &streams, settings, shared, &mut activators)
+                add_vertex(scope, vertex, &streams, settings, shared, &mut activators)
             } else {
                 add_combined(scope, vertex, &streams, settings, shared, &mut activators)
             };
-            streams.push(added.map_err(|fault| format!("{name}: {fault}"))?);
+            streams.push(added.map_err(|reason| format!("{name}: {reason}"))?);
         }
         Ok(activators)
     })
@@ -143,42 +143,51 @@ pub(super) fn build(
 fn add_combined<'scope>(
     scope: Scope<'scope, Time>,
     mut vertex: Vertex,
-    streams: &[Vec<Rows<'scope>>],
+    streams: &[Vec<BatchStream<'scope>>],
     settings: &Settings,
     shared: &WorkerContext,
     activators: &mut Vec<Activate>,
-) -> Result<Vec<Rows<'scope>>, String> {
+) -> Result<Vec<BatchStream<'scope>>, String> {
     let combiner = match (&vertex.body, &vertex.inputs[..]) {
         (Body::Operator { operators }, [_]) if shared.peers > 1 => operators.first().and_then(|first| first.combiner()),
         _ => None,
     };
     let Some(combiner) = combiner else {
-        return add(scope, vertex, streams, settings, shared, activators);
+        return add_vertex(scope, vertex, streams, settings, shared, activators);
     };
     batch_message::register(&combiner.schema);
     let edge = vertex.inputs.remove(0);
-    let here = Edge {
+    let local_edge = Edge {
         route: Route::Here,
         ..edge
     };
     let name = format!("{}/combined", vertex.name);
-    let combined = add_stage(scope, name, &[here], 2, streams, combiner.operator, Vec::new(), shared)?;
+    let combined = add_stage(
+        scope,
+        name,
+        &[local_edge],
+        2,
+        streams,
+        combiner.operator,
+        Vec::new(),
+        shared,
+    )?;
     vertex.inputs = [edge.route, Route::ByKey(combiner.keys)]
         .into_iter()
         .enumerate()
         .map(|(port, route)| Edge { from: 0, port, route })
         .collect();
-    add(scope, vertex, &[combined], settings, shared, activators)
+    add_vertex(scope, vertex, &[combined], settings, shared, activators)
 }
 
-fn add<'scope>(
+fn add_vertex<'scope>(
     scope: Scope<'scope, Time>,
     vertex: Vertex,
-    streams: &[Vec<Rows<'scope>>],
+    streams: &[Vec<BatchStream<'scope>>],
     settings: &Settings,
     shared: &WorkerContext,
     activators: &mut Vec<Activate>,
-) -> Result<Vec<Rows<'scope>>, String> {
+) -> Result<Vec<BatchStream<'scope>>, String> {
     let Vertex {
         name,
         inputs,
@@ -201,9 +210,9 @@ fn add<'scope>(
             };
             let source = match open(&context) {
                 Ok(source) => source,
-                Err(error) => return abandon(builder, with_causes(&error)),
+                Err(error) => return abort_build(builder, with_causes(&error)),
             };
-            let participant = shared.tracker.borrow_mut().add(&name);
+            let participant = shared.tracker.borrow_mut().add_vertex(&name);
             let meter = shared.meter(&name);
             let source = SourceVertex::new(
                 name,
@@ -217,7 +226,7 @@ fn add<'scope>(
             );
             let source = match source {
                 Ok(source) => Rc::new(RefCell::new(source)),
-                Err(fault) => return abandon(builder, fault),
+                Err(reason) => return abort_build(builder, reason),
             };
             shared.sources.borrow_mut().push(Rc::clone(&source));
             let (streams, activate) = add_source(scope, builder, source);
@@ -263,9 +272,9 @@ fn add<'scope>(
 }
 
 /// Fails the construction of an operator. Timely requires every builder to be completed, so this builds an empty one.
-fn abandon<T>(builder: OperatorBuilder<'_, Time>, fault: String) -> Result<T, String> {
+fn abort_build<T>(builder: OperatorBuilder<'_, Time>, reason: String) -> Result<T, String> {
     builder.build(|_| |_: &[MutableAntichain<Time>]| {});
-    Err(fault)
+    Err(reason)
 }
 
 /// Creates a waker that activates the operator from any thread.
@@ -284,7 +293,7 @@ fn add_source<'scope>(
     scope: Scope<'scope, Time>,
     mut builder: OperatorBuilder<'scope, Time>,
     source: Rc<RefCell<SourceVertex>>,
-) -> (Vec<Rows<'scope>>, Activate) {
+) -> (Vec<BatchStream<'scope>>, Activate) {
     let (mut rows, rows_stream) = builder.new_output::<BatchMessage>();
     let (mut rejected, rejected_stream) = builder.new_output::<BatchMessage>();
     let address = builder.operator_info().address;
@@ -296,17 +305,17 @@ fn add_source<'scope>(
                 let mut rows = rows.activate();
                 let mut rejected = rejected.activate();
                 let mut give = |capabilities: &[Capability<Time>; 2], port: usize, batch: RecordBatch| {
-                    let mut parcel = BatchMessage::new(batch);
+                    let mut message = BatchMessage::new(batch);
                     match port {
-                        0 => rows.give(&capabilities[0], &mut parcel),
-                        _ => rejected.give(&capabilities[1], &mut parcel),
+                        0 => rows.give(&capabilities[0], &mut message),
+                        _ => rejected.give(&capabilities[1], &mut message),
                     }
                 };
                 source.borrow_mut().poll(&mut capability, &mut give)
             };
             match result.next {
                 Some(Duration::ZERO) => activator.activate(),
-                Some(later) => activator.activate_after(later),
+                Some(delay) => activator.activate_after(delay),
                 None => {}
             }
         }
@@ -318,22 +327,22 @@ fn add_source<'scope>(
     )
 }
 
-type Pull = Box<dyn FnMut(&mut dyn FnMut(Time, BatchMessage))>;
+type InputReader = Box<dyn FnMut(&mut dyn FnMut(Time, BatchMessage))>;
 
 fn add_input<'scope>(
     builder: &mut OperatorBuilder<'scope, Time>,
     edge: &Edge,
-    streams: &[Vec<Rows<'scope>>],
+    streams: &[Vec<BatchStream<'scope>>],
     shared: &WorkerContext,
-) -> Pull {
+) -> InputReader {
     let stream = streams[edge.from][edge.port].clone();
     // Each message has exactly one timestamp, that of its capability.
     match &edge.route {
         Route::Here => {
             let mut input = builder.new_input(stream, Pipeline);
-            Box::new(move |take| {
-                input.for_each(|capability, parcel| {
-                    take(*capability.stamp().expect_singleton(), std::mem::take(parcel))
+            Box::new(move |on_message| {
+                input.for_each(|capability, message| {
+                    on_message(*capability.stamp().expect_singleton(), std::mem::on_message(message))
                 });
             })
         }
@@ -341,9 +350,9 @@ fn add_input<'scope>(
             let (columns, index, credit) = (columns.clone(), shared.index, Rc::clone(&shared.credit));
             let pact = DistributorPact(move |peers| HashExchange::new(columns, index, peers, credit));
             let mut input = builder.new_input(stream, pact);
-            Box::new(move |take| {
-                input.for_each(|capability, parcel| {
-                    take(*capability.stamp().expect_singleton(), std::mem::take(parcel))
+            Box::new(move |on_message| {
+                input.for_each(|capability, message| {
+                    on_message(*capability.stamp().expect_singleton(), std::mem::on_message(message))
                 });
             })
         }
@@ -356,22 +365,23 @@ fn add_stage<'scope>(
     name: String,
     inputs: &[Edge],
     outputs: usize,
-    streams: &[Vec<Rows<'scope>>],
+    streams: &[Vec<BatchStream<'scope>>],
     first: Box<dyn Operator>,
     rest: Vec<Box<dyn Operator>>,
     shared: &WorkerContext,
-) -> Result<Vec<Rows<'scope>>, String> {
+) -> Result<Vec<BatchStream<'scope>>, String> {
     let mut builder = OperatorBuilder::new(name.clone(), scope);
-    let mut pulls: Vec<Pull> = inputs
+    let mut input_readers: Vec<InputReader> = inputs
         .iter()
         .map(|edge| add_input(&mut builder, edge, streams, shared))
         .collect();
-    let (mut ends, streams): (Vec<_>, Vec<_>) = (0..outputs).map(|_| builder.new_output::<BatchMessage>()).unzip();
+    let (mut output_handles, streams): (Vec<_>, Vec<_>) =
+        (0..outputs).map(|_| builder.new_output::<BatchMessage>()).unzip();
     let activator = scope.activator_for(builder.operator_info().address);
-    let in_order = matches!(inputs, [edge] if shared.peers == 1 || edge.route == Route::Here);
-    let mut stage = match Stage::new(name, first, rest, in_order, shared.clone()) {
+    let is_ordered = matches!(inputs, [edge] if shared.peers == 1 || edge.route == Route::Here);
+    let mut stage = match Stage::new(name, first, rest, is_ordered, shared.clone()) {
         Ok(stage) => stage,
-        Err(fault) => return abandon(builder, fault),
+        Err(reason) => return abort_build(builder, reason),
     };
     // Rescheduling keeps the operator alive while it is blocked on external I/O, even if its inputs have ended.
     builder.build_reschedule(move |mut capabilities| {
@@ -384,24 +394,24 @@ fn add_stage<'scope>(
                 activator.activate_after(BLOCKED_POLL_INTERVAL);
                 return true;
             }
-            let mut sessions: Vec<_> = ends.iter_mut().map(|end| end.activate()).collect();
-            let mut send = Emitter {
+            let mut sessions: Vec<_> = output_handles.iter_mut().map(|handle| handle.activate()).collect();
+            let mut emitter = Emitter {
                 capabilities: &mut capabilities,
                 emit: &mut |capability, port, batch| sessions[port].give(capability, &mut BatchMessage::new(batch)),
             };
-            stage.clock(&mut send);
-            for (port, pull) in pulls.iter_mut().enumerate() {
-                pull(&mut |time, parcel| stage.arrive(port, time, parcel, &mut send));
+            stage.clock(&mut emitter);
+            for (port, read_input) in input_readers.iter_mut().enumerate() {
+                read_input(&mut |time, message| stage.arrive(port, time, message, &mut emitter));
             }
-            open = stage.advance(frontiers, &mut send);
+            open = stage.advance(frontiers, &mut emitter);
             if !open {
                 capabilities.clear();
             } else if stage.is_blocked() {
                 activator.activate_after(BLOCKED_POLL_INTERVAL);
             } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();
-            } else if let Some(later) = stage.clock_in() {
-                activator.activate_after(later);
+            } else if let Some(delay) = stage.clock_in() {
+                activator.activate_after(delay);
             }
             open
         }

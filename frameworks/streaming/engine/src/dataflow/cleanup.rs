@@ -104,10 +104,12 @@ impl OpenedSinks {
         let names = self.0.lock();
         let vertices = if names.is_empty() { Vec::new() } else { graph().vertices };
         let sinks = vertices.into_iter().filter(|vertex| names.contains(&vertex.name));
-        let alone = |vertex| Graph {
+        let single_vertex_graph = |vertex| Graph {
             vertices: vec![vertex],
             ..Graph::default()
         };
-        sinks.map(|vertex| (vertex.name.clone(), alone(vertex))).collect()
+        sinks
+            .map(|vertex| (vertex.name.clone(), single_vertex_graph(vertex)))
+            .collect()
     }
 }

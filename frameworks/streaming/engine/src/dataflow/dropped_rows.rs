@@ -2,7 +2,7 @@
 
 /// The maximum number of distinct reasons on one worker. Further ones are counted together.
 const REASONS_MAX: usize = 64;
-const OTHERS: &str = "other reasons";
+const OTHER_REASONS: &str = "other reasons";
 
 /// The rows that a vertex dropped or altered for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,10 +40,10 @@ impl Losses {
         let reason = if self.losses.len() < REASONS_MAX || self.find(vertex, reason).is_some() {
             reason
         } else {
-            OTHERS
+            OTHER_REASONS
         };
         match self.find(vertex, reason) {
-            Some(place) => self.losses[place].rows += rows,
+            Some(index) => self.losses[index].rows += rows,
             None => self.losses.push(Loss {
                 vertex: vertex.to_owned(),
                 reason: reason.to_owned(),
@@ -54,8 +54,8 @@ impl Losses {
     }
 
     fn find(&self, vertex: &str, reason: &str) -> Option<usize> {
-        let is_it = |loss: &Loss| loss.vertex == vertex && loss.reason == reason;
-        self.losses.iter().position(is_it)
+        let is_match = |loss: &Loss| loss.vertex == vertex && loss.reason == reason;
+        self.losses.iter().position(is_match)
     }
 
     /// Returns all counters if any changed since the last call.
@@ -79,7 +79,7 @@ mod tests {
         let found = losses.take_changed().unwrap();
         assert_eq!((found[0].rows, &*found[0].first), (5, "1"));
         let others = found.last().unwrap();
-        assert_eq!((&*others.reason, found.len()), (OTHERS, REASONS_MAX + 1));
+        assert_eq!((&*others.reason, found.len()), (OTHER_REASONS, REASONS_MAX + 1));
         assert_eq!(
             found.iter().map(|loss| loss.rows).sum::<u64>(),
             5 + 2 * REASONS_MAX as u64

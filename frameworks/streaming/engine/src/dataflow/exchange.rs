@@ -34,7 +34,7 @@ impl HashExchange {
     }
 
     /// Fills `self.rows` with the row indices for each worker.
-    fn sort(&mut self, batch: &RecordBatch) {
+    fn assign_rows(&mut self, batch: &RecordBatch) {
         key::hashes(batch, &self.columns, &mut self.hashes);
         self.rows.iter_mut().for_each(Vec::clear);
         let peers = self.rows.len();
@@ -43,29 +43,29 @@ impl HashExchange {
         }
     }
 
-    fn parcel(&self, target: usize, batch: RecordBatch) -> BatchMessage {
+    fn message(&self, target: usize, batch: RecordBatch) -> BatchMessage {
         if target == self.index {
             return BatchMessage::new(batch);
         }
-        let parcel = BatchMessage::sent(batch, self.index as u32);
-        self.credit.sent(parcel.weight);
-        parcel
+        let message = BatchMessage::sent(batch, self.index as u32);
+        self.credit.sent(message.weight);
+        message
     }
 }
 
 impl Distributor<BatchMessage> for HashExchange {
     fn partition<T: Clone, P: Push<Message<T, BatchMessage>>>(
         &mut self,
-        parcel: &mut BatchMessage,
+        message: &mut BatchMessage,
         stamp: &Stamp<T>,
         pushers: &mut [P],
     ) {
-        let Some(batch) = parcel.take() else { return };
+        let Some(batch) = message.take() else { return };
         if self.columns.is_empty() || pushers.len() == 1 {
             let target = key::owner(key::group(0), pushers.len());
-            return Message::push_at(&mut self.parcel(target, batch), stamp.clone(), &mut pushers[target]);
+            return Message::push_at(&mut self.message(target, batch), stamp.clone(), &mut pushers[target]);
         }
-        self.sort(&batch);
+        self.assign_rows(&batch);
         for (target, pusher) in pushers.iter_mut().enumerate() {
             let rows = &self.rows[target];
             let part = match rows.len() {
@@ -74,7 +74,7 @@ impl Distributor<BatchMessage> for HashExchange {
                 _ => take_record_batch(&batch, &UInt32Array::from_iter_values(rows.iter().copied()))
                     .expect("the indices are within the batch"),
             };
-            Message::push_at(&mut self.parcel(target, part), stamp.clone(), pusher);
+            Message::push_at(&mut self.message(target, part), stamp.clone(), pusher);
         }
     }
 

@@ -157,7 +157,7 @@ pub fn run(
     orders: &mpsc::Receiver<Order>,
     tell: impl Fn(Event) + 'static,
 ) -> End {
-    allocator_tuning::keep_freed();
+    allocator_tuning::raise_trim_threshold();
     let acknowledge = build::acknowledgements(worker, settings.credit_bytes);
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());

@@ -35,7 +35,7 @@ const PAIRS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
 struct StashedBatch {
     port: usize,
     watermark: EventTime,
-    parcel: BatchMessage,
+    message: BatchMessage,
 }
 
 /// One worker's instance of an operator chain or a sink.
@@ -134,14 +134,14 @@ impl Stage {
     }
 
     /// Processes or stashes an incoming batch.
-    pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: BatchMessage, send: &mut Emitter<'_>) {
+    pub(super) fn arrive(&mut self, port: usize, time: Time, mut message: BatchMessage, send: &mut Emitter<'_>) {
         if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
-            return self.postpone(port, time, parcel);
+            return self.postpone(port, time, message);
         }
-        if parcel.weight > 0 {
-            (self.shared.acknowledge)(parcel.origin, parcel.weight);
+        if message.weight > 0 {
+            (self.shared.acknowledge)(message.origin, message.weight);
         }
-        let Some(mut batch) = parcel.take() else { return };
+        let Some(mut batch) = message.take() else { return };
         let fan_out = self.operator.fan_out(port, &batch);
         let rows = self.pairs_left.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
         if rows < batch.num_rows() {
@@ -195,17 +195,17 @@ impl Stage {
     }
 
     /// Stashes a batch for its epoch, or for the next activation.
-    fn postpone(&mut self, port: usize, time: Time, mut parcel: BatchMessage) {
+    fn postpone(&mut self, port: usize, time: Time, mut message: BatchMessage) {
         // A stashed batch uses credit, even a local one. Otherwise sources would keep reading, and the stash would
         // grow.
-        if parcel.weight == 0 {
-            parcel.weigh(self.shared.index as u32);
-            self.shared.credit.sent(parcel.weight);
+        if message.weight == 0 {
+            message.weigh(self.shared.index as u32);
+            self.shared.credit.sent(message.weight);
         }
         let waiting = StashedBatch {
             port,
             watermark: time.watermark,
-            parcel,
+            message,
         };
         self.stash.entry(time.epoch.max(self.epoch)).or_default().push(waiting);
     }
@@ -217,7 +217,7 @@ impl Stage {
                 epoch: self.epoch,
                 watermark: waiting.watermark,
             };
-            self.arrive(waiting.port, time, waiting.parcel, send);
+            self.arrive(waiting.port, time, waiting.message, send);
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
-use crate::connect::outbox::{Outbox, Outgoing, outbox};
+use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
@@ -148,7 +148,7 @@ struct RequestSender {
 }
 
 impl RequestSender {
-    async fn run(mut self, mut outgoing: Outgoing<QueuedRequest>) {
+    async fn run(mut self, mut outgoing: OutboxReceiver<QueuedRequest>) {
         while let Some(queued) = outgoing.next().await {
             let mut backoff = RETRY_BACKOFF;
             loop {

@@ -139,7 +139,7 @@ impl Cluster {
         let message = format!("failed to connect to Kafka at {}", self.brokers);
         match certificate_rejection(&error) {
             Some(reason) => ConnectError::lost(message, reason),
-            None => failed(message, error),
+            None => classify_error(message, error),
         }
     }
 
@@ -268,7 +268,7 @@ fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>
 }
 
 /// Classifies an error of the client library as retriable or not.
-pub(super) fn failed(message: impl Into<String>, error: KrafkaError) -> ConnectError {
+pub(super) fn classify_error(message: impl Into<String>, error: KrafkaError) -> ConnectError {
     match error.is_retriable() || matches!(error, KrafkaError::DeliveryTimeout { .. }) {
         true => ConnectError::again(message, error),
         false => ConnectError::lost(message, error),

@@ -124,11 +124,11 @@ pub(super) enum CommitOutcome {
     Aborted(String),
 }
 
-/// Commits a transaction. Idempotent. Sets `unanswered` if a request got no response, and so may still be in flight.
+/// Commits a transaction. Idempotent. Sets `commit_in_flight` if a request got no response, and so may still be in flight.
 pub(super) async fn commit(
     kafka: &Kafka,
     prepared: &PreparedTransaction,
-    unanswered: &mut bool,
+    commit_in_flight: &mut bool,
 ) -> krafka::Result<CommitOutcome> {
     let id = prepared.name.id();
     let request = EndTxnRequest::commit(&*id, prepared.producer, prepared.epoch);
@@ -144,7 +144,7 @@ pub(super) async fn commit(
         check_code(response?.error_code)
     };
     let ended = with_retries(end).await;
-    *unanswered = no_response.get();
+    *commit_in_flight = no_response.get();
     match ended {
         Ok(()) => Ok(CommitOutcome::Committed),
         Err(error) if is_transaction_gone(&error) => Ok(CommitOutcome::Aborted(error.to_string())),

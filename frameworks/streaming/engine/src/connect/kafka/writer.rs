@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{self as commands, error::TrySendError};
 
 use super::abort_stale;
-use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
+use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
 use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionalId, Transactions};
 use crate::connect::ConnectError;
 
@@ -47,7 +47,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long the writer may be busy before that is reported as an error.
 const BUSY_MAX: Duration = Duration::from_secs(5);
-const ENDED: &str = "the Kafka producer thread has exited";
+const THREAD_EXITED: &str = "the Kafka producer thread has exited";
 
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
@@ -98,7 +98,7 @@ pub(super) struct WriterHandle {
     /// Since when the writer has been busy at every call.
     busy_since: Option<Instant>,
     /// The prefix of error messages.
-    destination: String,
+    error_prefix: String,
 }
 
 impl Drop for WriterHandle {
@@ -111,20 +111,20 @@ impl Drop for WriterHandle {
 impl WriterHandle {
     /// Starts the thread, connects, and checks that the topic exists and that transactions work.
     pub(super) fn start(settings: Settings) -> Result<WriterHandle, ConnectError> {
-        let destination = settings.write_error_prefix();
-        let (commands, taken) = commands::channel(BATCHES_MAX);
-        let (tell, begun) = mpsc::channel();
+        let error_prefix = settings.write_error_prefix();
+        let (commands, receiver) = commands::channel(BATCHES_MAX);
+        let (started_sender, started) = mpsc::channel();
         let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
         let write = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match runtime {
                 Ok(runtime) => {
-                    runtime.block_on(write(settings, taken, &stopped, &tell));
+                    runtime.block_on(write(settings, receiver, &stopped, &started_sender));
                     // Do not wait for pending DNS lookups.
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(tell.send(Err(ConnectError::lost(
+                Err(error) => drop(started_sender.send(Err(ConnectError::lost(
                     "failed to start the Kafka producer runtime",
                     error,
                 )))),
@@ -142,10 +142,10 @@ impl WriterHandle {
             committing: None,
             committed: Vec::new(),
             busy_since: None,
-            destination,
+            error_prefix,
         };
-        let begun = begun.recv_timeout(START_TIMEOUT);
-        begun.map_err(|_| handle.unresponsive())??;
+        let started = started.recv_timeout(START_TIMEOUT);
+        started.map_err(|_| handle.unresponsive_error())??;
         Ok(handle)
     }
 
@@ -154,15 +154,15 @@ impl WriterHandle {
         &mut self,
         records: impl FnOnce() -> Result<Vec<KeyValue>, ConnectError>,
     ) -> Result<(), ConnectError> {
-        let refused = match self.commands.try_reserve() {
-            Ok(place) => {
-                place.send(Command::Write(records()?));
+        let error = match self.commands.try_reserve() {
+            Ok(permit) => {
+                permit.send(Command::Write(records()?));
                 self.busy_since = None;
                 return Ok(());
             }
             Err(error) => error,
         };
-        Err(self.refused(&refused))
+        Err(self.send_error(&error))
     }
 
     /// Flushes all records to the brokers. Returns their transaction, if there is one.
@@ -178,19 +178,19 @@ impl WriterHandle {
         };
         self.wait(&response, POLL_TIMEOUT).unwrap_or_else(|| {
             self.preparing = Some(response);
-            Err(self.busy())
+            Err(self.busy_error())
         })
     }
 
     /// Commits a transaction. Blocks for at most `timeout`; the next call resumes waiting.
     pub(super) fn commit(&mut self, prepared: &PreparedTransaction, timeout: Duration) -> Result<(), ConnectError> {
         let response = match self.committing.take() {
-            Some((asked, response)) if asked == *prepared => response,
+            Some((pending, response)) if pending == *prepared => response,
             _ => self.send_command(|reply| Command::Commit(prepared.clone(), reply))?,
         };
         let Some(committed) = self.wait(&response, timeout) else {
             self.committing = Some((prepared.clone(), response));
-            return Err(self.busy());
+            return Err(self.busy_error());
         };
         committed?;
         self.committed.push(prepared.name.clone());
@@ -201,19 +201,19 @@ impl WriterHandle {
     pub(super) fn sweep(&mut self, committed: Vec<PreparedTransaction>) -> Result<(), ConnectError> {
         let response = self.send_command(|reply| Command::Sweep(committed, reply))?;
         self.wait(&response, START_TIMEOUT)
-            .unwrap_or_else(|| Err(self.unresponsive()))
+            .unwrap_or_else(|| Err(self.unresponsive_error()))
     }
 
     fn send_command<T>(&mut self, command: impl FnOnce(Reply<T>) -> Command) -> Result<Response<T>, ConnectError> {
         let (reply, response) = mpsc::channel();
-        let refused = match self.commands.try_reserve() {
-            Ok(place) => {
-                place.send(command(reply));
+        let error = match self.commands.try_reserve() {
+            Ok(permit) => {
+                permit.send(command(reply));
                 return Ok(response);
             }
             Err(error) => error,
         };
-        Err(self.refused(&refused))
+        Err(self.send_error(&error))
     }
 
     /// Returns `None` if there is no response yet.
@@ -224,29 +224,29 @@ impl WriterHandle {
                 Some(response)
             }
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Err(ConnectError::gone(ENDED))),
+            Err(RecvTimeoutError::Disconnected) => Some(Err(ConnectError::gone(THREAD_EXITED))),
         }
     }
 
-    fn refused(&mut self, error: &TrySendError<()>) -> ConnectError {
+    fn send_error(&mut self, error: &TrySendError<()>) -> ConnectError {
         match error {
-            TrySendError::Full(()) => self.busy(),
-            TrySendError::Closed(()) => ConnectError::gone(ENDED),
+            TrySendError::Full(()) => self.busy_error(),
+            TrySendError::Closed(()) => ConnectError::gone(THREAD_EXITED),
         }
     }
 
     /// Backpressure, which becomes an error after [`BUSY_MAX`].
-    fn busy(&mut self) -> ConnectError {
+    fn busy_error(&mut self) -> ConnectError {
         let since = *self.busy_since.get_or_insert_with(Instant::now);
         match since.elapsed() < BUSY_MAX {
             true => ConnectError::Busy,
-            false => self.unresponsive(),
+            false => self.unresponsive_error(),
         }
     }
 
-    fn unresponsive(&self) -> ConnectError {
+    fn unresponsive_error(&self) -> ConnectError {
         ConnectError::again(
-            &*self.destination,
+            &*self.error_prefix,
             "the brokers are not responding, or not accepting the records",
         )
     }
@@ -256,7 +256,7 @@ async fn write(
     settings: Settings,
     mut commands: commands::Receiver<Command>,
     stop: &Notify,
-    begun: &mpsc::Sender<Result<(), ConnectError>>,
+    started: &mpsc::Sender<Result<(), ConnectError>>,
 ) {
     let connected = tokio::select! {
         connected = Writer::connect(settings) => connected,
@@ -264,9 +264,9 @@ async fn write(
     };
     let mut writer = match connected {
         Ok(writer) => writer,
-        Err(error) => return drop(begun.send(Err(error))),
+        Err(error) => return drop(started.send(Err(error))),
     };
-    let _ = begun.send(Ok(()));
+    let _ = started.send(Ok(()));
     let work = async {
         while let Some(command) = commands.recv().await {
             match command {
@@ -299,16 +299,16 @@ enum SlotState {
 struct Slot {
     name: TransactionalId,
     producer: TransactionalProducer,
-    stage: SlotState,
+    state: SlotState,
     /// True if a commit request may still be in flight. It must not hit another transaction with the same epoch.
-    unanswered: bool,
+    commit_in_flight: bool,
 }
 
 struct Writer {
     settings: Settings,
     kafka: Client,
     /// The producer without transactions.
-    plain: Option<Producer>,
+    plain_producer: Option<Producer>,
     slots: Vec<Slot>,
     prepared: u64,
     deliveries: VecDeque<DeliveryHandle>,
@@ -321,7 +321,7 @@ impl Writer {
         let kafka = settings.cluster.connect(REQUEST_TIMEOUT).await?;
         let mut writer = Writer {
             kafka,
-            plain: None,
+            plain_producer: None,
             slots: Vec::new(),
             prepared: 0,
             deliveries: VecDeque::new(),
@@ -329,32 +329,38 @@ impl Writer {
             settings,
         };
         writer.check_topic().await?;
-        if let Some(own) = &writer.settings.transactions {
-            if own.reuses_id {
-                let swept = abort_stale::abort_earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
+        if let Some(transactions) = &writer.settings.transactions {
+            if transactions.reuses_id {
+                let aborted =
+                    abort_stale::abort_earlier_runs(&writer.kafka, transactions, &writer.settings.topic).await;
                 // Do not warn about a server that cannot list transactions.
-                swept.err().filter(KrafkaError::is_retriable).inspect(warn_not_swept);
+                aborted
+                    .err()
+                    .filter(KrafkaError::is_retriable)
+                    .inspect(warn_abort_failed);
             }
-            writer.slot().await?;
+            writer.acquire_slot().await?;
         } else {
             let producer = writer.builder().build().await;
             let brokers = writer.settings.cluster.brokers();
-            writer.plain = Some(
-                producer
-                    .map_err(|error| failed(format!("failed to create a producer for Kafka at {brokers}"), error))?,
-            );
+            writer.plain_producer = Some(producer.map_err(|error| {
+                classify_error(format!("failed to create a producer for Kafka at {brokers}"), error)
+            })?);
         }
         Ok(writer)
     }
 
     /// Fails early for a missing topic, for which a producer would wait.
     async fn check_topic(&self) -> Result<(), ConnectError> {
-        let (topic, what) = (&self.settings.topic, || self.settings.write_error_prefix());
+        let (topic, message) = (&self.settings.topic, || self.settings.write_error_prefix());
         let admin = self.kafka.admin().default_api_timeout(REQUEST_TIMEOUT);
         let described = admin.describe_topics([topic], DescribeTopicsOptions::default()).await;
-        match described.map_err(|error| failed(what(), error))?.remove(topic) {
-            Some(Err(error)) if is_unknown_topic(&error) => Err(ConnectError::lost(what(), error)),
-            Some(Err(error)) => Err(failed(what(), error)),
+        match described
+            .map_err(|error| classify_error(message(), error))?
+            .remove(topic)
+        {
+            Some(Err(error)) if is_unknown_topic(&error) => Err(ConnectError::lost(message(), error)),
+            Some(Err(error)) => Err(classify_error(message(), error)),
             _ => Ok(()),
         }
     }
@@ -369,18 +375,18 @@ impl Writer {
     }
 
     fn open_slot(&self) -> Option<usize> {
-        self.slots.iter().position(|slot| slot.stage == SlotState::Open)
+        self.slots.iter().position(|slot| slot.state == SlotState::Open)
     }
 
     /// Returns a producer that can begin a transaction, and creates one if needed.
-    async fn slot(&mut self) -> Result<usize, ConnectError> {
-        let free = self.slots.iter().position(|slot| slot.stage == SlotState::Free);
+    async fn acquire_slot(&mut self) -> Result<usize, ConnectError> {
+        let free = self.slots.iter().position(|slot| slot.state == SlotState::Free);
         if let Some(free) = free
             && self.slots[free].is_ready().await
         {
             return Ok(free);
         }
-        let place = free.unwrap_or(self.slots.len());
+        let index = free.unwrap_or(self.slots.len());
         let transactions = self.settings.transactions.as_ref();
         let transactions = transactions
             .ok_or_else(|| ConnectError::gone("internal error: an at-least-once sink tried to begin a transaction"))?;
@@ -388,26 +394,26 @@ impl Writer {
             prefix: transactions.prefix.clone(),
             attempt: transactions.attempt,
             worker: transactions.worker,
-            slot: place,
+            slot: index,
         };
         let builder = self.builder().transaction_timeout(transactions.timeout);
         let producer = builder.build_transactional(name.id()).await;
-        let producer = producer.map_err(|error| self.refused(error))?;
+        let producer = producer.map_err(|error| self.init_error(error))?;
         let slot = Slot {
             name,
             producer,
-            stage: SlotState::Free,
-            unanswered: false,
+            state: SlotState::Free,
+            commit_in_flight: false,
         };
-        match self.slots.get_mut(place) {
+        match self.slots.get_mut(index) {
             Some(old) => *old = slot,
             None => self.slots.push(slot),
         }
-        Ok(place)
+        Ok(index)
     }
 
     /// Adds advice to an error from initializing transactions.
-    fn refused(&self, error: KrafkaError) -> ConnectError {
+    fn init_error(&self, error: KrafkaError) -> ConnectError {
         let brokers = self.settings.cluster.brokers();
         let hint = match &error {
             KrafkaError::Broker {
@@ -421,7 +427,7 @@ impl Writer {
             error if error.is_retriable() => "",
             _ => "; if it does not support them, set guarantee = 'at-least-once'",
         };
-        failed(
+        classify_error(
             format!("failed to initialize transactions in Kafka at {brokers}{hint}"),
             error,
         )
@@ -429,7 +435,7 @@ impl Writer {
 
     /// Closes the idle producers. Closing one with an open transaction would abort it.
     fn close(&mut self) {
-        if let Some(producer) = &self.plain {
+        if let Some(producer) = &self.plain_producer {
             let _ = producer.close().now_or_never();
         }
         let idle = |slot: &&Slot| slot.producer.state() == TransactionState::Ready;
@@ -455,7 +461,7 @@ impl Writer {
 
     async fn enqueue(&mut self, records: Vec<KeyValue>) -> krafka::Result<()> {
         let open = match self.open_slot() {
-            _ if self.plain.is_some() => 0,
+            _ if self.plain_producer.is_some() => 0,
             Some(open) => open,
             None => {
                 let slot = self
@@ -463,7 +469,7 @@ impl Writer {
                     .await
                     .map_err(|error| KrafkaError::illegal_state(proffer_errors::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
-                self.slots[slot].stage = SlotState::Open;
+                self.slots[slot].state = SlotState::Open;
                 slot
             }
         };
@@ -476,7 +482,7 @@ impl Writer {
                 Some(key) => record.key(key),
                 None => record,
             };
-            self.deliveries.push_back(match &self.plain {
+            self.deliveries.push_back(match &self.plain_producer {
                 Some(producer) => producer.enqueue(record).await?,
                 None => self.slots[open].producer.enqueue(record).await?,
             });
@@ -486,12 +492,12 @@ impl Writer {
 
     async fn prepare(&mut self, committed: &[TransactionalId]) -> Result<Option<PreparedTransaction>, ConnectError> {
         for slot in &mut self.slots {
-            if slot.stage == SlotState::Committed && committed.contains(&slot.name) {
-                slot.stage = SlotState::Unlisted(self.prepared + 1);
+            if slot.state == SlotState::Committed && committed.contains(&slot.name) {
+                slot.state = SlotState::Unlisted(self.prepared + 1);
             }
         }
         let open = self.open_slot();
-        let flushed = match (&self.plain, open) {
+        let flushed = match (&self.plain_producer, open) {
             (Some(producer), _) => producer.flush().await,
             (None, Some(open)) => self.slots[open].producer.flush().await,
             (None, None) => Ok(()),
@@ -512,18 +518,18 @@ impl Writer {
         };
         self.prepared += 1;
         let slot = &mut self.slots[open];
-        slot.stage = SlotState::Prepared(self.prepared);
+        slot.state = SlotState::Prepared(self.prepared);
         Ok(Some(slot.transaction(transactions.workers)))
     }
 
     async fn commit(&mut self, prepared: &PreparedTransaction) -> Result<(), ConnectError> {
-        let mut unanswered = false;
-        let committed = transactions::commit(&self.kafka, prepared, &mut unanswered).await;
+        let mut commit_in_flight = false;
+        let committed = transactions::commit(&self.kafka, prepared, &mut commit_in_flight).await;
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.name == prepared.name) {
-            slot.unanswered |= unanswered;
+            slot.commit_in_flight |= commit_in_flight;
         }
         let id = prepared.name.id();
-        match committed.map_err(|error| failed(format!("failed to commit Kafka transaction {id}"), error))? {
+        match committed.map_err(|error| classify_error(format!("failed to commit Kafka transaction {id}"), error))? {
             CommitOutcome::Committed => {}
             CommitOutcome::Aborted(why)
                 if self
@@ -539,64 +545,65 @@ impl Writer {
                 );
             }
             CommitOutcome::Aborted(why) => {
-                let what = format!(
+                let message = format!(
                     "Kafka has aborted transaction {id} of the job's snapshot ({why}): it was open for longer \
                      than transaction_timeout_ms, or the snapshot is old; with lost = 'skip' the job continues \
                      without it"
                 );
                 // Commits happen in order, so every later transaction would stay open until it timed out too.
-                self.failure.get_or_insert(KrafkaError::illegal_state(&what));
-                return Err(ConnectError::gone(what));
+                self.failure.get_or_insert(KrafkaError::illegal_state(&message));
+                return Err(ConnectError::gone(message));
             }
         }
-        self.free(prepared);
+        self.release_slots(prepared);
         Ok(())
     }
 
     /// Records a commit, and frees the producers that its snapshot no longer lists.
-    fn free(&mut self, prepared: &PreparedTransaction) {
-        let number = self.slots.iter_mut().find_map(|slot| match slot.stage {
+    fn release_slots(&mut self, prepared: &PreparedTransaction) {
+        let number = self.slots.iter_mut().find_map(|slot| match slot.state {
             SlotState::Prepared(number) if slot.name == prepared.name => {
-                slot.stage = SlotState::Committed;
+                slot.state = SlotState::Committed;
                 Some(number)
             }
             _ => None,
         });
         for slot in &mut self.slots {
-            if matches!((slot.stage, number), (SlotState::Unlisted(first), Some(number)) if first <= number) {
-                slot.stage = SlotState::Free;
+            if matches!((slot.state, number), (SlotState::Unlisted(first), Some(number)) if first <= number) {
+                slot.state = SlotState::Free;
             }
         }
     }
 
     async fn sweep(&self, committed: &[PreparedTransaction]) -> Result<(), ConnectError> {
-        let Some(own) = &self.settings.transactions else {
+        let Some(transactions) = &self.settings.transactions else {
             return Ok(());
         };
-        match abort_stale::abort_earlier_attempts(&self.kafka, own, committed).await {
+        match abort_stale::abort_earlier_attempts(&self.kafka, transactions, committed).await {
             Err(error) if error.is_retriable() => {
                 let brokers = self.settings.cluster.brokers();
-                Err(failed(
+                Err(classify_error(
                     format!("failed to abort open transactions in Kafka at {brokers}"),
                     error,
                 ))
             }
-            swept => {
-                swept.unwrap_or_else(|error| warn_not_swept(&error));
+            aborted => {
+                aborted.unwrap_or_else(|error| warn_abort_failed(&error));
                 Ok(())
             }
         }
     }
 }
 
-fn warn_not_swept(error: &KrafkaError) {
+fn warn_abort_failed(error: &KrafkaError) {
     tracing::warn!(%error, "failed to abort old transactions; consumers will block until they time out");
 }
 
 impl Slot {
     /// Notifies the producer that its transaction was committed. Returns true if it can begin another.
     async fn is_ready(&self) -> bool {
-        !self.unanswered && (self.producer.state() == TransactionState::Ready || self.producer.commit().await.is_ok())
+        !self.commit_in_flight
+            && (self.producer.state() == TransactionState::Ready || self.producer.commit().await.is_ok())
     }
 
     /// The open or prepared transaction.

@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::{Address, Background, Stream};
-use crate::connect::outbox::{Outbox, Outgoing, outbox};
+use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink};
 use crate::format::{Encoder, Encoding, Records};
 
@@ -68,7 +68,7 @@ struct Sender {
 }
 
 impl Sender {
-    async fn run(mut self, mut outgoing: Outgoing<Records>) {
+    async fn run(mut self, mut outgoing: OutboxReceiver<Records>) {
         while let Some(records) = outgoing.next().await {
             let mut backoff = RETRY_BACKOFF;
             while let Err(error) = self.send(records.bytes()).await {

@@ -85,7 +85,7 @@ impl Source for SocketSource {
             received,
             last_error,
             open: HashMap::new(),
-            behind: None,
+            buffered_connection: None,
             _background: Background::start("socket", receiver.run())?,
         }))
     }
@@ -102,8 +102,8 @@ impl LastError {
 
     fn check(&self) -> Result<(), ConnectError> {
         match &*self.0.lock() {
-            Some((what, error)) => Err(ConnectError::again(
-                what.clone(),
+            Some((message, error)) => Err(ConnectError::again(
+                message.clone(),
                 io::Error::new(error.kind(), error.to_string()),
             )),
             None => Ok(()),
@@ -130,11 +130,11 @@ impl Receiver {
     async fn run(self) {
         let mut backoff = RETRY_BACKOFF;
         for connection in 0.. {
-            let done = match self.config.listen {
+            let outcome = match self.config.listen {
                 true => self.listen().await,
                 false => self.connect(connection).await,
             };
-            backoff = match done {
+            backoff = match outcome {
                 Ok(()) if self.config.bounded => return,
                 Ok(()) => RETRY_BACKOFF,
                 Err(error) => {
@@ -149,46 +149,46 @@ impl Receiver {
         }
     }
 
-    async fn connect(&self, number: u64) -> io::Result<()> {
+    async fn connect(&self, id: u64) -> io::Result<()> {
         let stream = self.config.address.connect().await?;
         self.last_error.set(None);
-        self.receive(number, self.config.address.to_string(), stream).await;
+        self.receive(id, self.config.address.to_string(), stream).await;
         Ok(())
     }
 
     async fn listen(&self) -> io::Result<()> {
         let listener = self.config.address.listen().await?;
         self.last_error.set(None);
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        for number in 0.. {
+        let connection_limit = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        for id in 0.. {
             // At the connection limit, further clients wait in the backlog.
-            let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+            let Ok(permit) = Arc::clone(&connection_limit).acquire_owned().await else {
                 break;
             };
             let (stream, peer) = listener.accept().await?;
             if self.config.bounded {
-                self.receive(number, peer, stream).await;
+                self.receive(id, peer, stream).await;
                 break;
             }
             let receiver = self.clone();
             tokio::spawn(async move {
-                receiver.receive(number, peer, stream).await;
-                drop(place);
+                receiver.receive(id, peer, stream).await;
+                drop(permit);
             });
         }
         Ok(())
     }
 
     /// Receives until the connection ends or the split is dropped.
-    async fn receive(&self, number: u64, peer: String, mut stream: Box<dyn Stream>) {
-        let mut sent = self.events.send(Event::Opened(number, peer.clone())).await;
+    async fn receive(&self, id: u64, peer: String, mut stream: Box<dyn Stream>) {
+        let mut sent = self.events.send(Event::Opened(id, peer.clone())).await;
         while sent.is_ok() {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             match stream.read_buf(&mut chunk).await {
                 Ok(0) => break,
                 Ok(_) => {
                     chunk.shrink_to_fit();
-                    sent = self.events.send(Event::Bytes(number, chunk)).await;
+                    sent = self.events.send(Event::Bytes(id, chunk)).await;
                     self.waker.wake();
                 }
                 Err(error) => {
@@ -197,7 +197,7 @@ impl Receiver {
                 }
             }
         }
-        let _ = self.events.send(Event::Closed(number)).await;
+        let _ = self.events.send(Event::Closed(id)).await;
         self.waker.wake();
     }
 }
@@ -216,73 +216,73 @@ struct Connections {
     last_error: LastError,
     open: HashMap<u64, Connection>,
     /// The connection that may still have buffered lines.
-    behind: Option<u64>,
+    buffered_connection: Option<u64>,
     _background: Background,
 }
 
 impl Connections {
     /// Decodes lines of a connection. Returns true if more may be buffered.
-    fn read_lines(&mut self, number: u64, lines_max: usize, intake: &mut ReadResult) -> bool {
-        let Some(connection) = self.open.get_mut(&number) else {
+    fn read_lines(&mut self, id: u64, lines_max: usize, result: &mut ReadResult) -> bool {
+        let Some(connection) = self.open.get_mut(&id) else {
             return false;
         };
         let peer = &connection.peer;
         match connection
             .reader
-            .read(lines_max, |mark| format!("{peer}:{mark}"), intake)
+            .read(lines_max, |mark| format!("{peer}:{mark}"), result)
         {
             Ok(more) => more,
             Err(decode_error) => {
                 // Without a valid header, the connection's lines cannot be decoded.
-                intake.rejected.push(Rejected::new(&decode_error, peer.clone(), b""));
-                self.open.remove(&number);
+                result.rejected.push(Rejected::new(&decode_error, peer.clone(), b""));
+                self.open.remove(&id);
                 false
             }
         }
     }
 
-    fn take(&mut self, event: Event, intake: &mut ReadResult) {
+    fn handle_event(&mut self, event: Event, result: &mut ReadResult) {
         match event {
-            Event::Opened(number, peer) => {
+            Event::Opened(id, peer) => {
                 let reader = LineReader::new(&self.decoding);
-                self.open.insert(number, Connection { peer, reader });
+                self.open.insert(id, Connection { peer, reader });
             }
-            Event::Bytes(number, bytes) => {
-                if let Some(connection) = self.open.get_mut(&number) {
-                    intake.bytes += bytes.len() as u64;
+            Event::Bytes(id, bytes) => {
+                if let Some(connection) = self.open.get_mut(&id) {
+                    result.bytes += bytes.len() as u64;
                     connection.reader.lines.put(&bytes);
-                    self.behind = Some(number);
+                    self.buffered_connection = Some(id);
                 }
             }
-            Event::Closed(number) => {
-                if let Some(connection) = self.open.get_mut(&number) {
+            Event::Closed(id) => {
+                if let Some(connection) = self.open.get_mut(&id) {
                     connection.reader.lines.end();
                 }
-                while self.read_lines(number, ROWS_MAX, intake) {}
-                self.open.remove(&number);
+                while self.read_lines(id, ROWS_MAX, result) {}
+                self.open.remove(&id);
             }
         }
     }
 }
 
 impl Split for Connections {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         loop {
-            if let Some(number) = self.behind
-                && self.read_lines(number, rows_max, intake)
+            if let Some(id) = self.buffered_connection
+                && self.read_lines(id, rows_max, result)
             {
                 return Ok(Progress::More);
             }
-            if let Some(number) = self.behind.take()
-                && let Some(connection) = self.open.get_mut(&number)
+            if let Some(id) = self.buffered_connection.take()
+                && let Some(connection) = self.open.get_mut(&id)
             {
                 connection.reader.lines.rest();
             }
-            if intake.bytes >= BYTES_PER_READ {
+            if result.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
             match self.received.try_recv() {
-                Ok(event) => self.take(event, intake),
+                Ok(event) => self.handle_event(event, result),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Ok(Progress::End),
                 Err(mpsc::error::TryRecvError::Empty) => {
                     self.last_error.check()?;

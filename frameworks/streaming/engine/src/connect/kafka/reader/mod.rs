@@ -28,7 +28,7 @@ use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
 pub(super) use self::queues::{Next, QueueHandle};
 use super::append_times::{LastAppendTime, lookup_append_times};
-use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
+use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
@@ -221,7 +221,7 @@ impl Connection {
             .metrics_push(false);
         let consumer = consumer.build().await;
         Ok(Connection {
-            consumer: consumer.map_err(|error| failed("failed to create a Kafka consumer", error))?,
+            consumer: consumer.map_err(|error| classify_error("failed to create a Kafka consumer", error))?,
             admin: kafka.admin().default_api_timeout(REQUEST_TIMEOUT),
             client: kafka,
             request_timeout,
@@ -359,7 +359,7 @@ impl Reader {
             Topics::Named(names) => names.clone(),
             Topics::Matching(_) => {
                 let names = self.connection.admin.list_topics(ListTopicsOptions::default()).await;
-                let mut names = names.map_err(|error| failed("failed to list Kafka topics", error))?;
+                let mut names = names.map_err(|error| classify_error("failed to list Kafka topics", error))?;
                 names.retain(|name| self.settings.topics.contains(name));
                 names
             }
@@ -372,7 +372,9 @@ impl Reader {
                 .admin
                 .describe_topics(&topics, DescribeTopicsOptions::default())
                 .await;
-            for (topic, described) in described.map_err(|error| failed("failed to describe Kafka topics", error))? {
+            for (topic, described) in
+                described.map_err(|error| classify_error("failed to describe Kafka topics", error))?
+            {
                 match described {
                     Ok(described) => {
                         let names = described
@@ -382,7 +384,7 @@ impl Reader {
                         known.extend(names.map(|name| (name, described.topic_id)));
                     }
                     Err(error) if is_unknown_topic(&error) => missing.push(topic),
-                    Err(error) => return Err(failed(format!("failed to describe Kafka topic {topic}"), error)),
+                    Err(error) => return Err(classify_error(format!("failed to describe Kafka topic {topic}"), error)),
                 }
             }
         }
