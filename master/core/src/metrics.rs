@@ -153,7 +153,7 @@ impl Master {
             tasks_launched: leader.made.tasks,
             tasks_ended: leader.made.ended_tasks.clone(),
             offers: leader.offers.len() as u64,
-            offers_made: leader.counters.offers,
+            offers_made: leader.made.offers,
             proposals: (leader.proposals.len() + leader.pending.len()) as u64,
             state_bytes: self.registry.state.bytes(),
             state_bytes_max: self.config.state_bytes_max,

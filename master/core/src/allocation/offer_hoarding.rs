@@ -88,7 +88,7 @@ impl Trust {
         match self.level {
             TrustLevel::Trusted => OfferPriority::Regular,
             TrustLevel::Trial(None) => OfferPriority::Once,
-            TrustLevel::Penalized(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Penalized,
+            TrustLevel::Penalized(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Last,
         }
     }
 
@@ -266,7 +266,7 @@ fn is_contended(allocation: &Allocation) -> bool {
 /// Returns the oldest offer that has not reached the contended offer timeout.
 fn oldest_unaged(allocation: &Allocation) -> Option<(&OfferNumber, &Offer)> {
     let after = (Bound::Excluded(allocation.hoarding.newest_aged), Bound::Unbounded);
-    allocation.offers.range(after).next_scan()
+    allocation.offers.range(after).next()
 }
 
 #[derive(Debug, Default)]

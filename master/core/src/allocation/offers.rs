@@ -60,10 +60,10 @@ pub(crate) fn create(
     is_trial: bool,
 ) -> OfferNumber {
     if allocation.offers.is_empty() && step.config.plants(PlantedBug::OfferNumbersAgain) {
-        allocation.counters.offers = 0;
+        allocation.made.offers = 0;
     }
-    allocation.counters.offers += 1;
-    let number = OfferNumber(allocation.counters.offers);
+    allocation.made.offers += 1;
+    let number = OfferNumber(allocation.made.offers);
     let framework = allocation.framework_roles[framework_role].framework;
     let allowance = offer_hoarding::on_created(allocation, step, framework, number, is_trial);
     let offer = Offer {
@@ -173,7 +173,7 @@ pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, id: &v1::O
     };
     match allocation.offers.get(&number) {
         Some(offer) if offer.framework == framework => OfferLookup::Open(number),
-        None if number.0 > 0 && number.0 <= allocation.counters.offers => OfferLookup::Stale,
+        None if number.0 > 0 && number.0 <= allocation.made.offers => OfferLookup::Stale,
         _ => OfferLookup::Unknown,
     }
 }

@@ -50,7 +50,7 @@ pub(crate) struct OptimisticOffers {
     /// Demand may have grown since the last scan.
     demand_changed: bool,
     /// The earliest time of the next large scan.
-    next: Timestamp,
+    next_scan: Timestamp,
 }
 
 #[derive(Debug)]
@@ -234,8 +234,8 @@ fn create_copy(
         detached.remove(&orphan);
         return allocation.optimistic.insert(orphan, copy);
     }
-    allocation.base.counters.offers += 1;
-    let original = OfferNumber(allocation.counters.offers);
+    allocation.base.made.offers += 1;
+    let original = OfferNumber(allocation.made.offers);
     let copied_offer = Offer {
         framework,
         framework_role,
@@ -295,7 +295,7 @@ pub(crate) fn update_copies(
 /// Returns the time of a postponed scan.
 pub(crate) fn next_scan(allocation: &Allocation) -> Option<Timestamp> {
     let optimistic = &allocation.optimistic;
-    (optimistic.demand_changed && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
+    (optimistic.demand_changed && optimistic.framework_roles.len() > 1).then_some(optimistic.next_scan)
 }
 
 /// Detaches the copies of an ended offer. They end too, unless a new offer in this step adopts them.

@@ -38,8 +38,8 @@ impl ParkedResources {
 }
 
 pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
-    allocation.counters.parked += 1;
-    let number = ParkedNumber(allocation.counters.parked);
+    allocation.made.parked += 1;
+    let number = ParkedNumber(allocation.made.parked);
     if let Some((_, framework_role)) = parked.owner {
         allocation.allocator.charge(framework_role, &parked.resources);
     }
