@@ -119,25 +119,25 @@ pub(crate) async fn copy(
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
-    let passes = session::passes(cluster, task);
-    let mut agent = connect_to_agent(cluster, &mut operator, task, &passes).await?;
+    let tokens = session::tokens(cluster, task);
+    let mut agent = connect_to_agent(cluster, &mut operator, task, &tokens).await?;
     if let Some(path) = &args.token_file {
         agent = agent
             .token(&session::read_token(path)?)
             .map_err(|error| session::agent_failure(&error))?;
     } else {
         // Fetch the scoped token first: later, a denial would look like a missing file.
-        let pass = passes.token(Right::Read).await;
-        pass.map_err(|error| session::token_failure(&error))?;
+        let scoped_token = tokens.token(Right::Read).await;
+        scoped_token.map_err(|error| session::token_failure(&error))?;
     }
     let executor = super::executor_id(task);
-    let within = if is_in_pod(task) {
+    let pod_subdirectory = if is_in_pod(task) {
         format!("tasks/{}/", task.task_id)
     } else {
         String::new()
     };
     let sandbox = format!(
-        "/frameworks/{}/executors/{executor}/runs/latest/{within}",
+        "/frameworks/{}/executors/{executor}/runs/latest/{pod_subdirectory}",
         task.framework_id
     );
     let mut readers = Vec::new();
@@ -153,7 +153,7 @@ pub(crate) async fn copy(
             path,
             destination,
             offset,
-            has_begun: false,
+            has_read: false,
             has_gap: false,
         });
     }
@@ -163,11 +163,11 @@ pub(crate) async fn copy(
     let mut task = task.clone();
     loop {
         // Checked before the files are read, so that the last output is not missed.
-        let ended = match args.follow {
+        let is_finished = match args.follow {
             true => has_ended(&mut operator, &mut task).await,
             false => Ok(true),
         };
-        let ended = match ended {
+        let is_finished = match is_finished {
             Err(error) if error.is_rejection() => return Err(cluster.failure(error).into()),
             Err(error) => {
                 if !std::mem::replace(&mut is_outage_reported, true) {
@@ -177,13 +177,13 @@ pub(crate) async fn copy(
                 }
                 false
             }
-            Ok(ended) => ended,
+            Ok(is_finished) => is_finished,
         };
         let mut is_behind = false;
         for reader in &mut readers {
             is_behind |= reader.catch_up(&mut agent, &mut write).await?;
         }
-        if ended {
+        if is_finished {
             break;
         }
         if !is_behind {
@@ -218,7 +218,7 @@ struct FileReader {
     destination: Stream,
     offset: u64,
     /// True after the first successful read.
-    has_begun: bool,
+    has_read: bool,
     has_gap: bool,
 }
 
@@ -247,7 +247,7 @@ impl FileReader {
                 return Err(Failure::failed(text).into());
             } else {
                 self.offset += part.data.len() as u64;
-                self.has_begun = true;
+                self.has_read = true;
                 write(self.destination, &part.data).map_err(CopyError::Write)?;
                 if part.data.is_empty() || self.offset >= end {
                     return Ok(self.offset < part.size);
@@ -259,13 +259,13 @@ impl FileReader {
     /// Skips bytes removed by log rotation. Before the first read that is normal retention; afterwards it is a gap.
     fn skip_to(&mut self, kept_from: u64) {
         let (bytes, file) = (kept_from.saturating_sub(self.offset), &self.description);
-        match self.has_begun {
+        match self.has_read {
             true => warn(format_args!(
                 "{bytes} bytes of {file} were lost: they were removed before they were read"
             )),
             false => warn(format_args!("the oldest {bytes} bytes of {file} are no longer kept")),
         }
-        self.has_gap |= self.has_begun;
+        self.has_gap |= self.has_read;
         self.offset = kept_from;
     }
 }
@@ -274,7 +274,7 @@ pub(crate) async fn connect_to_agent(
     cluster: &ClusterArgs,
     operator: &mut OperatorClient,
     task: &Task,
-    passes: &AgentTokens,
+    tokens: &AgentTokens,
 ) -> Result<AgentClient, Failure> {
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
     let agent = agents
@@ -283,7 +283,7 @@ pub(crate) async fn connect_to_agent(
         .find(|agent| agent.agent_info.id.as_ref() == Some(&task.agent_id))
         .ok_or_else(|| Failure::not_found(format!("the task's agent {} is not connected", task.agent_id)))?;
     let address = agents::address(agent);
-    let connected = AgentClient::connect_with(&address, passes.clone()).await;
+    let connected = AgentClient::connect_with(&address, tokens.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
         true => session::token_failure(&error),
         false => Failure::unreachable(format!(
@@ -314,8 +314,8 @@ async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> 
         if part.kept_from.is_some() || part.data.is_empty() {
             return Ok(end);
         }
-        if let Some(place) = counter.find_in(&part.data) {
-            return Ok(begin + place as u64);
+        if let Some(offset) = counter.find_in(&part.data) {
+            return Ok(begin + offset as u64);
         }
         end = begin;
     }
@@ -325,30 +325,30 @@ async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> 
 /// Finds the start of the last lines in chunks that are read from the end of a file.
 struct LastLines {
     /// Number of newlines still to skip.
-    left: u64,
+    remaining: u64,
     /// True once the file's last byte was seen. A newline there does not start a line.
-    begun: bool,
+    has_seen_last_byte: bool,
 }
 
 impl LastLines {
     fn new(lines: u64) -> Self {
         Self {
-            left: lines,
-            begun: false,
+            remaining: lines,
+            has_seen_last_byte: false,
         }
     }
 
     /// Returns the offset in this chunk at which the lines start, if they start in it.
-    fn find_in(&mut self, piece: &[u8]) -> Option<usize> {
-        for (place, byte) in piece.iter().enumerate().rev() {
-            let is_last = !std::mem::replace(&mut self.begun, true);
-            if self.left == 0 {
-                return Some(place + 1);
+    fn find_in(&mut self, chunk: &[u8]) -> Option<usize> {
+        for (offset, byte) in chunk.iter().enumerate().rev() {
+            let is_last = !std::mem::replace(&mut self.has_seen_last_byte, true);
+            if self.remaining == 0 {
+                return Some(offset + 1);
             }
             if *byte == b'\n' && !is_last {
-                self.left -= 1;
-                if self.left == 0 {
-                    return Some(place + 1);
+                self.remaining -= 1;
+                if self.remaining == 0 {
+                    return Some(offset + 1);
                 }
             }
         }
@@ -359,11 +359,12 @@ impl LastLines {
 /// Returns true if the task has ended, and refreshes `task`.
 async fn has_ended(operator: &mut OperatorClient, task: &mut Task) -> Result<bool, CallError> {
     let mut tasks = all_tasks(operator.get_tasks().await?).into_iter();
-    let Some(now) = tasks.find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id) else {
+    let Some(latest) = tasks.find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id)
+    else {
         // A new leader does not know an agent's tasks until the agent reregisters.
         return Ok(operator.incomplete().is_none());
     };
-    *task = now;
+    *task = latest;
     Ok(!is_active(task))
 }
 
@@ -386,8 +387,8 @@ mod tests {
         let mut end = text.len();
         while end > 0 {
             let begin = end.saturating_sub(size);
-            if let Some(place) = counter.find_in(&text.as_bytes()[begin..end]) {
-                return &text[begin + place..];
+            if let Some(offset) = counter.find_in(&text.as_bytes()[begin..end]) {
+                return &text[begin + offset..];
             }
             end = begin;
         }

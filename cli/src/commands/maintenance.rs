@@ -96,7 +96,7 @@ impl MachineRow {
             ("down", ..) => "down",
             (_, Some(0), _) => "no agent",
             (_, _, Some(0)) => "empty",
-            _ if self.time_until_start().is_some_and(|left| !left.is_zero()) => "planned",
+            _ if self.time_until_start().is_some_and(|remaining| !remaining.is_zero()) => "planned",
             _ => self.state,
         }
     }
@@ -108,14 +108,14 @@ impl Row for MachineRow {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let shown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let span = self.for_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         vec![
             self.machine.clone(),
             self.displayed_state().to_owned(),
-            shown(self.running.map(|running| running.to_string())),
-            shown(self.time_until_start().map(format_duration)),
-            shown(span.map(Duration::from_secs).map(format_duration)),
+            or_dash(self.running.map(|running| running.to_string())),
+            or_dash(self.time_until_start().map(format_duration)),
+            or_dash(span.map(Duration::from_secs).map(format_duration)),
             self.accepted.join(","),
             self.declined.join(","),
             self.asked.join(","),
@@ -151,12 +151,12 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
         MaintenanceCommand::Start { cluster, machines } => {
-            let done = cluster.operator().start_maintenance(parse_machines(&machines)).await;
-            done.map_err(|error| cluster.failure(error))
+            let result = cluster.operator().start_maintenance(parse_machines(&machines)).await;
+            result.map_err(|error| cluster.failure(error))
         }
         MaintenanceCommand::Stop { cluster, machines } => {
-            let done = cluster.operator().stop_maintenance(parse_machines(&machines)).await;
-            done.map_err(|error| cluster.failure(error))
+            let result = cluster.operator().stop_maintenance(parse_machines(&machines)).await;
+            result.map_err(|error| cluster.failure(error))
         }
     }
 }
@@ -174,7 +174,7 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
             eprintln!(
                 "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance \
                  unschedule {}` cancels",
-                show(&machine.id),
+                format_machine(&machine.id),
                 shell_word(machine.id.hostname.as_deref().unwrap_or(machine.id.ip()))
             );
         }
@@ -183,7 +183,7 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
 
 /// Parses each machine as an IP address, or else as a host name.
 fn parse_machines(machines: &[String]) -> Vec<MachineId> {
-    let of = |text: &String| match text.parse::<IpAddr>() {
+    let parse_machine = |text: &String| match text.parse::<IpAddr>() {
         Ok(_) => MachineId {
             hostname: None,
             ip: Some(text.clone()),
@@ -193,26 +193,26 @@ fn parse_machines(machines: &[String]) -> Vec<MachineId> {
             ip: None,
         },
     };
-    machines.iter().map(of).collect()
+    machines.iter().map(parse_machine).collect()
 }
 
 /// Read-modify-write of the schedule, which the API treats as one document.
 async fn update_schedule(
     cluster: &ClusterArgs,
     machines: &[String],
-    when: Option<Unavailability>,
+    unavailability: Option<Unavailability>,
 ) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let schedule = operator.get_maintenance_schedule().await;
     let mut windows = schedule.map_err(|error| cluster.failure(error))?.windows;
     let machine_ids = parse_machines(machines);
-    let known = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
-    if when.is_none()
-        && let Some(unknown) = machine_ids.iter().find(|machine| !known(machine))
+    let is_scheduled = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
+    if unavailability.is_none()
+        && let Some(unknown) = machine_ids.iter().find(|machine| !is_scheduled(machine))
     {
         let text = format!(
             "{} is not in the schedule; `proffer maintenance ls` shows it",
-            show(unknown)
+            format_machine(unknown)
         );
         return Err(Failure::not_found(text));
     }
@@ -220,15 +220,15 @@ async fn update_schedule(
         window.machine_ids.retain(|machine| !machine_ids.contains(machine));
     }
     windows.retain(|window| !window.machine_ids.is_empty());
-    windows.extend(when.map(|unavailability| Window {
+    windows.extend(unavailability.map(|unavailability| Window {
         machine_ids,
         unavailability,
     }));
-    let done = operator.update_maintenance_schedule(Schedule { windows }).await;
-    done.map_err(|error| cluster.failure(error))
+    let result = operator.update_maintenance_schedule(Schedule { windows }).await;
+    result.map_err(|error| cluster.failure(error))
 }
 
-fn show(machine: &MachineId) -> String {
+fn format_machine(machine: &MachineId) -> String {
     match (machine.hostname(), machine.ip()) {
         (name, "") => name.to_owned(),
         ("", ip) => ip.to_owned(),
@@ -247,7 +247,7 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
         for machine in &window.machine_ids {
             let down = status.down_machines.contains(machine);
             let row = MachineRow {
-                machine: show(machine),
+                machine: format_machine(machine),
                 state: if down { "down" } else { "draining" },
                 from_ms: Some(window.unavailability.start.nanoseconds / 1_000_000),
                 for_seconds: window
@@ -260,17 +260,17 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
                 agents: None,
                 running: None,
             };
-            rows.insert(show(machine), row);
+            rows.insert(format_machine(machine), row);
         }
     }
     for machine in status.draining_machines {
-        let Some(row) = rows.get_mut(&show(&machine.id)) else {
+        let Some(row) = rows.get_mut(&format_machine(&machine.id)) else {
             continue;
         };
         (row.agents, row.running) = (machine.agents, machine.running);
-        for said in machine.statuses {
-            let framework = said.framework_id.value.clone();
-            match said.status() {
+        for response in machine.statuses {
+            let framework = response.framework_id.value.clone();
+            match response.status() {
                 Status::Accept => row.accepted.push(framework),
                 Status::Decline => row.declined.push(framework),
                 Status::Unknown => row.asked.push(framework),

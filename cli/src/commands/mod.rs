@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod agents;
 pub(crate) mod attach;
+pub(crate) mod cause;
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod events;
@@ -35,7 +36,6 @@ pub(crate) mod terminal;
 pub(crate) mod top;
 pub(crate) mod volumes;
 pub(crate) mod weights;
-pub(crate) mod why;
 #[cfg(any(feature = "services", feature = "streaming"))]
 pub(crate) mod workload;
 
@@ -178,7 +178,7 @@ impl ClusterArgs {
             let tasks = all_tasks(operator.get_tasks().await.map_err(|error| self.failure(error))?);
             let is_same = |other: &Task| other.task_id == task.task_id && other.framework_id == task.framework_id;
             match tasks.into_iter().find(is_same) {
-                Some(now) if is_active(&now) => tokio::time::sleep(Duration::from_millis(50)).await,
+                Some(latest) if is_active(&latest) => tokio::time::sleep(Duration::from_millis(50)).await,
                 ended => return Ok(ended),
             }
         }
@@ -202,13 +202,13 @@ impl ClusterArgs {
     }
 
     /// Builds the failure for when no leading master of the credential's cluster responded.
-    pub(crate) fn unreachable(&self, why: impl std::fmt::Display) -> Failure {
+    pub(crate) fn unreachable(&self, cause: impl std::fmt::Display) -> Failure {
         if self.master.have_other_key() {
-            let text = format!("{why}; check the address, or get a new token and run `proffer login`");
+            let text = format!("{cause}; check the address, or get a new token and run `proffer login`");
             return Failure::rejected(text);
         }
         Failure::unreachable(format!(
-            "no leading master answered at {} within {} s ({why}){}",
+            "no leading master answered at {} within {} s ({cause}){}",
             self.master,
             self.timeout,
             match self.master.to_string() == DEFAULT_MASTER {
@@ -281,27 +281,27 @@ pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> 
         .filter(in_framework)
         .filter(|task| task.task_id.value == text)
         .collect();
-    let begins: Vec<&Task> = tasks
+    let by_prefix: Vec<&Task> = tasks
         .iter()
         .filter(in_framework)
         .filter(|task| task.task_id.value.starts_with(text))
         .collect();
-    let found = if exact.is_empty() { begins } else { exact };
+    let found = if exact.is_empty() { by_prefix } else { exact };
     let active: Vec<&Task> = found.iter().copied().filter(|task| is_active(task)).collect();
     match (&found[..], &active[..]) {
         ([], _) => Err(Failure::not_found(format!(
             "no task is named `{text}`; `proffer tasks --all` lists them"
         ))),
-        ([one], _) | (_, [one]) => Ok((*one).clone()),
-        (several, _) => {
-            let names: Vec<String> = several
+        ([only], _) | (_, [only]) => Ok((*only).clone()),
+        (ambiguous, _) => {
+            let names: Vec<String> = ambiguous
                 .iter()
                 .take(8)
                 .map(|task| format!("{} (framework {})", task.task_id, task.framework_id))
                 .collect();
             let text = format!(
                 "`{text}` matches {} tasks: {}; add --framework or more of the id",
-                several.len(),
+                ambiguous.len(),
                 names.join(", ")
             );
             Err(Failure::not_found(text))

@@ -23,7 +23,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     operator.get_master().await.map_err(|error| cluster.failure(error))?;
     let leader = operator
         .leader()
-        .ok_or_else(|| cluster.unreachable("no master leads"))?;
+        .ok_or_else(|| cluster.unreachable("no master is the leader"))?;
     let mut access = cluster.access();
     let code = match access.page_code().await {
         // The token was accepted above, so this is an older master that issues no codes.

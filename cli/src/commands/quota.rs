@@ -214,7 +214,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
 }
 
 fn rows(status: &QuotaStatus) -> Vec<QuotaRow> {
-    let of = |config: &QuotaConfig| {
+    let to_row = |config: &QuotaConfig| {
         let usage = status.usage.iter().find(|usage| usage.role == config.role);
         let usage = usage.cloned().unwrap_or_default();
         QuotaRow {
@@ -226,7 +226,7 @@ fn rows(status: &QuotaStatus) -> Vec<QuotaRow> {
             reserved: amounts_of(&usage.reserved),
         }
     };
-    status.configs.iter().map(of).collect()
+    status.configs.iter().map(to_row).collect()
 }
 
 /// Merges the given guarantee and limit into the role's current quota.
@@ -243,17 +243,17 @@ async fn merged_quota(
     }
     let status = cluster.operator().get_quota().await;
     let status = status.map_err(|error| cluster.failure(error))?;
-    let known = status.configs.into_iter().find(|config| config.role == role);
-    let known = known.unwrap_or_default();
+    let current = status.configs.into_iter().find(|config| config.role == role);
+    let current = current.unwrap_or_default();
     Ok(QuotaConfig {
         role,
-        guarantees: guarantee.map_or(known.guarantees, to_wire),
-        limits: limit.map_or(known.limits, to_wire),
+        guarantees: guarantee.map_or(current.guarantees, to_wire),
+        limits: limit.map_or(current.limits, to_wire),
     })
 }
 
 fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
-    let bad = |error: &dyn std::fmt::Display| {
+    let invalid = |error: &dyn std::fmt::Display| {
         let accepted = r#"[{"role":"ads","guarantees":{"cpus":4},"limits":{"cpus":6}}]"#;
         let text = format!(
             "cannot read quotas from {}: {error}; expected JSON such as {accepted}",
@@ -261,8 +261,8 @@ fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
         );
         Failure::usage(text)
     };
-    let text = super::read_file_or_stdin(file).map_err(|error| bad(&error))?;
-    let entries: Vec<FileEntry> = serde_json::from_str(&text).map_err(|error| bad(&error))?;
+    let text = super::read_file_or_stdin(file).map_err(|error| invalid(&error))?;
+    let entries: Vec<FileEntry> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
     let config = |entry: FileEntry| QuotaConfig {
         role: entry.role,
         guarantees: to_wire(entry.guarantees),
@@ -274,8 +274,8 @@ fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
 async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaConfig>) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     if !change.dry_run {
-        let done = operator.update_quota(configs, change.force).await;
-        return done.map_err(|error| cluster.failure(error));
+        let result = operator.update_quota(configs, change.force).await;
+        return result.map_err(|error| cluster.failure(error));
     }
     let violations = operator.check_quota(configs).await;
     let violations = violations.map_err(|error| cluster.failure(error))?;
@@ -292,10 +292,13 @@ async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaCo
     match violations.iter().filter(|violation| !violation.forcible).count() {
         _ if violations.is_empty() => Ok(()),
         0 => Err(Failure::rejected(format!(
-            "{} problems; --force sets the quota anyway",
+            "the quota has {} violations; --force sets it anyway",
             violations.len()
         ))),
-        _ => Err(Failure::rejected(format!("{} violations", violations.len()))),
+        _ => Err(Failure::rejected(format!(
+            "the quota has {} violations, and --force cannot override all of them",
+            violations.len()
+        ))),
     }
 }
 
@@ -309,13 +312,13 @@ mod tests {
         let amounts = parse("cpus:4.5; mem:1024;ports:10", "--limit").expect("amounts");
         assert_eq!(show_amounts(&amounts), "cpus:4.5;mem:1024;ports:10");
         assert!(parse("none", "--limit").expect("nothing").is_empty());
-        for (bad, text) in [
+        for (invalid, text) in [
             ("", "is empty"),
             ("cpus", "has no `:`"),
             ("cpus:x", "is not a number"),
             ("cpus:1;cpus:2", "twice"),
         ] {
-            let failure = parse(bad, "--limit").expect_err(bad);
+            let failure = parse(invalid, "--limit").expect_err(invalid);
             assert_eq!(failure.kind, FailureKind::Usage);
             assert!(failure.message.contains(text), "{}", failure.message);
         }

@@ -78,11 +78,11 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
     let agent_id = agents::find(&agents, &args.agent)?;
-    let here = agents
+    let agent = agents
         .agents
         .iter()
         .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_id));
-    let reserved = reserved(here, &args.role, args.id.as_deref());
+    let reserved = reserved(agent, &args.role, args.id.as_deref());
     let resources = match &args.resources {
         None => reserved,
         Some(text) => match_reservations(&reserved, &parse(text)?)?,
@@ -109,8 +109,8 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
     total.unwrap_or_default().unallocate().filter(|entry| {
         let layer = entry.key().reservations().last();
         let wanted = layer.is_some_and(|layer| layer.dynamic && layer.role == role);
-        let named = id.is_none() || layer.is_some_and(|layer| layer.id.as_deref() == id);
-        wanted && named && entry.key().volume_id().is_none()
+        let has_id = id.is_none() || layer.is_some_and(|layer| layer.id.as_deref() == id);
+        wanted && has_id && entry.key().volume_id().is_none()
     })
 }
 
@@ -118,13 +118,13 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
 fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
     let mut matched = Resources::new();
     for entry in wanted {
-        let same: Vec<&Key> = reserved
+        let keys: Vec<&Key> = reserved
             .iter()
-            .filter(|own| own.name() == entry.name())
-            .map(|own| own.key())
+            .filter(|candidate| candidate.name() == entry.name())
+            .map(|candidate| candidate.key())
             .collect();
-        let [key] = same[..] else {
-            let problem = if same.is_empty() {
+        let [key] = keys[..] else {
+            let problem = if keys.is_empty() {
                 "no reservation"
             } else {
                 "more than one reservation"
@@ -132,8 +132,8 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
             let text = format!("`{}` has {problem} for this role; select one with --id", entry.name());
             return Err(Failure::not_found(text));
         };
-        let plain = wanted.filter(|other| other.key() == entry.key());
-        matched += key.reservations().iter().fold(plain, Resources::reserve);
+        let unreserved = wanted.filter(|other| other.key() == entry.key());
+        matched += key.reservations().iter().fold(unreserved, Resources::reserve);
     }
     Ok(matched)
 }

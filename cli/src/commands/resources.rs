@@ -42,8 +42,11 @@ pub(super) fn field(resources: &[Resource]) -> ResourcesField {
 pub(super) fn reserved(resources: &[Resource]) -> BTreeMap<String, Totals> {
     let all = Resources::from_wire(resources).unwrap_or_default();
     let roles: BTreeSet<&str> = all.iter().filter_map(|entry| entry.key().reservation_role()).collect();
-    let of = |role| totals(&all.filter(|entry| entry.key().reservation_role() == Some(role)));
-    roles.into_iter().map(|role| (role.to_owned(), of(role))).collect()
+    let role_totals = |role| totals(&all.filter(|entry| entry.key().reservation_role() == Some(role)));
+    roles
+        .into_iter()
+        .map(|role| (role.to_owned(), role_totals(role)))
+        .collect()
 }
 
 fn totals(resources: &Resources) -> Totals {

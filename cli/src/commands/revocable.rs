@@ -30,7 +30,7 @@ impl Row for RevocableRow {
 
     fn cells(&self) -> Vec<String> {
         let wanted = match self.killed_in {
-            Some(left) => format!("{} in {left:.0} s", self.wanted_by.join(",")),
+            Some(seconds) => format!("{} in {seconds:.0} s", self.wanted_by.join(",")),
             None => "-".to_owned(),
         };
         vec![

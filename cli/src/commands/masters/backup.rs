@@ -148,13 +148,13 @@ fn failed(error: backup::Error) -> Failure {
 /// Sets the owner and mode of the directory and of the master's files in it. Other files are not changed.
 fn protect_work_directory(directory: &Path, owner: Option<&Metadata>) -> io::Result<()> {
     let names = ["lock", "identity", "log", "snapshots", keys::FILE];
-    let mut left: Vec<PathBuf> = names.iter().map(|name| directory.join(name)).collect();
-    left.retain(|path| path.exists());
-    while let Some(path) = left.pop() {
+    let mut pending: Vec<PathBuf> = names.iter().map(|name| directory.join(name)).collect();
+    pending.retain(|path| path.exists());
+    while let Some(path) = pending.pop() {
         protect(&path, owner)?;
         if path.symlink_metadata()?.is_dir() {
             for entry in fs::read_dir(&path)? {
-                left.push(entry?.path());
+                pending.push(entry?.path());
             }
         }
     }

@@ -40,7 +40,7 @@ impl Constraints {
         let resources = agents
             .iter()
             .filter_map(|agent| Resources::from_wire(&agent.total_resources).ok());
-        let offered = resources.fold(Ranges::default(), |all, own| all.union(&own.ports()));
+        let offered = resources.fold(Ranges::default(), |all, resources| all.union(&resources.ports()));
         let port = self
             .host_ports
             .iter()

@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// input for complete.
 ///
 /// A broken connection is retried only before the first byte, because afterwards it is unknown how much arrived.
-pub(super) async fn feed(access: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
+pub(super) async fn forward_stdin(access: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
     let mut input = stdio::read_input();
     let mut has_sent = false;
     loop {

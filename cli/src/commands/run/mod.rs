@@ -146,9 +146,9 @@ impl RunArgs {
     async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network
-            && let Ok(known) = cluster.operator().get_agents().await
-            && !known.agents.is_empty()
-            && !known
+            && let Ok(agents) = cluster.operator().get_agents().await
+            && !agents.agents.is_empty()
+            && !agents
                 .agents
                 .iter()
                 .any(|agent| has_network(&agent.agent_info.attributes, name))
@@ -216,17 +216,17 @@ impl RunArgs {
         if !matches!(cluster.master.credential(), Ok(Some(_))) {
             return Ok(roles::ANY.to_owned());
         }
-        let me = cluster.whoami().await?;
-        let granted: Vec<&str> = me.grants.roles(Right::Run).collect();
-        if granted.len() > 1 && !me.grants.may(Right::Run, roles::ANY) {
+        let identity = cluster.whoami().await?;
+        let granted: Vec<&str> = identity.grants.roles(Right::Run).collect();
+        if granted.len() > 1 && !identity.grants.may(Right::Run, roles::ANY) {
             let text = format!(
                 "{} has the roles {}; choose one with --role",
-                me.name(),
+                identity.name(),
                 granted.join(", ")
             );
             return Err(Failure::usage(text));
         }
-        Ok(me.grants.only_role().unwrap_or(roles::ANY).to_owned())
+        Ok(identity.grants.only_role().unwrap_or(roles::ANY).to_owned())
     }
 
     fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
@@ -234,8 +234,8 @@ impl RunArgs {
             .role(role)
             .failover_timeout(FAILOVER_TIMEOUT);
         let is_root = rustix::process::geteuid().is_root();
-        let is_known = matches!(cluster.master.credential(), Ok(Some(_)));
-        let default = match (is_known, is_root) {
+        let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
+        let default = match (has_credential, is_root) {
             // The master fills in the Unix user of the credential.
             (true, _) => Some(""),
             (false, true) => Some(UNPRIVILEGED_USER),
@@ -253,10 +253,10 @@ impl RunArgs {
         if self.attribute.is_empty() {
             return Ok(options);
         }
-        let wanted = self.attribute.iter();
-        let wanted = wanted.map(|(name, value)| offer_constraints::Attribute::named(name).equals(value));
-        let wanted: Vec<_> = wanted.collect();
-        Ok(options.offer_constraints(offer_constraints::constraints([(role.to_owned(), [wanted])])))
+        let attributes = self.attribute.iter();
+        let attributes = attributes.map(|(name, value)| offer_constraints::Attribute::named(name).equals(value));
+        let attributes: Vec<_> = attributes.collect();
+        Ok(options.offer_constraints(offer_constraints::constraints([(role.to_owned(), [attributes])])))
     }
 }
 
@@ -285,21 +285,21 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
         args.options(cluster, &role)?,
     );
     let mut run = Run::new(cluster, args, constraints, driver.sender());
-    let mut driving = tokio::spawn(driver.run());
+    let mut driver_task = tokio::spawn(driver.run());
     let ended = loop {
         tokio::select! {
             // Handle the scheduler's last events before its exit.
             biased;
             Some(event) = received.recv() => match event {
                 Event::Subscribed(id) => run.pending.subscribed(id),
-                Event::Launched(place) => run.place = Some(place),
+                Event::Launched(location) => run.location = Some(location),
                 Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive).await {
                     break Err(failure);
                 },
                 Event::Notice(text) => warn(text),
                 Event::Ended(status) => break Ok(Exit::TaskEnded(status)),
             },
-            ended = &mut driving => return Err(scheduler_failure(ended)),
+            ended = &mut driver_task => return Err(scheduler_failure(ended)),
             signal = signals.next() => if run.interrupted() {
                 break Ok(Exit::Interrupted(signal));
             },
@@ -314,7 +314,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
                 run.outcome.input_failure = Some(failure);
                 run.control(TaskControl::Kill);
             }
-            failure = run.pending.explain(), if run.place.is_none() => break Err(failure),
+            failure = run.pending.explain(), if run.location.is_none() => break Err(failure),
         }
     };
     let ended = match ended {
@@ -326,7 +326,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     };
     run.control(TaskControl::Teardown);
     // If the teardown is lost, the failover timeout removes the framework.
-    let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, driving).await;
+    let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, driver_task).await;
     match ended? {
         Exit::TaskEnded(status) => run.outcome.exit_code(&status).map(ExitCode::from),
         // The runtime would wait for a write that a slow reader blocks.
@@ -345,7 +345,7 @@ struct Run<'a> {
     controls: Sender<TaskControl>,
     pending: PendingReporter<'a>,
     /// Where the task was launched.
-    place: Option<TaskLocation>,
+    location: Option<TaskLocation>,
     is_following: bool,
     /// The tasks that copy stdout and stderr.
     streams: JoinSet<Result<CopyResult, WriteError>>,
@@ -367,7 +367,7 @@ impl<'a> Run<'a> {
             masters: cluster.master.clone(),
             controls,
             pending: PendingReporter::new(cluster, constraints),
-            place: None,
+            location: None,
             is_following: false,
             streams: JoinSet::new(),
             input: JoinSet::new(),
@@ -383,26 +383,27 @@ impl<'a> Run<'a> {
 
     /// Starts copying the task's output and forwarding its input.
     async fn follow(&mut self, container: ContainerId, has_input: bool) -> Result<(), Failure> {
-        let Some(place) = self.place.as_ref().filter(|_| !self.is_following) else {
+        let Some(location) = self.location.as_ref().filter(|_| !self.is_following) else {
             return Ok(());
         };
-        let executor = place.task_id.value.as_str().into();
-        let passes = AgentTokens::new(&self.masters, place.agent_id.clone()).within(&place.framework_id, &executor);
+        let executor = location.task_id.value.as_str().into();
+        let passes =
+            AgentTokens::new(&self.masters, location.agent_id.clone()).within(&location.framework_id, &executor);
         let token = match (&self.args.token_file, has_input) {
             (Some(path), _) => Some(session::read_token(path)?),
             (None, true) if !session::has_scoped_token(&passes).await? => {
-                Some(session::token_of(&place.address).await?)
+                Some(session::token_of(&location.address).await?)
             }
             (None, _) => None,
         };
-        let address = place.address.clone();
+        let address = location.address.clone();
         let access = AgentEndpoint { address, passes, token };
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let source = OutputStream::new(place, &container, stream, access.clone(), self.has_ended.subscribe());
+            let source = OutputStream::new(location, &container, stream, access.clone(), self.has_ended.subscribe());
             self.streams.spawn(source.copy());
         }
         if has_input {
-            self.input.spawn(input::feed(access, container));
+            self.input.spawn(input::forward_stdin(access, container));
         }
         self.is_following = true;
         Ok(())
@@ -427,7 +428,7 @@ impl<'a> Run<'a> {
 
     /// Handles a signal: the first stops the task, the second kills it. Returns true if no task was launched yet.
     fn interrupted(&mut self) -> bool {
-        if self.place.is_none() {
+        if self.location.is_none() {
             return true;
         }
         match std::mem::replace(&mut self.outcome.is_interrupted, true) {

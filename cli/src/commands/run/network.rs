@@ -30,9 +30,9 @@ impl PublishedPort {
 
 /// Parses `[HOST:]CONTAINER[/udp]`.
 pub(super) fn published(text: &str) -> Result<PublishedPort, String> {
-    let accepted = || "expected [HOST_PORT:]PORT[/udp], such as 80, 31000:80 or 53/udp".to_owned();
+    let invalid = || "expected [HOST_PORT:]PORT[/udp], such as 80, 31000:80 or 53/udp".to_owned();
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let port = |text: &str| text.parse().ok().filter(|port: &u16| *port > 0).ok_or_else(accepted);
+    let port = |text: &str| text.parse().ok().filter(|port: &u16| *port > 0).ok_or_else(invalid);
     let (host, container) = match ports.split_once(':') {
         Some((host, container)) => (Some(port(host)?), port(container)?),
         None => (None, port(ports)?),
@@ -43,7 +43,7 @@ pub(super) fn published(text: &str) -> Result<PublishedPort, String> {
             container,
             is_udp: protocol == "udp",
         }),
-        _ => Err(accepted()),
+        _ => Err(invalid()),
     }
 }
 
@@ -67,8 +67,8 @@ impl Network {
 
     /// Returns the network requests for an agent with these attributes and host ports; empty for the host network.
     pub(super) fn infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
-        let is_chosen = self.name.is_some() || !self.published.is_empty();
-        if is_chosen || !self.prefers_default || !has_network(attributes, DEFAULT) {
+        let is_explicit = self.name.is_some() || !self.published.is_empty();
+        if is_explicit || !self.prefers_default || !has_network(attributes, DEFAULT) {
             return infos(self.name.as_deref(), &self.published, ports);
         }
         let label = Label {
@@ -91,10 +91,10 @@ fn infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> V
     let mapped = published
         .iter()
         .zip(ports)
-        .map(|(one, port)| network_info::PortMapping {
+        .map(|(mapping, port)| network_info::PortMapping {
             host_port: (*port).into(),
-            container_port: one.container.into(),
-            protocol: Some(one.protocol().to_owned()),
+            container_port: mapping.container.into(),
+            protocol: Some(mapping.protocol().to_owned()),
         });
     vec![NetworkInfo {
         name: Some(network.unwrap_or(DEFAULT).to_owned()),
@@ -104,7 +104,7 @@ fn infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> V
 }
 
 /// Sets the networks of a container and keeps its other fields.
-pub(super) fn in_networks(container: Option<Box<ContainerInfo>>, networks: Vec<NetworkInfo>) -> Box<ContainerInfo> {
+pub(super) fn with_networks(container: Option<Box<ContainerInfo>>, networks: Vec<NetworkInfo>) -> Box<ContainerInfo> {
     Box::new(ContainerInfo {
         r#type: container_info::Type::Mesos.into(),
         network_infos: networks,
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn ports_are_written_as_usual() {
-        let read = |text| published(text).map(|one| (one.host, one.container, one.protocol()));
+        let read = |text| published(text).map(|mapping| (mapping.host, mapping.container, mapping.protocol()));
         assert_eq!(read("80"), Ok((None, 80, "tcp")));
         assert_eq!(read("31000:80"), Ok((Some(31_000), 80, "tcp")));
         assert_eq!(read("53/udp"), Ok((None, 53, "udp")));

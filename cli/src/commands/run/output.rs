@@ -98,7 +98,7 @@ struct Gone {
 
 impl OutputStream {
     pub(super) fn new(
-        place: &TaskLocation,
+        location: &TaskLocation,
         container: &ContainerId,
         stream: Stream,
         access: AgentEndpoint,
@@ -112,7 +112,7 @@ impl OutputStream {
             access,
             path: format!(
                 "/frameworks/{}/executors/{}/runs/{run}/{stream}",
-                place.framework_id, place.task_id
+                location.framework_id, location.task_id
             ),
             stream,
             offset: watch::Sender::new(0),

@@ -113,13 +113,13 @@ impl Scheduler for RunScheduler {
         let eligible = offers
             .iter()
             .filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)));
-        let Some(place) = Matcher::new(eligible).place(self.task.shape()) else {
+        let Some(location) = Matcher::new(eligible).location(self.task.shape()) else {
             return;
         };
-        let offer = offers.iter().find(|offer| place.offer_ids.contains(&offer.id));
+        let offer = offers.iter().find(|offer| location.offer_ids.contains(&offer.id));
         let url = offer.and_then(|offer| offer.url.as_ref()).map(|url| &url.address);
         let address = url.map(|address| format!("{}:{}", address.hostname(), address.port));
-        let mut task = self.task.clone().with_fresh_id().at(&place);
+        let mut task = self.task.clone().with_fresh_id().at(&location);
         if self.has_input {
             let container = task.container.get_or_insert_with(|| {
                 Box::new(ContainerInfo {
@@ -130,15 +130,15 @@ impl Scheduler for RunScheduler {
             container.stdin = Some(true);
         }
         let attributes = offer.map_or(&[][..], |offer| &offer.attributes);
-        let networks = self.network.infos(attributes, &place.ports);
+        let networks = self.network.infos(attributes, &location.ports);
         if !networks.is_empty() {
-            task.container = Some(network::in_networks(task.container.take(), networks));
+            task.container = Some(network::with_networks(task.container.take(), networks));
         }
-        for (published, port) in self.network.published.iter().zip(&place.ports) {
-            self.emit(Event::Notice(published.describe(&place.hostname, *port)));
+        for (published, port) in self.network.published.iter().zip(&location.ports) {
+            self.emit(Event::Notice(published.describe(&location.hostname, *port)));
         }
-        let agent_id = place.agent_id.clone();
-        let task_id = context.launch(place, task);
+        let agent_id = location.agent_id.clone();
+        let task_id = context.launch(location, task);
         context.suppress();
         self.launched = Some(task_id.clone());
         self.emit(Event::Launched(TaskLocation {
