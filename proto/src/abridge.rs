@@ -33,12 +33,12 @@ pub fn task(task: &mut Task) {
 
 /// Keeps only the ids, the type and the resources.
 pub fn executor(executor: &mut ExecutorInfo) {
-    let whole = std::mem::take(executor);
+    let original = std::mem::take(executor);
     *executor = ExecutorInfo {
-        r#type: whole.r#type,
-        executor_id: whole.executor_id,
-        framework_id: whole.framework_id,
-        resources: whole.resources,
+        r#type: original.r#type,
+        executor_id: original.executor_id,
+        framework_id: original.framework_id,
+        resources: original.resources,
         ..ExecutorInfo::default()
     };
 }

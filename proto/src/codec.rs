@@ -70,7 +70,7 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        buffers()
+        small_buffers()
     }
 }
 
@@ -144,11 +144,11 @@ impl<U: Message + Default + Name> Decoder for CheckedDecoder<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        buffers()
+        small_buffers()
     }
 }
 
 /// Buffers start small and grow, because a master has two for each agent and most agents send little.
-fn buffers() -> BufferSettings {
+fn small_buffers() -> BufferSettings {
     BufferSettings::new(512, 32 << 10)
 }

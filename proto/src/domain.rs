@@ -11,8 +11,8 @@ use crate::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
 /// The text is not two names, or a name is empty, too long, or contains white space or a control character.
 pub fn parse(text: &str) -> Result<DomainInfo, Rejection> {
     let is_name = |name: &&str| {
-        let bad = |c: char| c == '/' || c.is_whitespace() || c.is_control();
-        !name.is_empty() && name.len() <= 255 && !name.contains(bad)
+        let is_forbidden = |c: char| c == '/' || c.is_whitespace() || c.is_control();
+        !name.is_empty() && name.len() <= 255 && !name.contains(is_forbidden)
     };
     let names = text.split_once('/');
     let names = names.filter(|(region, zone)| is_name(region) && is_name(zone));
@@ -57,8 +57,8 @@ mod tests {
         let domain = parse("eu-west/a").expect("two names");
         assert_eq!((region(&domain), zone(&domain)), (Some("eu-west"), Some("a")));
         assert_eq!(show(&domain), "eu-west/a");
-        for bad in ["", "eu", "eu/", "/a", "eu/a/b", "e u/a"] {
-            assert!(parse(bad).is_err(), "{bad}");
+        for is_forbidden in ["", "eu", "eu/", "/a", "eu/a/b", "e u/a"] {
+            assert!(parse(is_forbidden).is_err(), "{is_forbidden}");
         }
     }
 }

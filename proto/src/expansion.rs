@@ -20,7 +20,7 @@ const UNSCANNED_BYTES_MAX: usize = 16 << 10;
 /// The allocator's overhead for one allocation.
 const ALLOCATION_BYTES: usize = 16;
 /// The initial capacity of a `Vec`.
-const FIRST_CAPACITY: usize = 4;
+const INITIAL_CAPACITY: usize = 4;
 /// The cost of another occurrence of a singular field. The check of required fields keeps a list of these.
 const MERGE_BYTES: usize = 128;
 
@@ -50,7 +50,7 @@ enum Kind {
     Message(usize),
 }
 
-/// Where a value is stored, with its size in bytes.
+/// The storage of a value, with its size in bytes.
 #[derive(Clone, Copy)]
 enum Storage {
     /// In the enclosing struct, whose size includes it.
@@ -94,7 +94,7 @@ mod table {
 use table::LAYOUTS;
 
 impl Layout {
-    fn named(name: &str) -> Option<&'static Self> {
+    fn by_name(name: &str) -> Option<&'static Self> {
         let index = LAYOUTS.binary_search_by(|layout| layout.name.cmp(name)).ok()?;
         Some(&LAYOUTS[index])
     }
@@ -119,7 +119,7 @@ impl Field {
             (Storage::Inline, true) => 0,
             (Storage::Boxed(size), true) => size + ALLOCATION_BYTES,
             (Storage::Inline | Storage::Boxed(_), false) => MERGE_BYTES,
-            (Storage::List(size), true) => FIRST_CAPACITY * size + ALLOCATION_BYTES,
+            (Storage::List(size), true) => INITIAL_CAPACITY * size + ALLOCATION_BYTES,
             (Storage::List(size), false) => size,
         };
         slot + match self.kind {
@@ -139,12 +139,12 @@ impl Field {
 pub fn check<T: Name>(encoded: &[u8]) -> Result<(), Rejection> {
     match encoded.len() <= UNSCANNED_BYTES_MAX {
         true => Ok(()),
-        false => check_named(&T::full_name(), encoded),
+        false => check_by_name(&T::full_name(), encoded),
     }
 }
 
-fn check_named(name: &str, encoded: &[u8]) -> Result<(), Rejection> {
-    match Layout::named(name).filter(|layout| layout.is_request) {
+fn check_by_name(name: &str, encoded: &[u8]) -> Result<(), Rejection> {
+    match Layout::by_name(name).filter(|layout| layout.is_request) {
         Some(layout) => measure(layout, encoded, layout.limit()).map(drop),
         None => Ok(()),
     }
@@ -154,12 +154,12 @@ fn check_named(name: &str, encoded: &[u8]) -> Result<(), Rejection> {
 ///
 /// Returns `None` for malformed bytes, and for a type that no request holds.
 pub fn decoded_bytes<T: Name>(encoded: &[u8]) -> Option<usize> {
-    measure(Layout::named(&T::full_name())?, encoded, usize::MAX).ok()
+    measure(Layout::by_name(&T::full_name())?, encoded, usize::MAX).ok()
 }
 
 /// The name of the field that takes the most bytes in an encoded part of a request.
 pub fn largest_field<T: Name>(mut encoded: &[u8]) -> Option<&'static str> {
-    let layout = Layout::named(&T::full_name())?;
+    let layout = Layout::by_name(&T::full_name())?;
     let mut sizes = vec![0; layout.fields.len()];
     while !encoded.is_empty() {
         let before = encoded.len();
@@ -204,7 +204,7 @@ impl Scan {
                 Kind::Message(nested) => self.message(&LAYOUTS[nested], payload, depth - 1),
                 Kind::Numbers | Kind::Text => Ok(()),
             };
-            scanned.map_err(|rejection| locate(*rejection, field, &encoded[..offset]))?;
+            scanned.map_err(|rejection| add_field_path(*rejection, field, &encoded[..offset]))?;
         }
         Ok(())
     }
@@ -212,7 +212,7 @@ impl Scan {
 
 /// Adds a field to the path of a rejection. `before` is what precedes the field in its message.
 #[cold]
-fn locate(rejection: Rejection, field: &Field, before: &[u8]) -> Rejection {
+fn add_field_path(rejection: Rejection, field: &Field, before: &[u8]) -> Rejection {
     match field.storage {
         Storage::List(_) => rejection.at(occurrences(before, field.number)).within(field.name),
         Storage::Inline | Storage::Boxed(_) => rejection.within(field.name),
@@ -247,7 +247,7 @@ pub fn check_json(text: &[u8]) -> Result<(), Rejection> {
             _ if in_string => {}
             // The first node of a map has 11 slots.
             b'{' => total += 11 * MEMBER_BYTES + ALLOCATION_BYTES,
-            b'[' => total += FIRST_CAPACITY * VALUE_BYTES + ALLOCATION_BYTES,
+            b'[' => total += INITIAL_CAPACITY * VALUE_BYTES + ALLOCATION_BYTES,
             b',' => total += VALUE_BYTES,
             b':' => total += MEMBER_BYTES,
             _ => {}

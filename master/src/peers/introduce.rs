@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::raft::Introduction;
+use proffer_units::backoff::Backoff;
 
 use super::PROTOCOL;
-use super::backoff::Backoff;
 use super::{LocalMember, Shared, dial};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_FACTOR: f64 = 1.5;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -55,7 +56,7 @@ pub(super) async fn to_leaders(shared: Arc<Shared>) {
 pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
     let mut leader = shared.leader.subscribe();
     let ask_all = async {
-        let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member);
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member);
         loop {
             for address in &addresses {
                 match ask(&shared, address).await {
@@ -66,7 +67,7 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
                     Err(reason) => tracing::debug!(address, reason, "no member of the group found at this address"),
                 }
             }
-            tokio::time::sleep(pause.next()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     };
     tokio::select! {
@@ -79,13 +80,13 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
 
 /// Introduces this master repeatedly, because a re-elected leader has forgotten uncommitted introductions.
 async fn to(shared: &Shared, id: u64) {
-    let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member ^ id);
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member ^ id);
     loop {
         let wait = match attempt(shared, id).await {
             Ok(()) => REPEAT_INTERVAL,
             Err(reason) => {
                 tracing::debug!(member = id, reason, "failed to introduce this master to the leader");
-                pause.next()
+                backoff.next_delay()
             }
         };
         tokio::time::sleep(wait).await;

@@ -5,7 +5,6 @@
 //! master opens a one-way stream to each peer. Snapshots use separate connections.
 
 mod addresses;
-mod backoff;
 mod dial;
 mod incoming;
 mod introduce;

@@ -6,12 +6,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use proffer_proto::raft::Envelope;
+use proffer_units::backoff::Backoff;
 use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::Status;
 
 use super::PROTOCOL;
-use super::backoff::Backoff;
 use super::dial::{self, ConnectError};
 use super::send_queue::Queue;
 use super::{Event, Shared};
@@ -22,6 +22,7 @@ const ENVELOPE_BYTES: usize = 512 << 10;
 const SETTLED_AFTER: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_FACTOR: f64 = 1.5;
 
 /// The reason why a stream ended.
 #[derive(Debug)]
@@ -38,7 +39,7 @@ enum Disconnect {
 
 /// Keeps the stream to a member open, until dropped.
 pub(super) async fn maintain(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
-    let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member ^ id);
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member ^ id);
     let mut stream = Outgoing {
         shared,
         id,
@@ -55,13 +56,13 @@ pub(super) async fn maintain(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
             stream.queue.close();
             stream.report(&address, end).await;
             if began.elapsed() > 2 * BACKOFF_MAX {
-                pause.reset();
+                backoff.reset();
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(pause.next()) => {}
+            () = tokio::time::sleep(backoff.next_delay()) => {}
             // The peer made contact, so retry now.
-            () = activity.notified() => pause.reset(),
+            () = activity.notified() => backoff.reset(),
         }
     }
 }

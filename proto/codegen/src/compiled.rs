@@ -8,7 +8,7 @@ use prost_types::FileDescriptorSet;
 use crate::names::rust_path;
 
 /// Messages to include besides the requests and responses of gRPC services.
-const OTHERS: [&str; 17] = [
+const EXTRA_MESSAGES: [&str; 17] = [
     ".mesos.v1.AgentInfo",
     ".mesos.v1.Resource",
     ".mesos.v1.master.Event.Subscribed",
@@ -34,7 +34,7 @@ pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
     let methods = services.flat_map(|service| &service.method);
     let names: BTreeSet<&str> = methods
         .flat_map(|method| [method.input_type(), method.output_type()])
-        .chain(OTHERS)
+        .chain(EXTRA_MESSAGES)
         .collect();
     let mut text = String::from("compiled! {\n");
     for name in names {

@@ -26,7 +26,7 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
         writeln!(text, "    layout({:?}, {is_request}, &[", &name[1..]).expect("writing to a string");
         let mut fields: Vec<_> = message.field.iter().collect();
         fields.sort_by_key(|field| field.number());
-        for line in fields.into_iter().filter_map(|field| row(name, field, &messages)) {
+        for line in fields.into_iter().filter_map(|field| field_row(name, field, &messages)) {
             writeln!(text, "        {line},").expect("writing to a string");
         }
         text.push_str("    ]),\n");
@@ -36,16 +36,16 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
 }
 
 fn reachable(messages: &Messages<'_>, roots: &BTreeSet<&str>) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut pending: Vec<&str> = roots.iter().copied().collect();
     while let Some(name) = pending.pop() {
-        if found.insert(name.to_owned()) {
+        if visited.insert(name.to_owned()) {
             let fields = messages[index_of(messages, name)].1.field.iter();
             let nested = fields.filter(|field| field.r#type() == Type::Message);
             pending.extend(nested.map(|field| field.type_name()));
         }
     }
-    found
+    visited
 }
 
 fn index_of(messages: &Messages<'_>, name: &str) -> usize {
@@ -54,7 +54,7 @@ fn index_of(messages: &Messages<'_>, name: &str) -> usize {
 }
 
 /// Returns the table row of a field, or `None` for a singular number, which allocates nothing.
-fn row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>) -> Option<String> {
+fn field_row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>) -> Option<String> {
     let is_repeated = field.label() == Label::Repeated;
     let kind = match field.r#type() {
         Type::Message => format!("Message({})", index_of(messages, field.type_name())),
@@ -64,8 +64,8 @@ fn row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>) -> Op
     };
     let is_boxed = field.type_name() == owner || BOXED.contains(&format!("{owner}.{}", field.name()).as_str());
     let storage = match (is_repeated, is_boxed) {
-        (true, _) => format!("List({})", size(field, messages)),
-        (false, true) => format!("Boxed({})", size(field, messages)),
+        (true, _) => format!("List({})", size_expression(field, messages)),
+        (false, true) => format!("Boxed({})", size_expression(field, messages)),
         (false, false) => "Inline".to_owned(),
     };
     Some(format!(
@@ -76,12 +76,12 @@ fn row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>) -> Op
 }
 
 /// An expression for the size of one value.
-fn size(field: &FieldDescriptorProto, messages: &Messages<'_>) -> String {
+fn size_expression(field: &FieldDescriptorProto, messages: &Messages<'_>) -> String {
     match field.r#type() {
         Type::Message => {
             let message = messages[index_of(messages, field.type_name())].1;
             match message.options.as_ref().is_some_and(|options| options.map_entry()) {
-                true => format!("map_entry({})", size(&message.field[1], messages)),
+                true => format!("map_entry({})", size_expression(&message.field[1], messages)),
                 false => format!("size_of::<{}>()", rust_path(field.type_name())),
             }
         }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-use crate::names::rust_path;
+use crate::full_name::rust_path;
 use crate::required;
 
 /// The package whose messages have a JSON form.
@@ -13,7 +13,7 @@ const PACKAGE: &str = ".mesos.v1.";
 
 /// Adds serde attributes to the enums that prost generates for oneofs.
 pub(crate) fn attributes(descriptors: &FileDescriptorSet, config: &mut tonic_prost_build::Config) {
-    for (name, message) in with_json(descriptors) {
+    for (name, message) in json_messages(descriptors) {
         for (index, oneof) in message.oneof_decl.iter().enumerate() {
             let path = format!("{name}.{}", oneof.name());
             config.enum_attribute(&path, "#[derive(serde::Serialize, serde::Deserialize)]");
@@ -33,7 +33,7 @@ pub(crate) fn attributes(descriptors: &FileDescriptorSet, config: &mut tonic_pro
 
 /// Returns the tables of messages and enums.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
-    let messages = with_json(descriptors);
+    let messages = json_messages(descriptors);
     let enums = enums(descriptors);
     let mut text = String::from("pub(crate) static MESSAGES: &[Message] = &[\n");
     for (name, message) in &messages {
@@ -67,7 +67,7 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
 /// Returns the macro invocations that bind the Rust types to the tables.
 pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
     let mut text = String::from("messages! {\n");
-    for (index, (name, message)) in with_json(descriptors).iter().enumerate() {
+    for (index, (name, message)) in json_messages(descriptors).iter().enumerate() {
         let is_entry = message.options.as_ref().is_some_and(|options| options.map_entry());
         if !is_entry {
             writeln!(text, "    {}: {index},", rust_path(name)).expect("writing to a string");
@@ -81,7 +81,7 @@ pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
     text
 }
 
-fn with_json(descriptors: &FileDescriptorSet) -> Vec<(String, &DescriptorProto)> {
+fn json_messages(descriptors: &FileDescriptorSet) -> Vec<(String, &DescriptorProto)> {
     let mut messages = required::messages(descriptors);
     messages.retain(|(name, _)| name.starts_with(PACKAGE));
     messages
@@ -91,20 +91,20 @@ fn with_json(descriptors: &FileDescriptorSet) -> Vec<(String, &DescriptorProto)>
 fn enums(descriptors: &FileDescriptorSet) -> Vec<(String, &EnumDescriptorProto)> {
     let mut enums = Vec::new();
     for file in &descriptors.file {
-        let names = |enumeration: &EnumDescriptorProto| format!(".{}.{}", file.package(), enumeration.name());
+        let full_name = |enumeration: &EnumDescriptorProto| format!(".{}.{}", file.package(), enumeration.name());
         enums.extend(
             file.enum_type
                 .iter()
-                .map(|enumeration| (names(enumeration), enumeration)),
+                .map(|enumeration| (full_name(enumeration), enumeration)),
         );
     }
     for (name, message) in required::messages(descriptors) {
-        let names = |enumeration: &EnumDescriptorProto| format!("{name}.{}", enumeration.name());
+        let full_name = |enumeration: &EnumDescriptorProto| format!("{name}.{}", enumeration.name());
         enums.extend(
             message
                 .enum_type
                 .iter()
-                .map(|enumeration| (names(enumeration), enumeration)),
+                .map(|enumeration| (full_name(enumeration), enumeration)),
         );
     }
     enums.retain(|(name, _)| !name.starts_with(".google."));

@@ -81,11 +81,11 @@ const FILES: &[&str] = &[
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let fresh = fresh()?;
+    let files = generate_files()?;
     let checked_in_directory = checked_in_directory();
     fs::remove_dir_all(&checked_in_directory)?;
     fs::create_dir(&checked_in_directory)?;
-    for (name, content) in &fresh {
+    for (name, content) in &files {
         fs::write(checked_in_directory.join(name), content)?;
     }
     Ok(())
@@ -96,7 +96,7 @@ fn checked_in_directory() -> PathBuf {
 }
 
 /// Generates the files and returns their contents by name.
-fn fresh() -> Result<BTreeMap<String, Vec<u8>>, Box<dyn std::error::Error>> {
+fn generate_files() -> Result<BTreeMap<String, Vec<u8>>, Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     generate(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto"),
@@ -138,7 +138,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out.join("required_table.rs"), required::table(&descriptors))?;
     fs::write(
         out.join("descriptors.bin"),
-        without_sources(&descriptors).encode_to_vec(),
+        strip_source_info(&descriptors).encode_to_vec(),
     )?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::CompiledCodec")
@@ -148,7 +148,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Strips comments and source locations from the descriptors.
-fn without_sources(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
+fn strip_source_info(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
     let mut descriptors = descriptors.clone();
     for file in &mut descriptors.file {
         file.source_code_info = None;
@@ -158,14 +158,15 @@ fn without_sources(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
 
 #[cfg(test)]
 mod tests {
-    use super::{checked_in_directory, fresh, read};
+    use super::{checked_in_directory, generate_files, read};
 
     #[test]
     fn the_code_is_that_of_the_proto_files() {
-        let (fresh, checked_in_directory) = (fresh().unwrap(), read(&checked_in_directory()).unwrap());
-        let names = fresh.keys().chain(checked_in_directory.keys());
+        let (generate_files, checked_in_directory) =
+            (generate_files().unwrap(), read(&checked_in_directory()).unwrap());
+        let names = generate_files.keys().chain(checked_in_directory.keys());
         let changed: Vec<_> = names
-            .filter(|name| fresh.get(*name) != checked_in_directory.get(*name))
+            .filter(|name| generate_files.get(*name) != checked_in_directory.get(*name))
             .collect();
         assert!(
             changed.is_empty(),

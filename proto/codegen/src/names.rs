@@ -9,8 +9,8 @@ pub(crate) fn rust_path(type_name: &str) -> String {
     while let Some(part) = parts.next() {
         let name = match (parts.peek(), part.starts_with(|c: char| c.is_ascii_lowercase())) {
             (_, true) => part.to_owned(),
-            (Some(_), false) => snake(part),
-            (None, false) => camel(part),
+            (Some(_), false) => snake_case(part),
+            (None, false) => camel_case(part),
         };
         write!(path, "::{name}").expect("writing to a string");
     }
@@ -18,7 +18,7 @@ pub(crate) fn rust_path(type_name: &str) -> String {
 }
 
 /// prost's module name of a message: `URIInfo` -> `uri_info`.
-fn snake(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     let chars: Vec<char> = name.chars().collect();
     let mut out = String::new();
     for (i, c) in chars.iter().enumerate() {
@@ -34,8 +34,8 @@ fn snake(name: &str) -> String {
 }
 
 /// prost's type name: `AgentID` -> `AgentId`.
-fn camel(name: &str) -> String {
-    snake(name)
+fn camel_case(name: &str) -> String {
+    snake_case(name)
         .split('_')
         .map(|word| word[..1].to_ascii_uppercase() + &word[1..])
         .collect()

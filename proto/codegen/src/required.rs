@@ -9,7 +9,7 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 /// Returns a rule for every message: its required fields, and the fields that contain required ones.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let messages = messages(descriptors);
-    let constrained = constrained(&messages);
+    let has_required = has_required(&messages);
     let mut text = String::from("pub(crate) static MESSAGES: &[MessageRule] = &[\n");
     for (name, message) in &messages {
         let mut fields = String::new();
@@ -19,7 +19,7 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
             let nested = messages
                 .iter()
                 .position(|(other, _)| field.r#type() == Type::Message && other == field.type_name())
-                .filter(|index| constrained[*index]);
+                .filter(|index| has_required[*index]);
             if required || nested.is_some() {
                 count += 1;
                 write!(
@@ -61,19 +61,19 @@ fn flatten<'a>(prefix: &str, message: &'a DescriptorProto, messages: &mut Vec<(S
 }
 
 /// Returns for each message whether it has a required field at any depth.
-fn constrained(messages: &[(String, &DescriptorProto)]) -> Vec<bool> {
+fn has_required(messages: &[(String, &DescriptorProto)]) -> Vec<bool> {
     let index_of: BTreeMap<&str, usize> = messages.iter().map(|(name, _)| name.as_str()).zip(0..).collect();
-    let mut constrained = vec![false; messages.len()];
+    let mut has_required = vec![false; messages.len()];
     loop {
-        let before = constrained.clone();
+        let previous = has_required.clone();
         for (index, (_, message)) in messages.iter().enumerate() {
-            constrained[index] = message.field.iter().any(|field| {
+            has_required[index] = message.field.iter().any(|field| {
                 let nested = index_of.get(field.type_name());
-                field.label() == Label::Required || nested.is_some_and(|&nested| before[nested])
+                field.label() == Label::Required || nested.is_some_and(|&nested| previous[nested])
             });
         }
-        if constrained == before {
-            return constrained;
+        if has_required == previous {
+            return has_required;
         }
     }
 }

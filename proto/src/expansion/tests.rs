@@ -60,7 +60,7 @@ fn accept(tasks: usize) -> Call {
 
 /// Returns how many entries fit in the limit, given that `encoded` has `entries` of them.
 fn capacity<T: Name>(encoded: &[u8], entries: usize) -> usize {
-    let limit = Layout::named(&T::full_name()).unwrap().limit();
+    let limit = Layout::by_name(&T::full_name()).unwrap().limit();
     limit / (decoded_bytes::<T>(encoded).unwrap() / entries)
 }
 

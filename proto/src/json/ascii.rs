@@ -11,9 +11,9 @@ impl Formatter for Ascii {
     fn write_string_fragment<W: Write + ?Sized>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
         let mut rest = fragment;
         while let Some(length) = rest.bytes().position(|byte| !byte.is_ascii()) {
-            let (plain, other) = rest.split_at(length);
-            writer.write_all(plain.as_bytes())?;
-            let mut characters = other.chars();
+            let (ascii, non_ascii) = rest.split_at(length);
+            writer.write_all(ascii.as_bytes())?;
+            let mut characters = non_ascii.chars();
             if let Some(character) = characters.next() {
                 for unit in character.encode_utf16(&mut [0; 2]) {
                     write!(writer, "\\u{unit:04x}")?;

@@ -10,6 +10,11 @@
 //! One reader and the writers serve all messages. They transcode between JSON and protobuf with a table that is
 //! generated from the .proto files, which avoids code for each type.
 
+#![allow(
+    deprecated,
+    reason = "`Part` is deprecated as a public type, and the writers use it internally"
+)]
+
 mod ascii;
 mod read;
 mod schema;
@@ -83,7 +88,7 @@ impl Form {
     /// If `T` is not a message of the v1 API.
     pub fn of<T: Name>() -> Self {
         let name = T::full_name();
-        match table::named(&name) {
+        match table::find_message(&name) {
             Some(message) => Self(message),
             None => panic!("{name} has no JSON form, because it is not a message of the v1 API"),
         }
@@ -115,19 +120,20 @@ pub fn write_ascii<T: Message + Name>(encoded: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends the value of a string field as JSON.
+#[deprecated(note = "decode the message, and use `json::encode` or `json::append`")]
 pub fn write_text(text: Part<'_>, out: &mut Vec<u8>) {
     text::text(text, Escape::Necessary, out);
 }
 
 fn to_protobuf(name: &str, text: &[u8]) -> Result<Vec<u8>, Rejection> {
-    let message = table::named(name).ok_or_else(|| {
+    let message = table::find_message(name).ok_or_else(|| {
         Rejection::new(
             "",
             format!("cannot be JSON, because {name} has no JSON form"),
             "protobuf",
         )
     })?;
-    from_slice_by(Reader(message), text)
+    from_slice_with_seed(Reader(message), text)
 }
 
 /// Deserializes JSON into a message, or a type that contains messages.
@@ -136,10 +142,10 @@ fn to_protobuf(name: &str, text: &[u8]) -> Result<Vec<u8>, Rejection> {
 /// Invalid JSON, a value of the wrong type, an unknown enum name or a missing required field. The rejection has the
 /// field's path, if known, and the line and column.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, Rejection> {
-    from_slice_by(PhantomData, text)
+    from_slice_with_seed(PhantomData, text)
 }
 
-fn from_slice_by<'de, S: DeserializeSeed<'de> + Copy>(seed: S, text: &'de [u8]) -> Result<S::Value, Rejection> {
+fn from_slice_with_seed<'de, S: DeserializeSeed<'de> + Copy>(seed: S, text: &'de [u8]) -> Result<S::Value, Rejection> {
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     if let Ok(value) = seed.deserialize(&mut deserializer)
         && deserializer.end().is_ok()
@@ -238,7 +244,6 @@ macro_rules! enums {
     )*};
 }
 
-#[allow(deprecated)]
 mod types {
     use super::{Deserialize, Deserializer, NamedEnum, Serialize, Serializer, deserialize, serialize};
 

@@ -50,17 +50,17 @@ impl<'de> Visitor<'de> for Fields<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
         let fields = self.message.fields;
         let mut seen = 0_u64;
-        let mut seen_by_older_name = 0_u64;
-        let mut after = 0;
-        while let Some(found) = object.next_key_seed(FieldLookup { fields, after })? {
-            let Some(FieldMatch { index, by_older_name }) = found else {
+        let mut seen_by_legacy_name = 0_u64;
+        let mut search_start = 0;
+        while let Some(found) = object.next_key_seed(FieldLookup { fields, search_start })? {
+            let Some(FieldMatch { index, is_legacy_name }) = found else {
                 object.next_value::<IgnoredAny>()?;
                 continue;
             };
             let (field, bit) = (&fields[index], 1 << index);
             if seen & bit != 0 {
                 // Clients that support old and new masters send the field under both names.
-                if by_older_name || seen_by_older_name & bit != 0 {
+                if is_legacy_name || seen_by_legacy_name & bit != 0 {
                     object.next_value::<IgnoredAny>()?;
                     continue;
                 }
@@ -68,9 +68,9 @@ impl<'de> Visitor<'de> for Fields<'_> {
             }
             if object.next_value_seed(FieldValue { field, out: self.out })? {
                 seen |= bit;
-                seen_by_older_name |= if by_older_name { bit } else { 0 };
+                seen_by_legacy_name |= if is_legacy_name { bit } else { 0 };
             }
-            after = index + 1;
+            search_start = index + 1;
         }
         let missing =
             |(index, field): &(usize, &Field)| matches!(field.label, Label::Required) && seen & (1 << index) == 0;
@@ -84,13 +84,13 @@ impl<'de> Visitor<'de> for Fields<'_> {
 /// Looks up a field by name, starting after the previous field.
 struct FieldLookup {
     fields: &'static [Field],
-    after: usize,
+    search_start: usize,
 }
 
 /// The index of a field in its message.
 struct FieldMatch {
     index: usize,
-    by_older_name: bool,
+    is_legacy_name: bool,
 }
 
 impl<'de> DeserializeSeed<'de> for FieldLookup {
@@ -109,17 +109,19 @@ impl Visitor<'_> for FieldLookup {
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Option<FieldMatch>, E> {
-        let (before, behind) = self.fields.split_at(self.after);
+        let (before, after_start) = self.fields.split_at(self.search_start);
         let find = |fields: &[Field]| fields.iter().position(|field| field.name == name);
-        let index = find(behind).map(|index| index + self.after).or_else(|| find(before));
-        let by_older_name = index.is_none();
+        let index = find(after_start)
+            .map(|index| index + self.search_start)
+            .or_else(|| find(before));
+        let is_legacy_name = index.is_none();
         let index = index.or_else(|| {
             // The Mesos 0.x name for agents.
             let rest = name.strip_prefix("slave")?;
             let is_successor = |field: &Field| field.name.strip_prefix("agent") == Some(rest);
             self.fields.iter().position(is_successor)
         });
-        Ok(index.map(|index| FieldMatch { index, by_older_name }))
+        Ok(index.map(|index| FieldMatch { index, is_legacy_name }))
     }
 }
 
@@ -147,7 +149,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         match (self.field.kind, &self.field.label) {
             (Kind::Map(_), _) => f.write_str("an object"),
             (_, Label::Repeated) => f.write_str("a list"),
-            _ => expected(self.field.kind, f),
+            _ => describe_expected(self.field.kind, f),
         }
     }
 
@@ -183,10 +185,10 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         };
         let value = &MESSAGES[usize::from(entry)].fields[1];
         while let Some(key) = object.next_key::<String>()? {
-            let start = begin(field.number, out);
+            let start = begin_field(field.number, out);
             put_bytes(1, key.as_bytes(), out);
             object.next_value_seed(SingleValue(FieldValue { field: value, out }))?;
-            end(start, out);
+            end_field(start, out);
         }
         Ok(true)
     }
@@ -203,9 +205,9 @@ impl<'de> DeserializeSeed<'de> for SingleValue<'_> {
         match field.kind {
             Kind::Message(message) => {
                 let message = &MESSAGES[usize::from(message)];
-                let start = begin(field.number, out);
+                let start = begin_field(field.number, out);
                 deserializer.deserialize_map(Fields { message, out })?;
-                end(start, out);
+                end_field(start, out);
                 Ok(())
             }
             Kind::Bool => deserializer.deserialize_bool(SingleValue(FieldValue { field, out })),
@@ -221,7 +223,7 @@ impl Visitor<'_> for SingleValue<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        expected(self.0.field.kind, f)
+        describe_expected(self.0.field.kind, f)
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
@@ -269,24 +271,24 @@ impl Visitor<'_> for SingleValue<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
-        let wrong = |this: &Self| E::invalid_value(Unexpected::Str(value), this);
+        let invalid = |this: &Self| E::invalid_value(Unexpected::Str(value), this);
         match self.0.field.kind {
             Kind::Text => put_bytes(self.0.field.number, value.as_bytes(), self.0.out),
             Kind::Bytes => {
-                let bytes = BASE64.decode(value).map_err(|_| wrong(&self))?;
+                let bytes = BASE64.decode(value).map_err(|_| invalid(&self))?;
                 put_bytes(self.0.field.number, &bytes, self.0.out);
             }
             Kind::Duration => {
-                let duration: prost_types::Duration = value.parse().map_err(|_| wrong(&self))?;
+                let duration: prost_types::Duration = value.parse().map_err(|_| invalid(&self))?;
                 put_bytes(self.0.field.number, &duration.encode_to_vec(), self.0.out);
             }
             Kind::Double => match value.parse() {
                 Ok(value) => self.put_double(value),
-                Err(_) => return Err(wrong(&self)),
+                Err(_) => return Err(invalid(&self)),
             },
             Kind::Enum(names) => {
-                let known = ENUMS[usize::from(names)].iter().find(|(_, name)| *name == value);
-                match (known, &self.0.field.label) {
+                let variant = ENUMS[usize::from(names)].iter().find(|(_, name)| *name == value);
+                match (variant, &self.0.field.label) {
                     (Some((number, _)), _) => self.put(i64::from(*number) as u64),
                     (None, Label::Required) => return Err(E::custom(format!("unknown enum value {value:?}"))),
                     (None, _) => {}
@@ -294,11 +296,11 @@ impl Visitor<'_> for SingleValue<'_> {
             }
             Kind::Int32 | Kind::Int64 => match value.parse::<i64>() {
                 Ok(value) => return self.visit_i64(value),
-                Err(_) => return Err(wrong(&self)),
+                Err(_) => return Err(invalid(&self)),
             },
             Kind::Uint32 | Kind::Uint64 => match value.parse::<u64>() {
                 Ok(value) => return self.visit_u64(value),
-                Err(_) => return Err(wrong(&self)),
+                Err(_) => return Err(invalid(&self)),
             },
             Kind::Bool | Kind::Message(_) | Kind::Map(_) => {
                 return Err(E::invalid_type(Unexpected::Str(value), &self));
@@ -320,7 +322,7 @@ impl SingleValue<'_> {
     }
 }
 
-fn expected(kind: Kind, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn describe_expected(kind: Kind, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let text = match kind {
         Kind::Bool => "true or false",
         Kind::Int32 => "a 32-bit integer, as a number or a string",
@@ -344,20 +346,20 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Starts a length-delimited field whose length is not known yet, and returns the payload's offset.
-fn begin(number: u32, out: &mut Vec<u8>) -> usize {
+fn begin_field(number: u32, out: &mut Vec<u8>) -> usize {
     encode_varint(u64::from(number) << 3 | 2, out);
     out.push(0);
     out.len()
 }
 
-/// Finishes a field from [`begin`] by inserting its length.
-fn end(start: usize, out: &mut Vec<u8>) {
+/// Finishes a field from [`begin_field`] by inserting its length.
+fn end_field(start: usize, out: &mut Vec<u8>) {
     let length = out.len() - start;
     if length < 0x80 {
         out[start - 1] = length as u8;
         return;
     }
-    let mut digits = Vec::with_capacity(10);
-    encode_varint(length as u64, &mut digits);
-    out.splice(start - 1..start, digits);
+    let mut varint = Vec::with_capacity(10);
+    encode_varint(length as u64, &mut varint);
+    out.splice(start - 1..start, varint);
 }

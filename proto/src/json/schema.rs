@@ -13,21 +13,21 @@ const COMPONENTS: &str = "#/components/schemas/";
 /// an OpenAPI document. Names without a JSON form are skipped.
 pub fn schemas(names: &[&str]) -> BTreeMap<&'static str, Value> {
     let mut schemas = BTreeMap::new();
-    let mut missing: Vec<&'static Message> = names.iter().filter_map(|name| table::named(name)).collect();
-    while let Some(message) = missing.pop() {
+    let mut pending: Vec<&'static Message> = names.iter().filter_map(|name| table::find_message(name)).collect();
+    while let Some(message) = pending.pop() {
         if schemas.contains_key(message.name) {
             continue;
         }
         schemas.insert(message.name, schema(message));
-        let held = message.fields.iter().filter_map(|field| match field.kind {
+        let nested = message.fields.iter().filter_map(|field| match field.kind {
             Kind::Message(index) => Some(&MESSAGES[usize::from(index)]),
-            Kind::Map(index) => value_of(index).and_then(|value| match value.kind {
+            Kind::Map(index) => map_value_field(index).and_then(|value| match value.kind {
                 Kind::Message(index) => Some(&MESSAGES[usize::from(index)]),
                 _ => None,
             }),
             _ => None,
         });
-        missing.extend(held);
+        pending.extend(nested);
     }
     schemas
 }
@@ -38,7 +38,7 @@ pub fn schema_of(name: &str) -> Value {
 }
 
 /// Returns the value field of a map entry.
-fn value_of(entry: u16) -> Option<&'static Field> {
+fn map_value_field(entry: u16) -> Option<&'static Field> {
     let entry = &MESSAGES[usize::from(entry)];
     entry.fields.iter().find(|field| field.number == 2)
 }
@@ -81,7 +81,7 @@ fn kind(kind: Kind) -> Value {
         }
         Kind::Message(index) => schema_of(MESSAGES[usize::from(index)].name),
         Kind::Map(entry) => {
-            let value = value_of(entry).map_or_else(|| json!({}), |value| self::kind(value.kind));
+            let value = map_value_field(entry).map_or_else(|| json!({}), |value| self::kind(value.kind));
             json!({ "type": "object", "additionalProperties": value })
         }
     }
@@ -110,8 +110,8 @@ mod tests {
         );
         // Every referenced schema is defined.
         let text = serde_json::to_string(&schemas).unwrap();
-        let named = text.split(COMPONENTS).skip(1).filter_map(|rest| rest.split('"').next());
-        for name in named {
+        let find_message = text.split(COMPONENTS).skip(1).filter_map(|rest| rest.split('"').next());
+        for name in find_message {
             assert!(schemas.contains_key(name), "{name}");
         }
     }

@@ -60,18 +60,18 @@ const fn field(number: u32, name: &'static str, kind: Kind, label: Label) -> Fie
 }
 
 /// Looks up a message by its full name.
-pub(super) fn named(name: &str) -> Option<&'static Message> {
+pub(super) fn find_message(name: &str) -> Option<&'static Message> {
     let index = MESSAGES.binary_search_by(|message| message.name.cmp(name)).ok()?;
     Some(&MESSAGES[index])
 }
 
 /// Returns the name of an enum value, or `None` for an unknown number.
-pub(super) fn name_of(names: u16, number: i32) -> Option<&'static str> {
+pub(super) fn enum_name(names: u16, number: i32) -> Option<&'static str> {
     let names = ENUMS[usize::from(names)];
     // Most enums count from 0.
-    let at = usize::try_from(number).ok().and_then(|place| names.get(place));
-    let found = at.filter(|(of, _)| *of == number);
-    let found = found.or_else(|| names.iter().find(|(of, _)| *of == number))?;
+    let candidate = usize::try_from(number).ok().and_then(|index| names.get(index));
+    let found = candidate.filter(|(value, _)| *value == number);
+    let found = found.or_else(|| names.iter().find(|(value, _)| *value == number))?;
     Some(found.1)
 }
 

@@ -10,14 +10,14 @@ use std::ptr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
-use serde::Serialize;
+use serialize_scalar::Serialize;
 
 use super::ascii::Ascii;
-use super::table::{Field, Kind, MESSAGES, Message, Value, name_of};
-use super::wire::{FieldContent, Part, Wire, fields};
-use super::write::not_finite;
+use super::table::{Field, Kind, MESSAGES, Message, Value, enum_name};
+use super::wire::{Cursor, FieldContent, Part, fields};
+use super::write::non_finite_name;
 
-/// Which characters are escaped.
+/// The set of characters to escape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Escape {
     /// Only those that JSON requires.
@@ -30,10 +30,10 @@ pub(super) enum Escape {
 const CACHE_SLOTS: usize = 64;
 
 /// Appends messages that prost has encoded, with commas between them.
-pub(super) fn write(message: &'static Message, all: &[&[u8]], escape: Escape, out: &mut Vec<u8>) {
-    let last = [None; CACHE_SLOTS];
-    let mut writer = Writer { out, escape, last };
-    for (index, bytes) in all.iter().enumerate() {
+pub(super) fn write(message: &'static Message, values: &[&[u8]], escape: Escape, out: &mut Vec<u8>) {
+    let cache = [None; CACHE_SLOTS];
+    let mut writer = Writer { out, escape, cache };
+    for (index, bytes) in values.iter().enumerate() {
         if index > 0 {
             writer.out.push(b',');
         }
@@ -45,7 +45,7 @@ struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
     /// The most recent output of message fields, hashed by the field's address in the table.
-    last: [Option<CachedField<'a>>; CACHE_SLOTS],
+    cache: [Option<CachedField<'a>>; CACHE_SLOTS],
 }
 
 /// A field, its encoded value, and the range of its JSON in the output.
@@ -60,20 +60,24 @@ struct CachedField<'a> {
 impl<'a> Writer<'a> {
     fn message(&mut self, message: &'static Message, bytes: &'a [u8]) {
         self.out.push(b'{');
-        for (field, given) in fields(message, bytes) {
-            match (field.kind, &given) {
-                (Kind::Message(_), FieldContent::One(value)) => self.field_of_messages(field, value.bytes(), given),
-                (Kind::Message(_), FieldContent::All(all)) => self.field_of_messages(field, all.bytes(), given),
-                _ => self.field(field, given),
+        for (field, content) in fields(message, bytes) {
+            match (field.kind, &content) {
+                (Kind::Message(_), FieldContent::Singular(value)) => {
+                    self.cached_message_field(field, value.bytes(), content)
+                }
+                (Kind::Message(_), FieldContent::Repeated(values)) => {
+                    self.cached_message_field(field, values.bytes(), content)
+                }
+                _ => self.field(field, content),
             }
             self.out.push(b',');
         }
         self.close(b'}');
     }
 
-    fn field_of_messages(&mut self, field: &'static Field, encoded: &'a [u8], given: FieldContent<'a>) {
-        let place = ptr::from_ref(field).addr() / size_of::<Field>() % CACHE_SLOTS;
-        if let Some(last) = &self.last[place]
+    fn cached_message_field(&mut self, field: &'static Field, encoded: &'a [u8], content: FieldContent<'a>) {
+        let slot = ptr::from_ref(field).addr() / size_of::<Field>() % CACHE_SLOTS;
+        if let Some(last) = &self.cache[slot]
             && ptr::eq(last.field, field)
             && last.encoded == encoded
         {
@@ -81,9 +85,9 @@ impl<'a> Writer<'a> {
             return;
         }
         let begin = self.out.len();
-        self.field(field, given);
+        self.field(field, content);
         let end = self.out.len();
-        self.last[place] = Some(CachedField {
+        self.cache[slot] = Some(CachedField {
             field,
             encoded,
             begin,
@@ -92,22 +96,22 @@ impl<'a> Writer<'a> {
     }
 
     #[inline(always)]
-    fn field(&mut self, field: &'static Field, given: FieldContent<'a>) {
+    fn field(&mut self, field: &'static Field, content: FieldContent<'a>) {
         self.out.push(b'"');
         self.out.extend_from_slice(field.name.as_bytes());
         self.out.extend_from_slice(b"\":");
-        match given {
+        match content {
             FieldContent::Default(value) => self.default(value),
-            FieldContent::One(value) => self.value(field.kind, value),
-            FieldContent::All(all) => self.all(field, all),
+            FieldContent::Singular(value) => self.value(field.kind, value),
+            FieldContent::Repeated(values) => self.repeated(field, values),
         }
     }
 
-    fn all(&mut self, field: &'static Field, all: Wire<'a>) {
+    fn repeated(&mut self, field: &'static Field, values: Cursor<'a>) {
         if let Kind::Map(entry) = field.kind {
             let kind = MESSAGES[usize::from(entry)].fields[1].kind;
             self.out.push(b'{');
-            for entry in all.of(field) {
+            for entry in values.values_of(field) {
                 let (key, value) = entry.entry();
                 text(key, self.escape, self.out);
                 self.out.push(b':');
@@ -118,7 +122,7 @@ impl<'a> Writer<'a> {
             return;
         }
         self.out.push(b'[');
-        for value in all.of(field) {
+        for value in values.values_of(field) {
             self.value(field.kind, value);
             self.out.push(b',');
         }
@@ -136,12 +140,12 @@ impl<'a> Writer<'a> {
     fn value(&mut self, kind: Kind, value: Part<'a>) {
         let number = value.number();
         match kind {
-            Kind::Bool => self.serde(&(number != 0)),
-            Kind::Int32 | Kind::Int64 => self.serde(&(number as i64)),
-            Kind::Uint32 | Kind::Uint64 => self.serde(&number),
+            Kind::Bool => self.serialize_scalar(&(number != 0)),
+            Kind::Int32 | Kind::Int64 => self.serialize_scalar(&(number as i64)),
+            Kind::Uint32 | Kind::Uint64 => self.serialize_scalar(&number),
             Kind::Double => match f64::from_bits(number) {
-                value if value.is_finite() => self.serde(&value),
-                value => self.quoted(not_finite(value)),
+                value if value.is_finite() => self.serialize_scalar(&value),
+                value => self.quoted(non_finite_name(value)),
             },
             Kind::Text => text(value, self.escape, self.out),
             Kind::Bytes => self.bytes(value.bytes()),
@@ -149,9 +153,9 @@ impl<'a> Writer<'a> {
                 let duration = prost_types::Duration::decode(value.bytes()).unwrap_or_default();
                 self.quoted(&duration.to_string());
             }
-            Kind::Enum(names) => match name_of(names, number as i32) {
+            Kind::Enum(names) => match enum_name(names, number as i32) {
                 Some(name) => self.quoted(name),
-                None => self.serde(&(number as i32)),
+                None => self.serialize_scalar(&(number as i32)),
             },
             Kind::Message(message) | Kind::Map(message) => {
                 self.message(&MESSAGES[usize::from(message)], value.bytes());
@@ -162,7 +166,7 @@ impl<'a> Writer<'a> {
     fn default(&mut self, value: &Value) {
         match value {
             Value::Text(text) => self.quoted(text),
-            other => self.serde(other),
+            other => self.serialize_scalar(other),
         }
     }
 
@@ -182,7 +186,7 @@ impl<'a> Writer<'a> {
         self.out.push(b'"');
     }
 
-    fn serde<T: Serialize + ?Sized>(&mut self, value: &T) {
+    fn serialize_scalar<T: Serialize + ?Sized>(&mut self, value: &T) {
         let written = serde_json::to_writer(&mut *self.out, value);
         written.expect("writing to a Vec cannot fail");
     }
@@ -211,7 +215,7 @@ const ONES: u64 = u64::MAX / 255;
 fn is_plain(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk() else {
         let is_plain = |byte: &u8| matches!(byte, b' '..=0x7f) && !matches!(byte, b'"' | b'\\');
-        return text.iter().all(is_plain);
+        return text.iter().values(is_plain);
     };
     let (words, _) = text.as_chunks();
     words
@@ -225,8 +229,8 @@ fn needs_escape(word: &[u8; 8]) -> u64 {
     let word = u64::from_le_bytes(*word);
     // Sets the high bit of each byte below the bound. Only bytes after such a byte can be false positives.
     let below = |word: u64, bound: u8| word.wrapping_sub(ONES * u64::from(bound)) & !word;
-    let is = |character: u8| below(word ^ (ONES * u64::from(character)), 1);
-    (word | below(word, b' ') | is(b'"') | is(b'\\')) & (ONES << 7)
+    let equals = |character: u8| below(word ^ (ONES * u64::from(character)), 1);
+    (word | below(word, b' ') | equals(b'"') | equals(b'\\')) & (ONES << 7)
 }
 
 #[cfg(test)]
@@ -258,12 +262,12 @@ mod tests {
     #[test]
     fn text_is_copied_only_where_it_stands_as_it_is() {
         for length in [0, 1, 7, 8, 9, 15, 16, 23] {
-            for place in 0..length {
+            for slot in 0..length {
                 for character in 0..=255 {
                     let mut text = vec![b'a'; length];
-                    text[place] = character;
+                    text[slot] = character;
                     let needs_escape = !(b' '..=0x7f).contains(&character) || b"\"\\".contains(&character);
-                    assert_eq!(is_plain(&text), !needs_escape, "{character} at {place} of {length}");
+                    assert_eq!(is_plain(&text), !needs_escape, "{character} at {slot} of {length}");
                 }
             }
         }

@@ -7,9 +7,9 @@ pub(super) enum FieldContent<'a> {
     /// The field is unset, and is written with its default.
     Default(&'static Value),
     /// One value.
-    One(Part<'a>),
+    Singular(Part<'a>),
     /// All values of a repeated field or of a map.
-    All(Wire<'a>),
+    Repeated(Cursor<'a>),
 }
 
 /// Iterates over the fields to write, in order of their numbers, which is also prost's order.
@@ -17,17 +17,17 @@ pub(super) fn fields<'a>(
     message: &'static Message,
     bytes: &'a [u8],
 ) -> impl Iterator<Item = (&'static Field, FieldContent<'a>)> {
-    let mut rest = Wire(bytes);
+    let mut rest = Cursor(bytes);
     let mut next = rest.peek();
     message.fields.iter().filter_map(move |field| {
         if next != Some(field.number) {
-            let given = match &field.label {
+            let content = match &field.label {
                 Label::Default(value) => FieldContent::Default(value),
                 // prost writes all required fields, but omits a map value that has only zeros.
-                Label::Required => FieldContent::One(Part::Number(0)),
+                Label::Required => FieldContent::Singular(Part::Number(0)),
                 Label::Optional | Label::Repeated => return None,
             };
-            return Some((field, given));
+            return Some((field, content));
         }
         let all = rest;
         let mut value = rest.take();
@@ -36,20 +36,23 @@ pub(super) fn fields<'a>(
             value = rest.take();
             next = rest.peek();
         }
-        let given = match (&field.label, field.kind) {
-            (Label::Repeated, _) | (_, Kind::Map(_)) => FieldContent::All(Wire(&all.0[..all.0.len() - rest.0.len()])),
-            _ => FieldContent::One(value),
+        let content = match (&field.label, field.kind) {
+            (Label::Repeated, _) | (_, Kind::Map(_)) => {
+                FieldContent::Repeated(Cursor(&all.0[..all.0.len() - rest.0.len()]))
+            }
+            _ => FieldContent::Singular(value),
         };
-        Some((field, given))
+        Some((field, content))
     })
 }
 
 /// A cursor over bytes that prost has just encoded, which are therefore well-formed.
 #[derive(Clone, Copy)]
-pub(super) struct Wire<'a>(&'a [u8]);
+pub(super) struct Cursor<'a>(&'a [u8]);
 
 /// The value of a field.
 #[derive(Debug, Clone, Copy)]
+#[deprecated(note = "decode the message, and use `json::encode` or `json::append`")]
 pub enum Part<'a> {
     /// An integer, an enum, or the bits of a double.
     Number(u64),
@@ -68,8 +71,9 @@ impl Default for Part<'_> {
 ///
 /// # Panics
 /// If the bytes are not such a message.
+#[deprecated(note = "decode the message, and use `json::encode` or `json::append`")]
 pub fn parts(encoded: &[u8]) -> impl Iterator<Item = (u32, Part<'_>)> {
-    let mut rest = Wire(encoded);
+    let mut rest = Cursor(encoded);
     std::iter::from_fn(move || Some((rest.peek()?, rest.take())))
 }
 
@@ -98,7 +102,7 @@ impl<'a> Part<'a> {
     /// The key and the value of a map's entry.
     pub(super) fn entry(self) -> (Part<'a>, Part<'a>) {
         let (mut key, mut value) = (Part::Bytes(&[]), Part::Bytes(&[]));
-        let mut entry = Wire(self.bytes());
+        let mut entry = Cursor(self.bytes());
         while let Some(number) = entry.peek() {
             match (number, entry.take()) {
                 (1, part) => key = part,
@@ -109,13 +113,13 @@ impl<'a> Part<'a> {
     }
 }
 
-impl<'a> Wire<'a> {
+impl<'a> Cursor<'a> {
     pub(super) fn bytes(self) -> &'a [u8] {
         self.0
     }
 
     /// Iterates over the consecutive values of `field` at the cursor.
-    pub(super) fn of(mut self, field: &'static Field) -> impl Iterator<Item = Part<'a>> {
+    pub(super) fn values_of(mut self, field: &'static Field) -> impl Iterator<Item = Part<'a>> {
         std::iter::from_fn(move || (self.peek() == Some(field.number)).then(|| self.take()))
     }
 

@@ -7,8 +7,8 @@ use prost::Message as _;
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 
-use super::table::{Field, Kind, MESSAGES, Message, Value, name_of};
-use super::wire::{FieldContent, Part, Wire, fields};
+use super::table::{Field, Kind, MESSAGES, Message, Value, enum_name};
+use super::wire::{Cursor, FieldContent, Part, fields};
 
 /// An encoded message, as prost encodes it: its fields in the order of their numbers.
 pub(super) struct Encoded<'a> {
@@ -19,15 +19,15 @@ pub(super) struct Encoded<'a> {
 impl Serialize for Encoded<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
-        for (field, given) in fields(self.message, self.bytes) {
+        for (field, content) in fields(self.message, self.bytes) {
             let kind = field.kind;
-            match (given, kind) {
+            match (content, kind) {
                 (FieldContent::Default(value), _) => object.serialize_entry(field.name, value)?,
-                (FieldContent::One(value), _) => object.serialize_entry(field.name, &Single { kind, value })?,
-                (FieldContent::All(all), Kind::Map(entry)) => {
-                    object.serialize_entry(field.name, &Entries { field, entry, all })?;
+                (FieldContent::Singular(value), _) => object.serialize_entry(field.name, &Single { kind, value })?,
+                (FieldContent::Repeated(values), Kind::Map(entry)) => {
+                    object.serialize_entry(field.name, &Entries { field, entry, values })?;
                 }
-                (FieldContent::All(all), _) => object.serialize_entry(field.name, &List { field, all })?,
+                (FieldContent::Repeated(values), _) => object.serialize_entry(field.name, &List { field, values })?,
             }
         }
         object.end()
@@ -45,32 +45,32 @@ impl Serialize for Value {
     }
 }
 
-/// All values of a repeated field, at the beginning of `all`.
+/// All values of a repeated field.
 struct List<'a> {
     field: &'static Field,
-    all: Wire<'a>,
+    values: Cursor<'a>,
 }
 
 impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.all.of(self.field).map(|value| Single {
+        serializer.collect_seq(self.values.values_of(self.field).map(|value| Single {
             kind: self.field.kind,
             value,
         }))
     }
 }
 
-/// All entries of a map, at the beginning of `all`.
+/// All entries of a map.
 struct Entries<'a> {
     field: &'static Field,
     entry: u16,
-    all: Wire<'a>,
+    values: Cursor<'a>,
 }
 
 impl Serialize for Entries<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let kind = MESSAGES[usize::from(self.entry)].fields[1].kind;
-        serializer.collect_map(self.all.of(self.field).map(|entry| {
+        serializer.collect_map(self.values.values_of(self.field).map(|entry| {
             let (key, value) = entry.entry();
             (key.text(), Single { kind, value })
         }))
@@ -92,7 +92,7 @@ impl Serialize for Single<'_> {
             Kind::Uint32 | Kind::Uint64 => serializer.serialize_u64(number),
             Kind::Double => match f64::from_bits(number) {
                 value if value.is_finite() => serializer.serialize_f64(value),
-                value => serializer.serialize_str(not_finite(value)),
+                value => serializer.serialize_str(non_finite_name(value)),
             },
             Kind::Text => serializer.serialize_str(self.value.text()),
             Kind::Bytes => serializer.serialize_str(&STANDARD.encode(self.value.bytes())),
@@ -100,7 +100,7 @@ impl Serialize for Single<'_> {
                 let duration = prost_types::Duration::decode(self.value.bytes());
                 serializer.collect_str(&duration.map_err(serde::ser::Error::custom)?)
             }
-            Kind::Enum(names) => match name_of(names, number as i32) {
+            Kind::Enum(names) => match enum_name(names, number as i32) {
                 Some(name) => serializer.serialize_str(name),
                 None => serializer.serialize_i32(number as i32),
             },
@@ -114,7 +114,7 @@ impl Serialize for Single<'_> {
 }
 
 /// Returns the string for an infinity or NaN, which JSON numbers cannot express.
-pub(super) fn not_finite(value: f64) -> &'static str {
+pub(super) fn non_finite_name(value: f64) -> &'static str {
     match value {
         value if value.is_nan() => "NaN",
         value if value > 0.0 => "Infinity",

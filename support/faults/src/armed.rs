@@ -45,7 +45,7 @@ enum Action {
 /// # Errors
 /// The text is invalid, or failpoints are already armed.
 pub fn arm(text: &str, file: Option<PathBuf>) -> Result<(), String> {
-    let armed = Registry {
+    let registry = Registry {
         static_faults: parse_all(text)?,
         file,
         ..Registry::default()

@@ -71,7 +71,7 @@ impl Registry {
     }
 
     fn change(&mut self, address: IpAddr, change: impl FnOnce(&mut Queue)) {
-        let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next_id()?), address));
+        let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next()?), address));
         let mut queue = self.queues.remove(&address).unwrap_or_default();
         if let Some(rank) = rank(&queue) {
             self.eviction_order.remove(&rank);

@@ -110,7 +110,7 @@ pub struct HostCertificate {
     certificate: PathBuf,
     key: PathBuf,
     /// The files' modification times, and the configuration loaded from them.
-    load: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
+    loaded: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
 }
 
 type ModificationTimes = [Option<SystemTime>; 2];
@@ -137,18 +137,18 @@ impl HostCertificate {
     /// # Errors
     /// Fails if a file is unreadable or invalid.
     pub fn open(certificate: PathBuf, key: PathBuf) -> Result<Self, HostCertificateError> {
-        let load = (modification_times(&certificate, &key), load(&certificate, &key)?);
+        let loaded = (modification_times(&certificate, &key), load(&certificate, &key)?);
         Ok(Self {
             certificate,
             key,
-            load: Mutex::new(load),
+            loaded: Mutex::new(loaded),
         })
     }
 
     /// Reloads the files if they changed. If they are invalid, as during a rewrite, keeps the old configuration.
     fn settings(&self) -> Arc<ServerConfig> {
         let now = modification_times(&self.certificate, &self.key);
-        let mut loaded = self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if loaded.0 != now
             && let Ok(settings) = load(&self.certificate, &self.key)
         {

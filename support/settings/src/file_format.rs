@@ -120,14 +120,14 @@ fn quote_unquoted_lines(text: &str) -> Option<String> {
         if line.trim_start().starts_with('[') {
             section = line;
         }
-        let split_unquoted = split_unquoted(line);
-        if let Some((name, value)) = split_unquoted.filter(|_| DeTable::parse(line).is_err()) {
+        let setting = split_unquoted(line);
+        if let Some((name, value)) = setting.filter(|_| DeTable::parse(line).is_err()) {
             has_unquoted = true;
             lines.push(format!("{} = {}", quoted(name), quoted(value)));
         } else {
             lines.push(line.to_owned());
         }
-        if let Some((name, _)) = split_unquoted {
+        if let Some((name, _)) = setting {
             names.push((format!("{section} {name}"), lines.len() - 1));
         }
     }
@@ -203,7 +203,10 @@ mod tests {
         let decode_utf16_with: Vec<u8> = "\u{FEFF}a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(&decode_utf16_with).unwrap().len(), 1);
         let latin = read(b"a = 1\nb = \"\xFC\"\n").unwrap_err();
-        assert_eq!(latin, (Some(2), "this is not UTF-8: save the file as UTF-8".to_owned()));
+        assert_eq!(
+            latin,
+            (Some(2), "the file is not valid UTF-8: save it as UTF-8".to_owned())
+        );
     }
 
     #[test]

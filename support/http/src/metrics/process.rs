@@ -24,7 +24,7 @@ impl Usage {
     /// Reads the current usage.
     pub fn now() -> Self {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-        let (cpu_and_start_time, boot) = (cpu_and_start_time(&read("stat")), boot_time());
+        let (times, boot) = (cpu_and_start_time(&read("stat")), boot_time());
         Self {
             resident_bytes: parse_field(&read("status"), "VmRSS:").map(|kibibytes| kibibytes * 1024),
             // The directory itself is open while it is read.
@@ -32,10 +32,8 @@ impl Usage {
                 .ok()
                 .map(|files| files.count().saturating_sub(1) as u64),
             open_files_max: parse_field(&read("limits"), "Max open files"),
-            processor_time: cpu_and_start_time.map(|(processor_time, _)| processor_time),
-            started: cpu_and_start_time
-                .zip(boot)
-                .map(|((_, after_boot), boot)| boot + after_boot),
+            processor_time: times.map(|(processor_time, _)| processor_time),
+            started: times.zip(boot).map(|((_, after_boot), boot)| boot + after_boot),
         }
     }
 }
