@@ -281,7 +281,7 @@ impl Catalogue {
         let services: BTreeMap<_, _> = services.collect();
         let restarts = services.values().map(|service| service.restarts).sum();
         let slots = plan.services().values().flat_map(|service| service.slots.values());
-        let unheard = slots.filter(|slot| slot.task.is_some() && !slot.known).count();
+        let unheard = slots.filter(|slot| slot.task.is_some() && !slot.is_reconciled).count();
         Self {
             framework_id,
             connected,

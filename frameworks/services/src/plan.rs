@@ -294,7 +294,7 @@ impl Plan {
                     self.reconcile_all_slots(now, &id, effects);
                 }
             }
-            Input::Recovered(launch) => self.launched(now, launch, false, effects),
+            Input::Recovered(launch) => self.assign_launch(now, launch, false, effects),
             Input::VolumeSet(volume_set) => self.volume_sets.insert(now, *volume_set, effects),
             Input::Drain(agent_id) => {
                 if self.draining.insert(agent_id) {
@@ -308,11 +308,11 @@ impl Plan {
             }
             Input::Switched { service: id, base } => {
                 if let Some(service) = self.services.get_mut(&id) {
-                    service.switched(now, base);
+                    service.complete_switch(now, base);
                     self.reconcile_all_slots(now, &id, effects);
                 }
             }
-            Input::Destroyed(id) => self.volume_sets.destroyed(&id, effects),
+            Input::Destroyed(id) => self.volume_sets.forget_destroyed(&id, effects),
             Input::Restarted { service, restarts } => {
                 if let Some(service) = self.services.get_mut(&service) {
                     service.restarts = restarts;
@@ -320,7 +320,7 @@ impl Plan {
             }
             Input::Launched(launches) => {
                 for launch in launches {
-                    self.launched(now, launch, true, effects);
+                    self.assign_launch(now, launch, true, effects);
                 }
             }
             Input::Task(update) => {
@@ -413,10 +413,10 @@ impl Plan {
         self.reconcile_all_slots(now, &id, effects);
     }
 
-    fn launched(&mut self, now: Millis, launch: Launch, is_reconciled: bool, effects: &mut Vec<Effect>) {
+    fn assign_launch(&mut self, now: Millis, launch: Launch, is_reconciled: bool, effects: &mut Vec<Effect>) {
         let instance = launch.instance.clone();
         let refused = match self.services.get_mut(&instance.service) {
-            Some(service) => service.launched(now, launch, is_reconciled),
+            Some(service) => service.assign_launch(now, launch, is_reconciled),
             None => Some(launch),
         };
         if let Some(service) = self.services.get_mut(&instance.service)
@@ -463,20 +463,20 @@ impl Plan {
         let task = slot.and_then(|slot| slot.task.as_ref());
         let agent_id = task.and_then(|task| task.agent_id()).map(str::to_owned);
         let main = task.map(|task| task.task_id.clone()).unwrap_or_default();
-        let observation = service.observed(now, instance.index, update, &mut self.jitter);
+        let outcome = service.apply_update(now, instance.index, update, &mut self.jitter);
         let grace_ms = millis(service.spec.kill_grace_seconds);
-        if let Some(agent_id) = agent_id.filter(|_| observation.runs) {
-            self.volume_sets.runs(instance, &agent_id, effects);
+        if let Some(agent_id) = agent_id.filter(|_| outcome.is_running) {
+            self.volume_sets.confirm_exists(instance, &agent_id, effects);
         }
-        effects.extend(observation.ends.into_iter().map(|task_id| Effect::Kill {
+        effects.extend(outcome.tasks_to_kill.into_iter().map(|task_id| Effect::Kill {
             task_id,
             grace_ms,
             drain_ms: 0,
         }));
-        if observation.restarts {
-            effects.push(service.restarted());
+        if outcome.is_restart {
+            effects.push(service.restart_effect());
         }
-        if observation.over {
+        if outcome.has_terminated {
             effects.push(Effect::Forget(main));
         }
         self.reconcile_slot(now, instance, effects);
@@ -514,9 +514,9 @@ impl Plan {
             };
             (launch, CheckResults::default())
         });
-        match service.launched(now, launch, true) {
+        match service.assign_launch(now, launch, true) {
             None => {
-                service.resumed(instance.index, checks);
+                service.restore_checks(instance.index, checks);
                 self.apply_update(now, instance, update, effects);
             }
             Some(launch) => self.kill_orphans(&launch, effects),

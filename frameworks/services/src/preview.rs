@@ -32,7 +32,7 @@ pub struct Preview {
     pub version: Option<u64>,
     /// The changed fields.
     pub differences: Vec<Difference>,
-    /// How many running instances would be replaced.
+    /// The number of running instances that would be replaced.
     pub replaces: u32,
     /// The minimum number of ready instances during the update.
     pub least_ready: u32,
@@ -68,19 +68,19 @@ pub struct Cluster {
 pub struct Scope<'a> {
     role: &'a str,
     /// The highest ancestor, or the role itself, that the caller may list.
-    top: &'a str,
+    highest_visible: &'a str,
 }
 
 impl<'a> Scope<'a> {
-    /// `lists` returns true for the roles that the caller may list.
-    pub fn new(role: &'a str, lists: impl Fn(&str) -> bool) -> Self {
-        let mut above = role.match_indices('/').map(|(end, _)| &role[..end]);
-        let top = above.find(|above| lists(above)).unwrap_or(role);
-        Self { role, top }
+    /// `may_list` returns true for the roles that the caller may list.
+    pub fn new(role: &'a str, may_list: impl Fn(&str) -> bool) -> Self {
+        let mut ancestors = role.match_indices('/').map(|(end, _)| &role[..end]);
+        let highest_visible = ancestors.find(|ancestor| may_list(ancestor)).unwrap_or(role);
+        Self { role, highest_visible }
     }
 
     fn hides(&self, role: &str) -> bool {
-        roles::is_below(self.top, role)
+        roles::is_below(self.highest_visible, role)
     }
 }
 
@@ -122,27 +122,27 @@ pub fn preview<'a>(
     let role = scope.role;
     let agents = cluster.agents.as_slice();
     let before = current.map_or(0, |versions| versions.current.spec.instances);
-    let renews = current.is_some_and(|versions| {
+    let replaces_instances = current.is_some_and(|versions| {
         let after = versions.after(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
         after.is_none_or(|after| after.current.instance_version != versions.current.instance_version)
     });
     let bounds = UpdateBounds::of(spec);
-    let side_by_side = renews && spec.update.strategy == Strategy::BlueGreen;
-    let extra = bounds.extra.min(spec.canary_instances().unwrap_or(u32::MAX));
-    let extra = if renews && !side_by_side { extra } else { 0 };
+    let is_blue_green = replaces_instances && spec.update.strategy == Strategy::BlueGreen;
+    let extra = bounds.max_surge.min(spec.canary_instances().unwrap_or(u32::MAX));
+    let extra = if replaces_instances && !is_blue_green { extra } else { 0 };
     let base = current.map_or(0, |versions| versions.base);
-    let indices: Vec<u32> = if side_by_side {
-        let aside = if base == 0 { SECOND_SIDE_START } else { 0 };
-        (aside..aside + spec.instances).collect()
+    let indices: Vec<u32> = if is_blue_green {
+        let standby_base = if base == 0 { SECOND_SIDE_START } else { 0 };
+        (standby_base..standby_base + spec.instances).collect()
     } else {
         // Pending instances are included, because the change may let them be placed.
-        let own = catalogue.services.get(&spec.id).into_iter();
-        let waiting = own.flat_map(|service| &service.instances);
+        let existing = catalogue.services.get(&spec.id).into_iter();
+        let waiting = existing.flat_map(|service| &service.instances);
         let waiting = waiting
             .filter(|instance| instance.state == State::Missing)
             .map(|instance| instance.index);
-        let kept = base..base + before.min(spec.instances);
-        let waiting = waiting.filter(|index| kept.contains(index));
+        let retained = base..base + before.min(spec.instances);
+        let waiting = waiting.filter(|index| retained.contains(index));
         waiting
             .chain(base + before..base + spec.instances.max(before) + extra)
             .collect()
@@ -158,11 +158,15 @@ pub fn preview<'a>(
         obstacles: (without_place > 0)
             .then(|| pending_reasons::explain_placement(spec, catalogue, cluster, scope, false)),
         quota,
-        recalls: impact::recalls(&cluster.loans, agents, role, &shape, &starts),
+        recalls: impact::preemptions(&cluster.loans, agents, role, &shape, &starts),
         version: current.map(|versions| versions.current.version),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
-        replaces: if renews { before.min(spec.instances) } else { 0 },
-        least_ready: bounds.least,
+        replaces: if replaces_instances {
+            before.min(spec.instances)
+        } else {
+            0
+        },
+        least_ready: bounds.min_available,
         without_place,
         starts,
         ends: (base + spec.instances..base + before.max(spec.instances)).collect(),
@@ -176,20 +180,24 @@ fn plan_starts(
     agents: &[Agent],
     role: &str,
 ) -> Vec<PlannedStart> {
-    let offers: Vec<Offer> = agents.iter().filter_map(|agent| free(agent, role)).collect();
+    let offers: Vec<Offer> = agents
+        .iter()
+        .filter_map(|agent| free_capacity_offer(agent, role))
+        .collect();
     let machines: Vec<AgentMetadata> = agents.iter().map(machine).collect();
-    let holds = |service: &str, machine: &AgentMetadata| {
-        let known = catalogue.services.get(service).filter(|known| known.role == role);
-        let mut instances = known.into_iter().flat_map(|service| &service.instances);
+    let has_instance_on = |service: &str, machine: &AgentMetadata| {
+        let status = catalogue.services.get(service).filter(|status| status.role == role);
+        let mut instances = status.into_iter().flat_map(|service| &service.instances);
         instances.any(|instance| instance.agent_id.as_deref() == Some(machine.agent_id.as_str()))
     };
-    let own = catalogue.services.get(&spec.id);
-    let own = own.into_iter().flat_map(|service| &service.instances);
-    let here = own.filter_map(|instance| {
-        let mut known = machines.iter();
-        known.find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
+    let existing = catalogue.services.get(&spec.id);
+    let existing = existing.into_iter().flat_map(|service| &service.instances);
+    let placed = existing.filter_map(|instance| {
+        machines
+            .iter()
+            .find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
     });
-    let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, here, holds);
+    let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
     let starts = decisions.into_iter().map(|decision| PlannedStart {
         index: decision.index,
         agent_id: decision.machine.agent_id,
@@ -203,23 +211,26 @@ fn machine(agent: &Agent) -> AgentMetadata {
 }
 
 /// Builds a hypothetical offer of an agent's free resources for the role.
-fn free(agent: &Agent, role: &str) -> Option<Offer> {
+fn free_capacity_offer(agent: &Agent, role: &str) -> Option<Offer> {
     if !agent.active || agent.deactivated == Some(true) {
         return None;
     }
-    let ours = |resource: &&Resource| {
+    let is_usable = |resource: &&Resource| {
         // Revocable allocations can be preempted, so they count as free.
         if resource.revocable.is_some() {
             return false;
         }
-        let kept_for = resource.reservations.last().and_then(|kept| kept.role.as_deref());
-        kept_for.is_none_or(|kept_for| kept_for == role || roles::is_below(role, kept_for))
+        let reserved_for = resource
+            .reservations
+            .last()
+            .and_then(|reservation| reservation.role.as_deref());
+        reserved_for.is_none_or(|reserved_for| reserved_for == role || roles::is_below(role, reserved_for))
     };
-    let of = |resources: &[Resource]| {
-        let resources: Vec<Resource> = resources.iter().filter(ours).cloned().collect();
+    let usable = |resources: &[Resource]| {
+        let resources: Vec<Resource> = resources.iter().filter(is_usable).cloned().collect();
         Some(Resources::from_wire(&resources).ok()?.unallocate())
     };
-    let free = of(&agent.total_resources)?.checked_sub(&of(&agent.allocated_resources)?)?;
+    let free = usable(&agent.total_resources)?.checked_sub(&usable(&agent.allocated_resources)?)?;
     let info = &agent.agent_info;
     Some(Offer {
         id: "free".into(),
@@ -260,8 +271,8 @@ fn compare(field: &str, from: &Value, to: &Value, differences: &mut Vec<Differen
         } else {
             format!("{field}.{name}")
         };
-        let of = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or_default();
-        compare(&path, &of(old), &of(new), differences);
+        let get = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or_default();
+        compare(&path, &get(old), &get(new), differences);
     }
 }
 

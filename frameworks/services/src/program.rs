@@ -61,12 +61,12 @@ pub struct Args {
 ///
 /// Logs to stderr, unless the process has set up logging before.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    let specs = specs(&args)?;
-    program::main(&args.program, seat(config(&args), specs))?;
+    let specs = load_specs(&args)?;
+    program::main(&args.program, start_standby(build_config(&args), specs))?;
     Ok(())
 }
 
-async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Standby, Error> {
+async fn start_standby(config: Config, specs: Vec<ServiceSpec>) -> Result<Standby, Error> {
     let program::Config {
         masters, name, role, ..
     } = &config.program;
@@ -74,20 +74,20 @@ async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Standby, Error>
     listen_with(config, specs).await
 }
 
-fn specs(args: &Args) -> anyhow::Result<Vec<ServiceSpec>> {
-    let paths = args.services.iter().flat_map(|path| files(path));
-    paths.map(|path| read(&path)).collect()
+fn load_specs(args: &Args) -> anyhow::Result<Vec<ServiceSpec>> {
+    let paths = args.services.iter().flat_map(|path| split_paths(path));
+    paths.map(|path| read_spec(&path)).collect()
 }
 
 /// Splits an argument at commas, unless a file with that exact name exists.
-fn files(argument: &Path) -> Vec<PathBuf> {
+fn split_paths(argument: &Path) -> Vec<PathBuf> {
     match argument.to_str() {
         Some(names) if names.contains(',') && !argument.exists() => names.split(',').map(PathBuf::from).collect(),
         _ => vec![argument.to_owned()],
     }
 }
 
-fn config(args: &Args) -> Config {
+fn build_config(args: &Args) -> Config {
     let state = match &args.state_dir {
         Some(directory) => StateLocation::Directory(directory.clone()),
         None => StateLocation::replicated(&args.program.name),
@@ -102,7 +102,7 @@ fn config(args: &Args) -> Config {
     config
 }
 
-fn read(path: &Path) -> anyhow::Result<ServiceSpec> {
+fn read_spec(path: &Path) -> anyhow::Result<ServiceSpec> {
     let text = std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?;
     ServiceSpec::from_yaml(&text).with_context(|| format!("{}", path.display()))
 }
@@ -124,8 +124,8 @@ mod tests {
         let address = master.address().to_string();
         let start = |more: &[&str]| {
             let args = Args::parse_from(["services", "--master", &address].iter().chain(more));
-            let specs = specs(&args).unwrap();
-            program::run(None, seat(config(&args), specs))
+            let specs = load_specs(&args).unwrap();
+            program::run(None, start_standby(build_config(&args), specs))
         };
         let offer = |id: &str| vec![testing::offer(id, "a1", 1.0, 1024.0, 31_000..=31_009)];
         tokio::select! {

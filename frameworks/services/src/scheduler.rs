@@ -383,7 +383,7 @@ impl Scheduler for Services {
     }
 
     async fn operation(&mut self, context: &mut Context<Message>, status: OperationStatus) {
-        self.destroyed(context, &status);
+        self.forget_destroyed(context, &status);
         self.finish(context).await;
     }
 

@@ -69,9 +69,9 @@ pub fn place_with_volumes(
         role: None,
         machine: AgentMetadata::default(),
         volumes: Vec::new(),
-        made: false,
-        doomed: false,
-        doomed_at_ms: None,
+        exists: false,
+        obsolete: false,
+        obsolete_at_ms: None,
     });
     volume_set.role = Some(role.to_owned());
     // The agent's host name or attributes may have changed.
@@ -94,7 +94,7 @@ pub fn place_with_volumes(
                 }
             }
             // The volume exists, but is in use or not offered yet.
-            Some(_) if volume_set.made => return None,
+            Some(_) if volume_set.exists => return None,
             Some((None, stored)) => missing.push((volume_spec, stored.clone())),
             None => {
                 let id = format!("{instance}.{}.{number}", volume_set.id);
@@ -253,25 +253,25 @@ mod tests {
     #[test]
     fn volumes_grow_if_there_is_capacity_and_never_shrink() {
         let first = placed(&spec(64.0), None, &[]).unwrap();
-        let created = volumes(&first);
-        assert_eq!((first.operations.len(), mebibytes(&made[0])), (2, 64.0));
+        let exists = volumes(&first);
+        assert_eq!((first.operations.len(), mebibytes(&exists[0])), (2, 64.0));
         let volume_set = VolumeSet {
-            made: true,
+            exists: true,
             ..first.volume_set
         };
         for size in [64.0, 32.0] {
-            let same = placed(&spec(size), Some(&volume_set), &made).unwrap();
+            let same = placed(&spec(size), Some(&volume_set), &exists).unwrap();
             assert!(same.operations.is_empty());
-            assert_eq!(volumes(&same), made);
+            assert_eq!(volumes(&same), exists);
         }
-        let larger = placed(&spec(80.5), Some(&volume_set), &made).unwrap();
+        let larger = placed(&spec(80.5), Some(&volume_set), &exists).unwrap();
         let grown = volumes(&larger);
         assert_eq!((mebibytes(&grown[0]), larger.volume_set.volumes[0].size), (80.5, 80.5));
         let reserved = &larger.operations[0].reserve.as_ref().unwrap().resources;
         let growth = larger.operations[1].grow_volume.as_ref().unwrap();
-        assert_eq!(operations::volume_id(&growth.volume), operations::volume_id(&made[0]));
+        assert_eq!(operations::volume_id(&growth.volume), operations::volume_id(&exists[0]));
         assert_eq!((&growth.addition, mebibytes(&growth.addition)), (&reserved[0], 16.5));
         assert_eq!(growth.addition.reservations, growth.volume.reservations);
-        assert!(placed(&spec(2_000.0), Some(&volume_set), &made).is_none());
+        assert!(placed(&spec(2_000.0), Some(&volume_set), &exists).is_none());
     }
 }

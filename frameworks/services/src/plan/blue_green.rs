@@ -30,16 +30,16 @@ pub(super) struct BlueGreen {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexRanges {
     serving: Range<u32>,
-    aside: Range<u32>,
+    standby: Range<u32>,
 }
 
 impl IndexRanges {
     pub(super) fn contains(&self, index: u32) -> bool {
-        self.serving.contains(&index) || self.aside.contains(&index)
+        self.serving.contains(&index) || self.standby.contains(&index)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> + use<> {
-        self.serving.clone().chain(self.aside.clone())
+        self.serving.clone().chain(self.standby.clone())
     }
 }
 
@@ -68,22 +68,22 @@ impl BlueGreen {
     }
 
     /// The first index of the side that does not serve.
-    pub(super) fn other(&self) -> u32 {
+    pub(super) fn standby_base(&self) -> u32 {
         if self.base == 0 { SECOND_SIDE_START } else { 0 }
     }
 
     /// The index ranges for `wanted` instances, plus `extra` on the serving side.
     pub(super) fn ranges(&self, wanted: u32, extra: u32) -> IndexRanges {
-        let aside = if self.awaiting { wanted } else { 0 };
+        let standby = if self.awaiting { wanted } else { 0 };
         IndexRanges {
             serving: self.base..self.base + wanted + extra,
-            aside: self.other()..self.other() + aside,
+            standby: self.standby_base()..self.standby_base() + standby,
         }
     }
 
     /// The indices of the side that waits for the switch.
-    pub(super) fn aside(&self, wanted: u32) -> impl Iterator<Item = u32> + use<> {
-        self.other()..self.other() + wanted
+    pub(super) fn standby_indices(&self, wanted: u32) -> impl Iterator<Item = u32> + use<> {
+        self.standby_base()..self.standby_base() + wanted
     }
 
     pub(super) fn is_awaiting(&self) -> bool {

@@ -37,7 +37,7 @@ pub(super) struct SlotSummary {
     pub(super) missing: Option<Millis>,
     pub(super) timer: Option<Millis>,
     pub(super) alive: bool,
-    pub(super) known: bool,
+    pub(super) is_reconciled: bool,
     pub(super) ready: bool,
     pub(super) serving: bool,
     pub(super) current: bool,
@@ -48,7 +48,7 @@ pub(super) struct SlotSummary {
 
 impl SlotCounters {
     /// Replaces a slot's contribution.
-    pub(super) fn count(&mut self, index: u32, new: SlotSummary) {
+    pub(super) fn update_slot(&mut self, index: u32, new: SlotSummary) {
         let old = match new == SlotSummary::default() {
             true => self.summaries.remove(&index),
             false => self.summaries.insert(index, new),
@@ -72,13 +72,13 @@ impl SlotCounters {
         self.serving = self.serving + u32::from(new.serving) - u32::from(old.serving);
         self.current = self.current + u32::from(new.current) - u32::from(old.current);
         self.updated = self.updated + u32::from(new.updated) - u32::from(old.updated);
-        let unknown = |summary: &SlotSummary| u32::from(summary.outdated && !summary.known);
+        let unknown = |summary: &SlotSummary| u32::from(summary.outdated && !summary.is_reconciled);
         self.outdated_unreconciled = self.outdated_unreconciled + unknown(&new) - unknown(&old);
         self.outdated_ready.remove(&index);
         self.outdated_unready.remove(&index);
         if new.outdated && new.ready {
             self.outdated_ready.insert(index);
-        } else if new.outdated && new.known {
+        } else if new.outdated && new.is_reconciled {
             self.outdated_unready.insert(index);
         }
     }

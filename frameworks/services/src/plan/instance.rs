@@ -148,7 +148,7 @@ impl ReadinessGates {
     }
 
     /// Returns true if the check results make the instance ready.
-    pub fn open(self, checks: CheckResults) -> bool {
+    pub fn are_passed(self, checks: CheckResults) -> bool {
         (!self.health || checks.healthy == Some(true)) && (!self.readiness || checks.ready == Some(true))
     }
 }

@@ -19,7 +19,7 @@ pub const FREQUENT_RESTARTS: u32 = 3;
 pub(super) const RECENT_RESTARTS_MAX: usize = 100;
 
 /// The jittered delay after consecutive failures.
-pub(super) fn wait(backoff: &Backoff, failures: u32, jitter: &mut Jitter) -> Millis {
+pub(super) fn restart_delay(backoff: &Backoff, failures: u32, jitter: &mut Jitter) -> Millis {
     jitter.apply(delay_ms(
         failures.max(1),
         backoff.initial_ms,

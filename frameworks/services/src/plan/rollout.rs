@@ -114,23 +114,26 @@ pub enum RolloutState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpdateBounds {
     /// The minimum number of ready instances.
-    pub least: u32,
+    pub min_available: u32,
     /// The maximum surge above the desired count.
-    pub extra: u32,
+    pub max_surge: u32,
 }
 
 impl UpdateBounds {
     /// Computes the bounds of a specification.
     pub fn of(spec: &ServiceSpec) -> Self {
         let count = |share: f64| (f64::from(spec.instances) * share - 1e-9).ceil().max(0.0) as u32;
-        let (least, extra) = (count(spec.minimum_healthy()), count(spec.over_capacity()));
+        let (min_available, max_surge) = (count(spec.minimum_healthy()), count(spec.over_capacity()));
         // Without surge, one instance must be allowed to stop, or the update could not progress.
-        let least = if extra == 0 {
-            least.min(spec.instances.saturating_sub(1))
+        let min_available = if max_surge == 0 {
+            min_available.min(spec.instances.saturating_sub(1))
         } else {
-            least.min(spec.instances)
+            min_available.min(spec.instances)
         };
-        Self { least, extra }
+        Self {
+            min_available,
+            max_surge,
+        }
     }
 }
 
@@ -232,7 +235,7 @@ impl Rollout {
     }
 
     /// Records an exit or readiness loss of a new instance.
-    pub fn failed(&mut self) {
+    pub fn record_failure(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.failures = canary.failures.saturating_add(1);
         }

@@ -47,13 +47,13 @@ pub struct Service {
 #[derive(Debug, Default)]
 pub(super) struct UpdateOutcome {
     /// All its tasks have terminated.
-    pub(super) over: bool,
+    pub(super) has_terminated: bool,
     /// All its required tasks are running.
-    pub(super) runs: bool,
+    pub(super) is_running: bool,
     /// The tasks to kill.
-    pub(super) ends: Vec<String>,
+    pub(super) tasks_to_kill: Vec<String>,
     /// It terminated without being killed.
-    pub(super) restarts: bool,
+    pub(super) is_restart: bool,
 }
 
 impl Service {
@@ -83,16 +83,16 @@ impl Service {
 
     /// The indices that may be launched now, including the surge of an update.
     pub(super) fn indices(&self) -> IndexRanges {
-        let extra = self.extra();
-        let watched = self.rollout.pending_canary();
-        let begun = watched.map_or(extra, |canary| extra.min(canary.instances));
-        self.sides.ranges(self.wanted(), begun)
+        let extra = self.surge();
+        let canary_in_progress = self.rollout.pending_canary();
+        let surge_now = canary_in_progress.map_or(extra, |canary| extra.min(canary.instances));
+        self.sides.ranges(self.wanted(), surge_now)
     }
 
     /// The indices that may keep running. Unlike [`Self::indices`], a canary does not limit them: they may be left from
     /// the previous update.
     fn allowed_indices(&self) -> IndexRanges {
-        self.sides.ranges(self.wanted(), self.extra())
+        self.sides.ranges(self.wanted(), self.surge())
     }
 
     /// Returns true if the index is desired, now or after the blue-green switch.
@@ -103,8 +103,8 @@ impl Service {
     /// Returns true if an instance should get traffic. One on an unresponsive agent does only during an outage, or if
     /// there is no better one.
     pub fn serves(&self, index: u32, slot: &Slot) -> bool {
-        let served = slot.was_ready() && self.sides.serves(index);
-        served && (!self.is_silent(slot) || self.keeps_silent())
+        let is_serving = slot.was_ready() && self.sides.serves(index);
+        is_serving && (!self.is_silent(slot) || self.serves_unresponsive())
     }
 
     /// Returns true if the instance's agent is unresponsive and does not answer probes.
@@ -118,7 +118,7 @@ impl Service {
     }
 
     /// Returns true if instances on unresponsive agents should still get traffic.
-    fn keeps_silent(&self) -> bool {
+    fn serves_unresponsive(&self) -> bool {
         self.unresponsive.outage || self.counters.serving == 0
     }
 
@@ -126,7 +126,7 @@ impl Service {
     pub(super) fn apply_liveness(&mut self, unresponsive: &Arc<UnresponsiveAgents>) {
         if self.unresponsive != *unresponsive {
             self.unresponsive = unresponsive.clone();
-            self.recount();
+            self.rebuild_counters();
         }
     }
 
@@ -136,24 +136,24 @@ impl Service {
     }
 
     /// Returns true if two indices are on the same blue-green side.
-    pub fn same_side(one: u32, other: u32) -> bool {
-        one / SECOND_SIDE_START == other / SECOND_SIDE_START
+    pub fn same_side(index: u32, other: u32) -> bool {
+        index / SECOND_SIDE_START == other / SECOND_SIDE_START
     }
 
     /// The allowed surge on the serving side.
-    fn extra(&self) -> u32 {
+    fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
-        let side_by_side = self.spec.update.strategy == Strategy::BlueGreen;
-        let aside = self.sides.is_awaiting() || side_by_side && self.draining.is_empty();
-        let over = self.removed || self.rollout.state == RolloutState::Done || aside;
-        if over || self.outdated() == 0 && !self.extra_is_needed() {
+        let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
+        let aside = self.sides.is_awaiting() || is_blue_green && self.draining.is_empty();
+        let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || aside;
+        if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
             return 0;
         }
-        UpdateBounds::of(&self.spec).extra
+        UpdateBounds::of(&self.spec).max_surge
     }
 
     /// Surge instances are needed until every desired index has a ready instance.
-    fn extra_is_needed(&self) -> bool {
+    fn needs_surge(&self) -> bool {
         let wanted = self.sides.ranges(self.wanted(), 0);
         self.counters.updated < self.wanted()
             && self
@@ -196,8 +196,8 @@ impl Service {
     /// Marks the missing instances as having requested offers. Returns true if any had not.
     pub(super) fn request_offers(&mut self, now: Millis) -> bool {
         let later = self.counters.unrequested.split_off(&(now + 1, 0));
-        let asked = std::mem::replace(&mut self.counters.unrequested, later);
-        !asked.is_empty()
+        let requested = std::mem::replace(&mut self.counters.unrequested, later);
+        !requested.is_empty()
     }
 
     /// Applies a new specification.
@@ -205,8 +205,8 @@ impl Service {
         let updated = self.instance_version != put.instance_version;
         let progress_timeout = progress_timeout(&put.spec);
         let min_ready = min_ready(&put);
-        let is_untried = self.rollout.state == RolloutState::Done && !put.is_stable;
-        if updated || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
+        let is_unproven = self.rollout.state == RolloutState::Done && !put.is_stable;
+        if updated || is_unproven || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
             self.rollout = Rollout::begin(now, progress_timeout, put.reverts);
         } else if let RolloutState::Stuck { .. } = self.rollout.state {
             // The change may have fixed the cause, so retry.
@@ -224,26 +224,26 @@ impl Service {
                 slot.recent_restarts.clear();
             }
         }
-        self.recount();
+        self.rebuild_counters();
         self.start_strategy();
     }
 
     /// Starts a canary or a blue-green deployment if the policy has one and older instances exist.
     fn start_strategy(&mut self) {
-        let goes_on = !self.removed && self.rollout.state != RolloutState::Done && self.rollout.reverts.is_none();
+        let is_updating = !self.removed && self.rollout.state != RolloutState::Done && self.rollout.reverts.is_none();
         let is_older = |(index, slot): (&u32, &Slot)| {
             let outdated = slot.task.is_some() && slot.version() != Some(self.instance_version);
             outdated && self.sides.serves(*index)
         };
-        let first = goes_on && self.rollout.canary.is_none() && self.rollout.is_rolling();
+        let first = is_updating && self.rollout.canary.is_none() && self.rollout.is_rolling();
         if first && self.spec.update.canary.is_some() {
             let older = u32::try_from(self.slots.iter().filter(|slot| is_older(*slot)).count()).unwrap_or(u32::MAX);
             self.rollout.canary = Canary::of(&self.spec, older).filter(|_| older > 0);
         }
-        let side_by_side = self.spec.update.strategy == Strategy::BlueGreen;
-        let awaits = side_by_side && goes_on && self.slots.iter().any(is_older);
-        if self.sides.set_awaiting(awaits) {
-            self.recount();
+        let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
+        let awaits_switch = is_blue_green && is_updating && self.slots.iter().any(is_older);
+        if self.sides.set_awaiting(awaits_switch) {
+            self.rebuild_counters();
         }
     }
 
@@ -253,32 +253,32 @@ impl Service {
         let agents = if self.spec.is_stateful() { &empty } else { agents };
         if self.draining != *agents {
             self.draining.clone_from(agents);
-            self.recount();
+            self.rebuild_counters();
         }
     }
 
     /// Excludes an outage of the scheduler, which lasted for `gap` until now, from the timeouts.
     pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
         self.rollout.postpone(now, gap);
-        let gives_up_volumes = self.spec.persistence.replace_after_seconds.is_some();
+        let abandons_volumes = self.spec.persistence.replace_after_seconds.is_some();
         let mut postponed = Vec::new();
         for (index, slot) in &mut self.slots {
             let since = match &mut slot.phase {
                 Phase::Unreachable { since, .. } => since,
-                Phase::Missing { due } if gives_up_volumes && *due < now => due,
+                Phase::Missing { due } if abandons_volumes && *due < now => due,
                 _ => continue,
             };
             *since = now.min(*since + gap);
             postponed.push(*index);
         }
-        postponed.into_iter().for_each(|index| self.count(index));
+        postponed.into_iter().for_each(|index| self.update_counters(index));
     }
 
-    /// Updates the host names and attributes of agents, and appends the changed launches to `moved`.
-    pub(super) fn refresh(&mut self, agents: &AgentsById, moved: &mut Vec<Launch>) {
+    /// Updates the host names and attributes of agents, and appends the changed launches to `changed`.
+    pub(super) fn refresh(&mut self, agents: &AgentsById, changed: &mut Vec<Launch>) {
         for launch in self.slots.values_mut().filter_map(|slot| slot.task.as_mut()) {
             if launch.machine.refresh(agents) {
-                moved.push(launch.clone());
+                changed.push(launch.clone());
             }
         }
     }
@@ -295,73 +295,77 @@ impl Service {
     }
 
     /// Completes a blue-green switch. The old side keeps running without traffic for `retire_after_seconds`.
-    pub(super) fn switched(&mut self, now: Millis, base: u32) {
+    pub(super) fn complete_switch(&mut self, now: Millis, base: u32) {
         let retires = millis(self.spec.update.retire_after_seconds.unwrap_or_default());
         let until = now.saturating_add(retires);
         self.sides.switch(base, Some(until).filter(|until| *until > now));
         self.rollout.extend(until.saturating_add(progress_timeout(&self.spec)));
-        self.recount();
+        self.rebuild_counters();
     }
 
     /// Assigns a launch to its slot, or returns it if the slot is occupied. A surplus index also gets a slot, and is
     /// then killed.
-    pub(super) fn launched(&mut self, now: Millis, launch: Launch, known: bool) -> Option<Launch> {
+    pub(super) fn assign_launch(&mut self, now: Millis, launch: Launch, is_reconciled: bool) -> Option<Launch> {
         let index = launch.instance.index;
         let slot = self.slots.entry(index).or_insert_with(|| Slot::missing(now));
         if slot.task.is_some() {
             return Some(launch);
         }
-        slot.launched(launch, known);
-        self.count(index);
+        slot.assign_launch(launch, is_reconciled);
+        self.update_counters(index);
         self.start_strategy();
         None
     }
 
     /// Restores the check results of an abandoned task that has returned.
-    pub(super) fn resumed(&mut self, index: u32, checks: CheckResults) {
+    pub(super) fn restore_checks(&mut self, index: u32, checks: CheckResults) {
         if let Some(slot) = self.slots.get_mut(&index) {
             slot.checks = checks;
         }
     }
 
     /// Applies a task update to a slot.
-    pub(super) fn observed(
+    pub(super) fn apply_update(
         &mut self,
         now: Millis,
         index: u32,
         update: TaskUpdate,
         jitter: &mut Jitter,
     ) -> UpdateOutcome {
-        let mut observation = UpdateOutcome::default();
+        let mut outcome = UpdateOutcome::default();
         if let Some(slot) = self.slots.get_mut(&index) {
             let was_ready = slot.is_ready();
-            let heard = slot.hear(update);
-            observation.ends = heard.ends;
-            let Some(update) = heard.update else { return observation };
-            (observation.over, observation.runs) = (update.is_terminal(), update.state == ObservedState::Running);
-            observation.restarts = update.is_terminal() && !slot.killing;
-            self.restarts += u64::from(observation.restarts);
+            let group_update = slot.apply_task_update(update);
+            outcome.tasks_to_kill = group_update.tasks_to_kill;
+            let Some(update) = group_update.update else {
+                return outcome;
+            };
+            (outcome.has_terminated, outcome.is_running) =
+                (update.is_terminal(), update.state == ObservedState::Running);
+            outcome.is_restart = update.is_terminal() && !slot.killing;
+            self.restarts += u64::from(outcome.is_restart);
             let ended = update.state == ObservedState::Ended && !slot.killing;
             // An unreachable agent does not count against the version.
-            let away = update.state == ObservedState::Unreachable;
-            let (ending, version) = (slot.is_terminating(), slot.version());
-            slot.observed(now, update, &self.spec.backoff, jitter);
-            let unready = was_ready && !observation.over && !away && !ending && !slot.is_ready();
+            let is_unreachable = update.state == ObservedState::Unreachable;
+            let (is_terminating, version) = (slot.is_terminating(), slot.version());
+            slot.apply_update(now, update, &self.spec.backoff, jitter);
+            let unready =
+                was_ready && !outcome.has_terminated && !is_unreachable && !is_terminating && !slot.is_ready();
             match version == Some(self.instance_version) {
                 _ if !ended && !unready => {}
-                true => self.rollout.failed(),
+                true => self.rollout.record_failure(),
                 false => self.rollout.record_old_failure(),
             }
             if ended && version == Some(self.instance_version) {
                 self.rollout.record_crash(slot.has_been_ready, slot.is_crash_looping());
             }
-            self.count(index);
+            self.update_counters(index);
         }
-        observation
+        outcome
     }
 
     /// The effect that stores the restart count.
-    pub(super) fn restarted(&self) -> Effect {
+    pub(super) fn restart_effect(&self) -> Effect {
         Effect::Restarted {
             service: self.spec.id.clone(),
             restarts: self.restarts,
@@ -375,7 +379,7 @@ impl Service {
         for index in ranges.iter() {
             if let std::collections::btree_map::Entry::Vacant(vacant) = self.slots.entry(index) {
                 vacant.insert(Slot::missing(now));
-                self.count(index);
+                self.update_counters(index);
             }
         }
         let indices: Vec<u32> = self.slots.keys().copied().collect();
@@ -413,40 +417,40 @@ impl Service {
         let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
         let slot = self.slots.get_mut(&index)?;
         slot.expire_failures(now, &self.spec.backoff);
-        let is_away = matches!(slot.phase, Phase::Unreachable { .. });
-        let waited = is_away && surplus || abandon_at.is_some_and(|time| time <= now);
-        let abandoned = if waited { slot.abandon(now) } else { None };
+        let is_unreachable = matches!(slot.phase, Phase::Unreachable { .. });
+        let is_timed_out = is_unreachable && surplus || abandon_at.is_some_and(|time| time <= now);
+        let abandoned = if is_timed_out { slot.abandon(now) } else { None };
         if surplus && !self.sides.is_retiring(index) {
             slot.kill(&self.spec, effects);
         }
-        let is_terminal = unneeded && slot.task.is_none();
+        let can_remove = unneeded && slot.task.is_none();
         if abandoned.is_some() && wanted {
             self.restarts += 1;
-            effects.push(self.restarted());
+            effects.push(self.restart_effect());
         }
-        if is_terminal {
+        if can_remove {
             self.slots.remove(&index);
         }
-        self.count(index);
+        self.update_counters(index);
         abandoned
     }
 
-    fn recount(&mut self) {
+    fn rebuild_counters(&mut self) {
         self.counters = SlotCounters::default();
         let indices: Vec<u32> = self.slots.keys().copied().collect();
         for index in indices {
-            self.count(index);
+            self.update_counters(index);
         }
     }
 
     /// Updates the counters for one slot.
-    fn count(&mut self, index: u32) {
+    fn update_counters(&mut self, index: u32) {
         let summary = self
             .slots
             .get(&index)
             .map(|slot| self.summary(index, slot))
             .unwrap_or_default();
-        self.counters.count(index, summary);
+        self.counters.update_slot(index, summary);
     }
 
     /// When an instance on an unresponsive agent is abandoned. For a starting task, the timeout begins when the agent
@@ -454,7 +458,7 @@ impl Service {
     fn abandon_at(&self, slot: &Slot) -> Option<Millis> {
         let since = match slot.phase {
             Phase::Unreachable { since, .. } => since,
-            Phase::Starting if slot.known => *self.unresponsive.silent.get(slot.agent_id()?)?,
+            Phase::Starting if slot.is_reconciled => *self.unresponsive.silent.get(slot.agent_id()?)?,
             _ => return None,
         };
         self.unresponsive
@@ -466,7 +470,7 @@ impl Service {
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
         let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];
-        let reached = slot.was_ready() && self.sides.serves(index);
+        let gets_traffic = slot.was_ready() && self.sides.serves(index);
         SlotSummary {
             missing: match slot.phase {
                 // The old version's specification is gone, and the new version does not belong on the serving side.
@@ -475,9 +479,9 @@ impl Service {
             },
             timer: timers.into_iter().flatten().min(),
             alive: slot.task.is_some() && !slot.is_terminating(),
-            known: slot.known,
+            is_reconciled: slot.is_reconciled,
             ready,
-            serving: reached && !is_silent,
+            serving: gets_traffic && !is_silent,
             current: ready && current,
             ready_since: slot.ready_since.filter(|_| ready && current),
             updated: ready && current && self.sides.serves(index) && self.is_wanted(index),
@@ -486,7 +490,7 @@ impl Service {
     }
 }
 
-/// How long to wait for an unreachable instance; `None` to wait forever.
+/// The time to wait for an unreachable instance; `None` to wait forever.
 fn replace_after(spec: &ServiceSpec) -> Option<Millis> {
     match spec.partition {
         Partition::Keep => None,

@@ -53,7 +53,7 @@ pub struct Slot {
     /// True once a kill was requested.
     pub killing: bool,
     /// False for a task from a previous scheduler until it is reconciled.
-    pub known: bool,
+    pub is_reconciled: bool,
     /// The latest check results.
     pub checks: CheckResults,
     /// The states of the main task and its sidecars.
@@ -84,7 +84,7 @@ impl Slot {
             phase: Phase::Missing { due },
             task: None,
             killing: false,
-            known: true,
+            is_reconciled: true,
             checks: CheckResults::default(),
             members: TaskGroup::default(),
             failures: 0,
@@ -103,11 +103,11 @@ impl Slot {
         self.task.as_ref().map(|task| task.version)
     }
 
-    pub(super) fn launched(&mut self, launch: Launch, known: bool) {
+    pub(super) fn assign_launch(&mut self, launch: Launch, is_reconciled: bool) {
         self.phase = Phase::Starting;
         self.task = Some(launch);
         self.killing = false;
-        self.known = known;
+        self.is_reconciled = is_reconciled;
         (self.ready_since, self.has_been_ready) = (None, false);
         self.checks = CheckResults::default();
         self.members = TaskGroup::default();
@@ -117,8 +117,8 @@ impl Slot {
 
     /// The image digest of its last task, if that had the given version.
     pub fn image_of(&self, version: u64) -> Option<&str> {
-        let (known, digest) = self.image.as_ref()?;
-        (*known == version).then_some(digest)
+        let (image_version, digest) = self.image.as_ref()?;
+        (*image_version == version).then_some(digest)
     }
 
     /// Returns true if its task is being killed, on request or because a required sidecar terminated.
@@ -127,27 +127,36 @@ impl Slot {
     }
 
     /// Converts an update of one of its tasks into an update of the instance.
-    pub(super) fn hear(&mut self, update: TaskUpdate) -> GroupUpdate {
+    pub(super) fn apply_task_update(&mut self, update: TaskUpdate) -> GroupUpdate {
         match &self.task {
-            Some(task) => self.members.hear(task, update),
+            Some(task) => self.members.apply_task_update(task, update),
             None => GroupUpdate::default(),
         }
     }
 
     /// Returns true if its task is running and passes its checks.
     pub fn is_ready(&self) -> bool {
-        let runs = matches!(self.phase, Phase::Running { .. }) && !self.is_terminating();
-        runs && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
+        let is_running = matches!(self.phase, Phase::Running { .. }) && !self.is_terminating();
+        is_running
+            && self
+                .task
+                .as_ref()
+                .is_some_and(|task| task.gates.are_passed(self.checks))
     }
 
     /// Returns true if its task was ready at its last report.
     pub(super) fn was_ready(&self) -> bool {
-        let ran = match self.phase {
+        let was_running = match self.phase {
             Phase::Running { .. } => true,
             Phase::Unreachable { running_since, .. } => running_since.is_some(),
             Phase::Missing { .. } | Phase::Starting => false,
         };
-        ran && !self.is_terminating() && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
+        was_running
+            && !self.is_terminating()
+            && self
+                .task
+                .as_ref()
+                .is_some_and(|task| task.gates.are_passed(self.checks))
     }
 
     pub(super) fn agent_id(&self) -> Option<&str> {
@@ -194,7 +203,7 @@ impl Slot {
             && !self.killing
         {
             // Clients may have discovered it while it was ready, or under a previous scheduler.
-            let found = self.is_ready() || !self.known;
+            let is_discoverable = self.is_ready() || !self.is_reconciled;
             self.killing = true;
             if self.members.is_broken() {
                 // Its tasks are already being killed.
@@ -203,7 +212,7 @@ impl Slot {
             effects.push(Effect::Kill {
                 task_id: task.task_id.clone(),
                 grace_ms: millis(spec.kill_grace_seconds),
-                drain_ms: if found { millis(spec.drain_seconds) } else { 0 },
+                drain_ms: if is_discoverable { millis(spec.drain_seconds) } else { 0 },
             });
         }
     }
@@ -220,7 +229,7 @@ impl Slot {
             let main = &launch.task_id;
             launch
                 .sidecars
-                .retain(|beside| !members.is_terminal(&beside.task_id(main)));
+                .retain(|sidecar| !members.is_terminal(&sidecar.task_id(main)));
         }
         Some(AbandonedTask {
             launch,
@@ -229,14 +238,14 @@ impl Slot {
         })
     }
 
-    pub(super) fn observed(&mut self, now: Millis, update: TaskUpdate, backoff: &Backoff, jitter: &mut Jitter) {
+    pub(super) fn apply_update(&mut self, now: Millis, update: TaskUpdate, backoff: &Backoff, jitter: &mut Jitter) {
         let state = update.state;
         if let Some(task) = &mut self.task
             && let Some(agent_id) = update.agent_id
         {
             task.machine.agent_id = agent_id;
         }
-        self.known = true;
+        self.is_reconciled = true;
         self.checks = self.checks.and_then(update.checks);
         if let (Some(digest), Some(task)) = (update.image, &self.task) {
             self.image = Some((task.version, digest));
@@ -268,7 +277,7 @@ impl Slot {
             },
             (ObservedState::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
             (ObservedState::Ended | ObservedState::Lost, _) => {
-                let wait = self.ended(now, state, backoff, jitter);
+                let wait = self.record_termination(now, state, backoff, jitter);
                 self.last_end = Some(update.message);
                 self.last_end_at = Some(now);
                 self.task = None;
@@ -282,26 +291,32 @@ impl Slot {
     }
 
     /// Records the termination of the task, and returns the restart delay.
-    fn ended(&mut self, now: Millis, state: ObservedState, backoff: &Backoff, jitter: &mut Jitter) -> Millis {
-        let ran_since = match self.phase {
+    fn record_termination(
+        &mut self,
+        now: Millis,
+        state: ObservedState,
+        backoff: &Backoff,
+        jitter: &mut Jitter,
+    ) -> Millis {
+        let started_at = match self.phase {
             Phase::Running { since } => Some(since),
             Phase::Unreachable { running_since, .. } => running_since,
             Phase::Missing { .. } | Phase::Starting => None,
         };
-        let stable = ran_since.is_some_and(|since| now.saturating_sub(since) >= millis(backoff.reset_after_seconds));
+        let stable = started_at.is_some_and(|since| now.saturating_sub(since) >= millis(backoff.reset_after_seconds));
         if stable && state == ObservedState::Ended && !self.killing {
             if self.recent_restarts.len() == RECENT_RESTARTS_MAX {
                 self.recent_restarts.pop_front();
             }
             self.recent_restarts.push_back(now);
         }
-        if self.killing || stable || (state == ObservedState::Lost && ran_since.is_some()) {
+        if self.killing || stable || (state == ObservedState::Lost && started_at.is_some()) {
             self.failures = if state == ObservedState::Lost { self.failures } else { 0 };
             return 0;
         }
         if state == ObservedState::Ended {
             self.failures = self.failures.saturating_add(1);
         }
-        restart_backoff::wait(backoff, self.failures, jitter)
+        restart_backoff::restart_delay(backoff, self.failures, jitter)
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct GroupUpdate {
     /// The update for the instance as a whole.
     pub(super) update: Option<TaskUpdate>,
     /// The tasks to kill.
-    pub(super) ends: Vec<String>,
+    pub(super) tasks_to_kill: Vec<String>,
 }
 
 impl TaskGroup {
@@ -38,31 +38,31 @@ impl TaskGroup {
     }
 
     /// Applies an update of one task.
-    pub(super) fn hear(&mut self, launch: &Launch, update: TaskUpdate) -> GroupUpdate {
+    pub(super) fn apply_task_update(&mut self, launch: &Launch, update: TaskUpdate) -> GroupUpdate {
         if launch.sidecars.is_empty() {
             return GroupUpdate {
                 update: Some(update),
-                ends: Vec::new(),
+                tasks_to_kill: Vec::new(),
             };
         }
         let sidecar = launch.sidecar(&update.task_id);
-        let before = self.reported.insert(update.task_id.clone(), update.state);
-        let returns = before.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
-        let mut ends = Vec::new();
-        if self.is_broken() && returns {
-            ends.push(update.task_id.clone());
+        let previous = self.reported.insert(update.task_id.clone(), update.state);
+        let has_returned = previous.is_some_and(ObservedState::is_terminal) && !update.is_terminal();
+        let mut tasks_to_kill = Vec::new();
+        if self.is_broken() && has_returned {
+            tasks_to_kill.push(update.task_id.clone());
         }
-        if !self.is_broken() && update.is_terminal() && sidecar.is_none_or(|beside| !beside.optional) {
+        if !self.is_broken() && update.is_terminal() && sidecar.is_none_or(|sidecar| !sidecar.optional) {
             let message = match sidecar {
-                Some(beside) => format!("sidecar {} terminated: {}", beside.name, update.message),
+                Some(sidecar) => format!("sidecar {} terminated: {}", sidecar.name, update.message),
                 None => update.message.clone(),
             };
             self.broken = Some((update.state, message));
-            ends.extend(launch.task_ids().filter(|task_id| !self.is_terminal(task_id)));
+            tasks_to_kill.extend(launch.task_ids().filter(|task_id| !self.is_terminal(task_id)));
         }
         GroupUpdate {
             update: Some(self.instance_update(launch, update)),
-            ends,
+            tasks_to_kill,
         }
     }
 
@@ -91,16 +91,16 @@ impl TaskGroup {
 
     /// The state of an instance that still has a live task.
     fn state(&self, launch: &Launch) -> ObservedState {
-        let left: Vec<String> = launch.task_ids().filter(|task_id| !self.is_terminal(task_id)).collect();
-        if left
+        let live_tasks: Vec<String> = launch.task_ids().filter(|task_id| !self.is_terminal(task_id)).collect();
+        if live_tasks
             .iter()
             .any(|task_id| self.reported(task_id) == Some(ObservedState::Unreachable))
         {
             return ObservedState::Unreachable;
         }
-        let needed = |task_id: &&String| launch.sidecar(task_id).is_none_or(|beside| !beside.optional);
-        let runs = |task_id: &String| self.reported(task_id) == Some(ObservedState::Running);
-        match left.iter().filter(needed).all(runs) {
+        let is_required = |task_id: &&String| launch.sidecar(task_id).is_none_or(|sidecar| !sidecar.optional);
+        let is_running = |task_id: &String| self.reported(task_id) == Some(ObservedState::Running);
+        match live_tasks.iter().filter(is_required).all(is_running) {
             true => ObservedState::Running,
             false => ObservedState::Starting,
         }
@@ -119,12 +119,12 @@ mod tests {
 
     fn launch() -> Launch {
         let instance = InstanceId::from_task_id("web.0.a").unwrap();
-        let beside = |name: &str, optional| LaunchedSidecar {
+        let sidecar = |name: &str, optional| LaunchedSidecar {
             name: name.to_owned(),
             optional,
         };
         Launch {
-            sidecars: vec![beside("tail", false), beside("push", true)],
+            sidecars: vec![sidecar("tail", false), sidecar("push", true)],
             ..Launch::unknown("web.0.a", instance, 1, None)
         }
     }
@@ -146,10 +146,10 @@ mod tests {
                 image: None,
                 addresses: Vec::new(),
             };
-            let heard = members.hear(&launch, update);
+            let heard = members.apply_task_update(&launch, update);
             let update = heard.update.unwrap();
             assert_eq!(update.task_id, launch.task_id);
-            let says = update.message + &heard.ends.join(" ");
+            let says = update.message + &heard.tasks_to_kill.join(" ");
             (update.state, says)
         });
         all.collect()

@@ -94,9 +94,9 @@ fn show(effect: &Effect) -> String {
         Effect::Forget(task_id) => format!("forget {task_id}"),
         Effect::Switch { service, base } => format!("switch {service} {base}"),
         Effect::SaveVolumeSet(volume_set) => {
-            let made = if volume_set.made { " made" } else { "" };
-            let doomed = if volume_set.doomed { " doomed" } else { "" };
-            format!("home {} {}{made}{doomed}", volume_set.instance, volume_set.id)
+            let exists = if volume_set.exists { " made" } else { "" };
+            let obsolete = if volume_set.obsolete { " doomed" } else { "" };
+            format!("home {} {}{exists}{obsolete}", volume_set.instance, volume_set.id)
         }
         Effect::SaveLaunches(launches) => format!("moved {}", launches.len()),
         Effect::DeleteVolumeSet(id) => format!("no home {id}"),

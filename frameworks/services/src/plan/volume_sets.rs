@@ -3,7 +3,7 @@
 //! The volumes of one instance form a [`VolumeSet`], which pins the instance to their agent:
 //!
 //! ```text
-//!   chosen ----- its task runs -----> made ----- unneeded, or agent timeout --------> doomed ----- destroyed ----> (gone)
+//!   chosen ----- its task runs -----> exists --- unneeded, or agent timeout ------> obsolete ----- destroyed ----> (gone)
 //!      |                                                                                 ^
 //!      +------------------------- another agent is taken instead ------------------------+
 //! ```
@@ -19,11 +19,11 @@ use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// How long offers are requested to destroy volumes, after they became obsolete or the scheduler started. Later, they
-/// are destroyed only if they happen to be offered.
+/// The time for which offers are requested to destroy volumes, after they became obsolete or the scheduler started.
+/// Later, they are destroyed only if they happen to be offered.
 const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 
-/// How long obsolete volumes stay on record, because their agent may never return.
+/// The time for which obsolete volumes stay on record, because their agent may never return.
 const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
 /// The persistent volumes of one instance, and their agent.
@@ -39,20 +39,20 @@ pub struct VolumeSet {
     pub machine: AgentMetadata,
     pub volumes: Vec<PersistentVolume>,
     /// True once the volumes are known to exist.
-    #[serde(default)]
-    pub made: bool,
+    #[serde(default, rename = "made")]
+    pub exists: bool,
     /// True if the volumes are obsolete and must be destroyed.
-    #[serde(default)]
-    pub doomed: bool,
+    #[serde(default, rename = "doomed")]
+    pub obsolete: bool,
     /// When they became obsolete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub doomed_at_ms: Option<Millis>,
+    #[serde(default, rename = "doomed_at_ms", skip_serializing_if = "Option::is_none")]
+    pub obsolete_at_ms: Option<Millis>,
 }
 
 impl VolumeSet {
     /// Its role, or the scheduler's default role.
-    pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
-        self.role.as_deref().unwrap_or(of_scheduler)
+    pub fn role_or<'a>(&'a self, default_role: &'a str) -> &'a str {
+        self.role.as_deref().unwrap_or(default_role)
     }
 }
 
@@ -69,15 +69,15 @@ pub struct PersistentVolume {
 /// The volume sets of all instances.
 #[derive(Clone, Debug, Default)]
 pub struct VolumeSets {
-    known: BTreeMap<InstanceId, VolumeSet>,
-    doomed: BTreeMap<String, VolumeSet>,
+    active: BTreeMap<InstanceId, VolumeSet>,
+    obsolete: BTreeMap<String, VolumeSet>,
     /// Offers are requested until then, to destroy obsolete volumes.
     needs_offers_until: Millis,
 }
 
 impl VolumeSets {
     pub fn of(&self, instance: &InstanceId) -> Option<&VolumeSet> {
-        self.known.get(instance)
+        self.active.get(instance)
     }
 
     /// The volume sets of a service, by index.
@@ -90,55 +90,55 @@ impl VolumeSets {
             index: u32::MAX,
             ..first.clone()
         };
-        self.known.range(first..=last).map(|(_, volume_set)| volume_set)
+        self.active.range(first..=last).map(|(_, volume_set)| volume_set)
     }
 
     /// All volume sets, including obsolete ones.
     pub fn all(&self) -> impl Iterator<Item = &VolumeSet> {
-        self.known.values().chain(self.doomed.values())
+        self.active.values().chain(self.obsolete.values())
     }
 
     /// The obsolete volume sets.
-    pub fn doomed(&self) -> impl Iterator<Item = &VolumeSet> {
-        self.doomed.values()
+    pub fn obsolete(&self) -> impl Iterator<Item = &VolumeSet> {
+        self.obsolete.values()
     }
 
     /// Returns true if offers are needed to destroy volumes.
     pub(super) fn request_offers(&self, now: Millis) -> bool {
-        now < self.needs_offers_until && self.doomed.values().any(|volume_set| volume_set.made)
+        now < self.needs_offers_until && self.obsolete.values().any(|volume_set| volume_set.exists)
     }
 
     /// Adds a new or recovered volume set. The instance's previous set becomes obsolete.
     pub(super) fn insert(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
-        if volume_set.doomed && volume_set.doomed_at_ms.is_some() {
+        if volume_set.obsolete && volume_set.obsolete_at_ms.is_some() {
             self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
-            self.doomed.insert(volume_set.id.clone(), volume_set);
+            self.obsolete.insert(volume_set.id.clone(), volume_set);
             return;
         }
-        if volume_set.doomed {
+        if volume_set.obsolete {
             // An older release stored it without a timestamp.
             return self.mark_set_obsolete(now, volume_set, effects);
         }
-        let before = self.known.insert(volume_set.instance.clone(), volume_set.clone());
-        if let Some(before) = before.filter(|before| before.id != volume_set.id) {
-            self.mark_set_obsolete(now, before, effects);
+        let previous = self.active.insert(volume_set.instance.clone(), volume_set.clone());
+        if let Some(previous) = previous.filter(|previous| previous.id != volume_set.id) {
+            self.mark_set_obsolete(now, previous, effects);
         }
     }
 
     /// Marks the volumes as existing, because a task of the instance runs on their agent.
-    pub(super) fn runs(&mut self, instance: &InstanceId, agent_id: &str, effects: &mut Vec<Effect>) {
-        if let Some(volume_set) = self.known.get_mut(instance)
-            && !volume_set.made
+    pub(super) fn confirm_exists(&mut self, instance: &InstanceId, agent_id: &str, effects: &mut Vec<Effect>) {
+        if let Some(volume_set) = self.active.get_mut(instance)
+            && !volume_set.exists
             && volume_set.machine.agent_id == agent_id
         {
-            volume_set.made = true;
+            volume_set.exists = true;
             effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         }
     }
 
     /// Updates the host names and attributes of agents.
     pub(super) fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
-        for volume_set in self.known.values_mut() {
+        for volume_set in self.active.values_mut() {
             if volume_set.machine.refresh(agents) {
                 effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
             }
@@ -146,7 +146,7 @@ impl VolumeSets {
     }
 
     pub(super) fn mark_obsolete(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
-        if let Some(volume_set) = self.known.remove(instance) {
+        if let Some(volume_set) = self.active.remove(instance) {
             self.mark_set_obsolete(now, volume_set, effects);
         }
     }
@@ -164,18 +164,18 @@ impl VolumeSets {
 
     fn mark_set_obsolete(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
         let volume_set = VolumeSet {
-            doomed: true,
-            doomed_at_ms: Some(now),
+            obsolete: true,
+            obsolete_at_ms: Some(now),
             ..volume_set
         };
         effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         effects.push(Effect::Revive);
         self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
-        self.doomed.insert(volume_set.id.clone(), volume_set);
+        self.obsolete.insert(volume_set.id.clone(), volume_set);
     }
 
-    pub(super) fn destroyed(&mut self, id: &str, effects: &mut Vec<Effect>) {
-        if self.doomed.remove(id).is_some() {
+    pub(super) fn forget_destroyed(&mut self, id: &str, effects: &mut Vec<Effect>) {
+        if self.obsolete.remove(id).is_some() {
             effects.push(Effect::DeleteVolumeSet(id.to_owned()));
         }
     }
@@ -184,41 +184,45 @@ impl VolumeSets {
     /// ones.
     pub(super) fn sweep(&mut self, now: Millis, services: &BTreeMap<String, Service>, effects: &mut Vec<Effect>) {
         let forgotten = self
-            .doomed
+            .obsolete
             .values()
-            .filter(|volume_set| forgotten_at(volume_set) <= now);
+            .filter(|volume_set| retention_expires_at(volume_set) <= now);
         let forgotten: Vec<String> = forgotten.map(|volume_set| volume_set.id.clone()).collect();
         for id in forgotten {
-            self.destroyed(&id, effects);
+            self.forget_destroyed(&id, effects);
         }
-        let is_terminal = |volume_set: &&VolumeSet| {
+        let is_expired = |volume_set: &&VolumeSet| {
             let service = services.get(&volume_set.instance.service);
-            service.is_some_and(|service| is_terminal(now, service, volume_set))
+            service.is_some_and(|service| is_unneeded(now, service, volume_set))
         };
-        let over = self
-            .known
+        let expired = self
+            .active
             .values()
-            .filter(is_terminal)
+            .filter(is_expired)
             .map(|volume_set| volume_set.instance.clone());
-        let over: Vec<InstanceId> = over.collect();
-        for instance in over {
+        let expired: Vec<InstanceId> = expired.collect();
+        for instance in expired {
             self.mark_obsolete(now, &instance, effects);
         }
     }
 
     /// The time of the next timer.
     pub(super) fn wake_at(&self, now: Millis, services: &BTreeMap<String, Service>) -> Option<Millis> {
-        let ends = self
-            .known
+        let abandon_times = self
+            .active
             .values()
             .filter_map(|volume_set| abandoned_at(services.get(&volume_set.instance.service)?, volume_set));
-        let asks = (!self.doomed.is_empty()).then_some(self.needs_offers_until);
-        let forgotten = self.doomed.values().map(forgotten_at);
-        ends.chain(asks).chain(forgotten).filter(|time| *time > now).min()
+        let offers_deadline = (!self.obsolete.is_empty()).then_some(self.needs_offers_until);
+        let forgotten = self.obsolete.values().map(retention_expires_at);
+        abandon_times
+            .chain(offers_deadline)
+            .chain(forgotten)
+            .filter(|time| *time > now)
+            .min()
     }
 }
 
-fn is_terminal(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
+fn is_unneeded(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
     let index = volume_set.instance.index;
     let surplus = !service.is_wanted(index) && !service.slots.contains_key(&index);
     let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
@@ -227,7 +231,7 @@ fn is_terminal(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
 
 /// When an instance stops waiting for the agent of its volumes. A set that is only chosen can be abandoned at any time.
 fn abandoned_at(service: &Service, volume_set: &VolumeSet) -> Option<Millis> {
-    let replace_timeout = replace_timeout(&service.spec).filter(|_| volume_set.made)?;
+    let replace_timeout = replace_timeout(&service.spec).filter(|_| volume_set.exists)?;
     match service.slots.get(&volume_set.instance.index)?.phase {
         Phase::Missing { due } => Some(due.saturating_add(replace_timeout)),
         _ => None,
@@ -235,9 +239,9 @@ fn abandoned_at(service: &Service, volume_set: &VolumeSet) -> Option<Millis> {
 }
 
 /// When an obsolete volume set is forgotten.
-fn forgotten_at(volume_set: &VolumeSet) -> Millis {
+fn retention_expires_at(volume_set: &VolumeSet) -> Millis {
     volume_set
-        .doomed_at_ms
+        .obsolete_at_ms
         .unwrap_or_default()
         .saturating_add(OBSOLETE_RETENTION)
 }

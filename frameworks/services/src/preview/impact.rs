@@ -10,7 +10,7 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_sdk::offers::TaskShape;
 use serde::Serialize;
 
-use super::{PlannedStart, free};
+use super::{PlannedStart, free_capacity_offer};
 
 /// The effect of a change on the quota of one resource.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -41,19 +41,20 @@ pub struct Preemption {
 
 /// The effect of additional instances on the quotas of a role and its ancestors.
 pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instances: usize) -> Vec<QuotaUse> {
-    let above = |name: &str| role == name || role.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'));
+    let is_role_or_ancestor =
+        |name: &str| role == name || role.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'));
     let mut uses = Vec::new();
-    for config in status.configs.iter().filter(|config| above(&config.role)) {
+    for config in status.configs.iter().filter(|config| is_role_or_ancestor(&config.role)) {
         let usage = status.usage.iter().find(|usage| usage.role == config.role);
         for (resource, amount) in amounts(shape) {
-            let of = |map: &BTreeMap<String, proffer_proto::v1::value::Scalar>| {
+            let amount_in = |map: &BTreeMap<String, proffer_proto::v1::value::Scalar>| {
                 map.get(&resource).map(|scalar| scalar.value)
             };
-            let (guarantee, limit) = (of(&config.guarantees), of(&config.limits));
+            let (guarantee, limit) = (amount_in(&config.guarantees), amount_in(&config.limits));
             if guarantee.is_none() && limit.is_none() {
                 continue;
             }
-            let used = usage.and_then(|usage| of(&usage.allocated)).unwrap_or_default();
+            let used = usage.and_then(|usage| amount_in(&usage.allocated)).unwrap_or_default();
             let more = amount * instances as f64;
             uses.push(QuotaUse {
                 role: config.role.clone(),
@@ -70,41 +71,46 @@ pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instanc
 }
 
 /// The agents on which the new instances fit only by preemption.
-pub(super) fn recalls(
+pub(super) fn preemptions(
     loans: &[get_loans::Agent],
     agents: &[Agent],
     role: &str,
     shape: &TaskShape,
     starts: &[PlannedStart],
 ) -> Vec<Preemption> {
-    let mut recalls = Vec::new();
-    for lent in loans {
-        let agent_id = lent.agent_id.value.as_str();
+    let mut preemptions = Vec::new();
+    for lender in loans {
+        let agent_id = lender.agent_id.value.as_str();
         let count = starts.iter().filter(|start| start.agent_id == agent_id).count();
         let agent = agents
             .iter()
-            .find(|agent| agent.agent_info.id.as_ref() == Some(&lent.agent_id));
-        let Some(offer) = agent.filter(|_| count > 0).and_then(|agent| free(agent, role)) else {
+            .find(|agent| agent.agent_info.id.as_ref() == Some(&lender.agent_id));
+        let Some(offer) = agent
+            .filter(|_| count > 0)
+            .and_then(|agent| free_capacity_offer(agent, role))
+        else {
             continue;
         };
-        let (room, backing) = (sums(&offer.resources), sums(&lent.backing));
-        let of = |sums: &BTreeMap<String, f64>, name: &str| sums.get(name).copied().unwrap_or_default();
-        let tight = |(name, amount): (String, f64)| {
-            amount * count as f64 > of(&room, &name) - of(&backing, &name) + 1e-6 && of(&backing, &name) > 0.0
+        let (available, backing) = (scalar_totals(&offer.resources), scalar_totals(&lender.backing));
+        let amount_in =
+            |scalar_totals: &BTreeMap<String, f64>, name: &str| scalar_totals.get(name).copied().unwrap_or_default();
+        let needs_preemption = |(name, amount): (String, f64)| {
+            amount * count as f64 > amount_in(&available, &name) - amount_in(&backing, &name) + 1e-6
+                && amount_in(&backing, &name) > 0.0
         };
-        if amounts(shape).into_iter().any(tight) {
-            let tasks = lent
+        if amounts(shape).into_iter().any(needs_preemption) {
+            let tasks = lender
                 .loans
                 .iter()
                 .filter_map(|loan| Some(loan.task_id.as_ref()?.value.clone()));
-            recalls.push(Preemption {
+            preemptions.push(Preemption {
                 agent_id: agent_id.to_owned(),
-                host: lent.hostname.clone(),
+                host: lender.hostname.clone(),
                 tasks: tasks.collect(),
             });
         }
     }
-    recalls
+    preemptions
 }
 
 fn amounts(shape: &TaskShape) -> Vec<(String, f64)> {
@@ -124,14 +130,14 @@ pub(super) fn ports(resources: &[Resource]) -> impl Iterator<Item = RangeInclusi
     ranges.map(move |range| port(range.begin)..=port(range.end))
 }
 
-pub(super) fn sums(resources: &[Resource]) -> BTreeMap<String, f64> {
-    let mut sums = BTreeMap::new();
+pub(super) fn scalar_totals(resources: &[Resource]) -> BTreeMap<String, f64> {
+    let mut scalar_totals = BTreeMap::new();
     for resource in resources {
         if let Some(scalar) = &resource.scalar {
-            *sums.entry(resource.name.clone()).or_default() += scalar.value;
+            *scalar_totals.entry(resource.name.clone()).or_default() += scalar.value;
         }
     }
-    sums
+    scalar_totals
 }
 
 #[cfg(test)]
@@ -219,9 +225,10 @@ mod tests {
             host: "h1".to_owned(),
         };
         let shape = TaskShape::default().cpus(1.0).mem(64.0);
-        let of = |starts: &[PlannedStart]| recalls(&loans, std::slice::from_ref(&agent), "*", &shape, starts);
-        assert!(of(&[start(0), start(1)]).is_empty());
-        let recalled = of(&[start(0), start(1), start(2)]);
+        let amount_in =
+            |starts: &[PlannedStart]| preemptions(&loans, std::slice::from_ref(&agent), "*", &shape, starts);
+        assert!(amount_in(&[start(0), start(1)]).is_empty());
+        let recalled = amount_in(&[start(0), start(1), start(2)]);
         assert_eq!(
             (recalled.len(), recalled[0].tasks.clone()),
             (1, vec!["batch".to_owned()])

@@ -7,7 +7,7 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
-use super::{Cluster, Scope, free, impact, machine};
+use super::{Cluster, Scope, free_capacity_offer, impact, machine};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
 use crate::placement::{AgentMetadata, missing_network, volume_affinity};
 use crate::plan::Millis;
@@ -24,39 +24,46 @@ pub fn pending_reasons<'a>(
     now: Millis,
 ) -> BTreeMap<u32, String> {
     let scope = scope.into();
-    let mut anywhere = None;
+    let mut placement_reason = None;
     let mut reasons = BTreeMap::new();
-    for instance in status.instances.iter().filter(|one| !one.ready || one.silent) {
+    for instance in status
+        .instances
+        .iter()
+        .filter(|instance| !instance.ready || instance.silent)
+    {
         let text = match instance.state {
             State::Ending => continue,
-            _ if instance.silent => silent(instance),
+            _ if instance.silent => unresponsive_reason(instance),
             State::Missing if status.blocked.is_some() => status.blocked.clone().unwrap_or_default(),
-            State::Missing if instance.due_ms.is_some_and(|due| due > now) => back_off(instance, now),
+            State::Missing if instance.due_ms.is_some_and(|due| due > now) => backoff_reason(instance, now),
             State::Missing => match &instance.volumes {
                 Some(volumes) => {
                     let agents = cluster
                         .agents
                         .iter()
-                        .filter(|agent| id(agent) == volumes.agent_id)
+                        .filter(|agent| agent_id_of(agent) == volumes.agent_id)
                         .cloned();
                     let cluster = Cluster {
                         agents: agents.collect(),
                         ..cluster.clone()
                     };
-                    let why = explain_placement(&status.spec, catalogue, &cluster, scope, true);
-                    format!("its volumes are on {}: {why}", volumes.host)
+                    let reason = explain_placement(&status.spec, catalogue, &cluster, scope, true);
+                    format!("its volumes are on {}: {reason}", volumes.host)
                 }
-                None => anywhere
+                None => placement_reason
                     .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
                     .clone(),
             },
             State::Starting => {
                 let progress = instance.progress.as_ref();
                 let progress = progress.map_or_else(String::new, |reasons| format!(" ({reasons})"));
-                let failed = failed(instance);
+                let failed = failure_suffix(instance);
                 format!("it is starting on {}{progress}{failed}", instance.host)
             }
-            State::Running => format!("it is running, but its checks have not passed{}", failed(instance)),
+            State::Running => format!(
+                "it is running, but its checks have not passed{}",
+                failure_suffix(instance)
+            ),
             State::Unreachable => format!("its agent {} is unreachable", instance.host),
         };
         reasons.insert(instance.index, text);
@@ -73,30 +80,30 @@ pub fn needs_masters(status: &ServiceStatus, now: Millis) -> bool {
     missing.any(|instance| instance.due_ms.is_none_or(|due| due <= now))
 }
 
-fn silent(instance: &Instance) -> String {
-    let kept = match instance.ready {
+fn unresponsive_reason(instance: &Instance) -> String {
+    let suffix = match instance.ready {
         true => "; it stays in discovery because no other instance is ready",
         false => "",
     };
-    format!("its agent {} is unresponsive{kept}", instance.host)
+    format!("its agent {} is unresponsive{suffix}", instance.host)
 }
 
-fn back_off(instance: &Instance, now: Millis) -> String {
+fn backoff_reason(instance: &Instance, now: Millis) -> String {
     let left = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
-    format!("it restarts in {left} s{}", failed(instance))
+    format!("it restarts in {left} s{}", failure_suffix(instance))
 }
 
 /// Describes its consecutive failures.
-fn failed(instance: &Instance) -> String {
-    let by = instance
+fn failure_suffix(instance: &Instance) -> String {
+    let cause = instance
         .last_end
         .as_deref()
         .map(|end| format!(" with {end}"))
         .unwrap_or_default();
     match instance.failures {
         0 => String::new(),
-        1 => format!("; it failed{by}"),
-        failures => format!("; it failed {failures} times in a row, most recently{by}"),
+        1 => format!("; it failed{cause}"),
+        failures => format!("; it failed {failures} times in a row, most recently{cause}"),
     }
 }
 
@@ -125,10 +132,10 @@ pub(super) fn explain_placement<'a>(
         );
     }
     let machines: Vec<AgentMetadata> = cluster.agents.iter().map(machine).collect();
-    let own = catalogue.services.get(&spec.id);
-    let own = own.into_iter().flat_map(|service| &service.instances);
-    let own = own.filter_map(|instance| instance.agent_id.as_deref());
-    let here: Vec<&AgentMetadata> = own
+    let existing = catalogue.services.get(&spec.id);
+    let existing = existing.into_iter().flat_map(|service| &service.instances);
+    let existing = existing.filter_map(|instance| instance.agent_id.as_deref());
+    let placed: Vec<&AgentMetadata> = existing
         .filter_map(|agent| machines.iter().find(|machine| machine.agent_id == agent))
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
@@ -136,11 +143,15 @@ pub(super) fn explain_placement<'a>(
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     let mut summary = Summary::default();
     for (agent, machine) in cluster.agents.iter().zip(&machines) {
-        if let Some((singular, plural)) = spec.constraints.iter().find_map(|rule| violation(rule, machine, &here)) {
+        if let Some((singular, plural)) = spec
+            .constraints
+            .iter()
+            .find_map(|rule| violation(rule, machine, &placed))
+        {
             summary.add(Obstacle::Rule { singular, plural });
         } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
             summary.add(Obstacle::MissingNetwork(network.to_owned()));
-        } else if let Some(offer) = free(agent, role) {
+        } else if let Some(offer) = free_capacity_offer(agent, role) {
             check_resources(&mut summary, &shape, agent, &offer, catalogue);
         } else {
             summary.add(Obstacle::Unavailable(match () {
@@ -155,7 +166,12 @@ pub(super) fn explain_placement<'a>(
 
 /// Counts an agent under the first resource that `offer`, its free capacity, lacks.
 fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offer: &Offer, catalogue: &Catalogue) {
-    let left = |name: &str| impact::sums(&offer.resources).get(name).copied().unwrap_or_default();
+    let left = |name: &str| {
+        impact::scalar_totals(&offer.resources)
+            .get(name)
+            .copied()
+            .unwrap_or_default()
+    };
     for (name, wanted) in &shape.scalars {
         let left = left(name);
         if left + 1e-9 < *wanted {
@@ -172,7 +188,7 @@ fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offe
             return summary.add(Obstacle::PortNotOffered { port, offered });
         }
         if !impact::ports(&offer.resources).any(|range| range.contains(&port)) {
-            let user = user(catalogue, id(agent), port);
+            let user = port_owner(catalogue, agent_id_of(agent), port);
             return summary.add(Obstacle::PortInUse { port, user });
         }
     }
@@ -199,57 +215,59 @@ fn port_ranges(agent: &Agent) -> String {
 }
 
 /// The instance that uses a port on an agent.
-fn user(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
+fn port_owner(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
     let instances = catalogue
         .services
         .iter()
         .flat_map(|(id, service)| service.instances.iter().map(move |instance| (id, instance)));
-    let mut there = instances.filter(|(_, instance)| instance.agent_id.as_deref() == Some(agent_id));
-    let user = there.find(|(_, instance)| instance.ports.iter().any(|known| known.port == port));
+    let mut on_agent = instances.filter(|(_, instance)| instance.agent_id.as_deref() == Some(agent_id));
+    let user = on_agent.find(|(_, instance)| instance.ports.iter().any(|assigned| assigned.port == port));
     user.map(|(id, instance)| format!("{id}.{}", instance.index))
 }
 
 /// If the agent violates the constraint, describes that in singular and plural.
-fn violation(rule: &Constraint, machine: &AgentMetadata, here: &[&AgentMetadata]) -> Option<(String, String)> {
+fn violation(rule: &Constraint, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> Option<(String, String)> {
     let attribute = rule.attribute.as_str();
     let value = machine.value(attribute);
-    let both = |one: &str, several: &str, rest: String| Some((format!("{one} {rest}"), format!("{several} {rest}")));
-    let differs = |wanted: String| both("does not match", "do not match", format!("`{attribute}` {wanted}"));
+    let singular_and_plural =
+        |one: &str, plural_verb: &str, rest: String| Some((format!("{one} {rest}"), format!("{plural_verb} {rest}")));
+    let mismatch =
+        |wanted: String| singular_and_plural("does not match", "do not match", format!("`{attribute}` {wanted}"));
     let matches =
         |pattern: &str| value.is_some_and(|value| regex("", pattern).is_ok_and(|regex| regex.is_match(value)));
     if let Operator::Unlike(pattern) = &rule.operator {
         return if matches(pattern) {
-            differs(format!("UNLIKE {pattern}"))
+            mismatch(format!("UNLIKE {pattern}"))
         } else {
             None
         };
     }
     let Some(value) = value else {
-        return both("has no", "have no", format!("`{attribute}`"));
+        return singular_and_plural("has no", "have no", format!("`{attribute}`"));
     };
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
-    for value in here.iter().filter_map(|machine| machine.value(attribute)) {
+    for value in placed.iter().filter_map(|machine| machine.value(attribute)) {
         *counts.entry(value).or_default() += 1;
     }
     let count = counts.get(value).copied().unwrap_or_default();
-    let full = |rule: String| {
-        both(
+    let limit_reached = |rule: String| {
+        singular_and_plural(
             "has",
             "have",
             format!("as many instances as `{attribute}` {rule} allows"),
         )
     };
     match &rule.operator {
-        Operator::Like(pattern) if !matches(pattern) => differs(format!("LIKE {pattern}")),
-        Operator::Cluster(Some(wanted)) if value != wanted => differs(format!("= {wanted}")),
-        Operator::Cluster(None) if count == 0 && !counts.is_empty() => full("CLUSTER".to_owned()),
-        Operator::Unique if count > 0 => full("UNIQUE".to_owned()),
-        Operator::MaxPer(most) if count >= *most => full(format!("MAX_PER {most}")),
+        Operator::Like(pattern) if !matches(pattern) => mismatch(format!("LIKE {pattern}")),
+        Operator::Cluster(Some(wanted)) if value != wanted => mismatch(format!("= {wanted}")),
+        Operator::Cluster(None) if count == 0 && !counts.is_empty() => limit_reached("CLUSTER".to_owned()),
+        Operator::Unique if count > 0 => limit_reached("UNIQUE".to_owned()),
+        Operator::MaxPer(limit) if count >= *limit => limit_reached(format!("MAX_PER {limit}")),
         Operator::GroupBy(least) => {
             let spread = counts.len() >= least.unwrap_or(1) as usize;
             let fewest = counts.values().min().copied().filter(|_| spread).unwrap_or_default();
             if count > fewest {
-                full("GROUP_BY".to_owned())
+                limit_reached("GROUP_BY".to_owned())
             } else {
                 None
             }
@@ -258,7 +276,7 @@ fn violation(rule: &Constraint, machine: &AgentMetadata, here: &[&AgentMetadata]
     }
 }
 
-fn id(agent: &Agent) -> &str {
+fn agent_id_of(agent: &Agent) -> &str {
     agent.agent_info.id.as_ref().map_or("", |id| id.value.as_str())
 }
 

@@ -66,8 +66,8 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
     for (_, id, index, Claim { kind, port, value }) in claims {
         let (owner, proxy) = (format!("{id}.{port}"), &mut proxies[index][port]);
         let result = match kind {
-            ClaimKind::Host => granted.host(id, owner, value),
-            ClaimKind::Listen => granted.listener(owner, value),
+            ClaimKind::Host => granted.grant_host(id, owner, value),
+            ClaimKind::Listen => granted.grant_listener(owner, value),
         };
         match (result, kind) {
             (Ok(()), ClaimKind::Listen) => proxy["listen"] = value.into(),
@@ -75,8 +75,8 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
                 .as_array_mut()
                 .into_iter()
                 .for_each(|hosts| hosts.push(value.into())),
-            (Err(why), _) => warnings.push(format!(
-                "{id}: ignoring {value:?} in the label `proxy.{port}.{}`: {why}",
+            (Err(reason), _) => warnings.push(format!(
+                "{id}: ignoring {value:?} in the label `proxy.{port}.{}`: {reason}",
                 kind.name()
             )),
         }
@@ -89,8 +89,9 @@ pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> V
 
 /// Returns true for a valid host name. No label may begin with `-`, which HAProxy would read as a flag.
 pub(super) fn is_hostname(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let is_label = |label: &str| (1..=63).contains(&label.len()) && !label.starts_with('-') && label.chars().all(plain);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    let is_label =
+        |label: &str| (1..=63).contains(&label.len()) && !label.starts_with('-') && label.chars().all(is_allowed);
     text.len() <= 253 && text.split('.').all(is_label)
 }
 
@@ -104,16 +105,17 @@ struct Granted<'a> {
 }
 
 impl Granted<'_> {
-    fn listener(&mut self, owner: String, wanted: &str) -> Result<(), String> {
-        let address = listener::parse(wanted).ok_or("expected PORT or ADDRESS:PORT")?;
+    fn grant_listener(&mut self, owner: String, requested: &str) -> Result<(), String> {
+        let address =
+            listener::parse(requested).ok_or("the value is not a listen address; expected PORT or ADDRESS:PORT")?;
         let rules = &mut self.rules;
         let is_catch_all = rules.has_catch_all && rules.shared.contains(&address);
         if !is_catch_all && rules.shared.iter().any(|shared| listener::overlap(*shared, address)) {
-            return Err("it overlaps the shared listener".to_owned());
+            return Err("the address overlaps the proxy's shared listener".to_owned());
         }
         if !rules.ports.contains(&address.port()) {
             return Err(format!(
-                "`listen_ports` allows {}-{}",
+                "the port is outside the range that `listen_ports` allows, {}-{}",
                 rules.ports.start(),
                 rules.ports.end()
             ));
@@ -123,24 +125,27 @@ impl Granted<'_> {
             .iter()
             .find(|(other, _)| listener::overlap(*other, address))
         {
-            return Err(format!("it is already claimed by {other}"));
+            return Err(format!("the address is already claimed by {other}"));
         }
         // A claim that cannot be bound now is still recorded, or a later claim could take the port permanently.
         self.listeners.push((address, owner));
         if is_catch_all { Ok(()) } else { (rules.probe)(address) }
     }
 
-    fn host(&mut self, service: &str, owner: String, host: &str) -> Result<(), String> {
+    fn grant_host(&mut self, service: &str, owner: String, host: &str) -> Result<(), String> {
         let name = host.to_ascii_lowercase();
         let count = self.host_counts.entry(service.to_owned()).or_default();
         if !is_hostname(host) {
-            return Err("it is not a valid host name".to_owned());
+            return Err("the value is not a valid host name".to_owned());
         }
         if host.len() > self.rules.host_bytes_max {
-            return Err(format!("the proxy accepts at most {} bytes", self.rules.host_bytes_max));
+            return Err(format!(
+                "the host name is too long; the proxy accepts at most {} bytes",
+                self.rules.host_bytes_max
+            ));
         }
         if let Some(other) = self.hosts.get(&name) {
-            return Err(format!("it is already claimed by {other}"));
+            return Err(format!("the host name is already claimed by {other}"));
         }
         if *count == HOSTS_MAX {
             return Err(format!("a service may have at most {HOSTS_MAX} host names"));

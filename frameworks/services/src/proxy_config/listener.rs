@@ -13,8 +13,8 @@ pub(super) fn parse(text: &str) -> Option<SocketAddr> {
         None => IpAddr::V4(address.parse().ok()?),
     };
     // `[::ffff:127.0.0.1]` would be an alias of 127.0.0.1.
-    let is_plain = address.to_canonical() == address && !address.is_multicast() && address != Ipv4Addr::BROADCAST;
-    is_plain.then(|| SocketAddr::new(address, port))
+    let is_unicast = address.to_canonical() == address && !address.is_multicast() && address != Ipv4Addr::BROADCAST;
+    is_unicast.then(|| SocketAddr::new(address, port))
 }
 
 /// The addresses in the operator's value for the shared listener, such as `443 ssl` or `:80,localhost:81`.
@@ -22,25 +22,25 @@ pub(super) fn parse(text: &str) -> Option<SocketAddr> {
 /// An address that is not a literal counts as every address.
 pub(super) fn shared(value: &str) -> Vec<SocketAddr> {
     let addresses = value.split_whitespace().next().unwrap_or_default().split(',');
-    let at_any = |port: &str| {
+    let wildcard_address = |port: &str| {
         Some(SocketAddr::new(
             std::net::Ipv6Addr::UNSPECIFIED.into(),
             port.parse().ok()?,
         ))
     };
     // nginx takes an address without a port for its port 80.
-    let read = |text: &str| {
+    let parse_lenient = |text: &str| {
         parse(text)
-            .or_else(|| at_any(text.rsplit(':').next()?))
+            .or_else(|| wildcard_address(text.rsplit(':').next()?))
             .or_else(|| parse(&format!("{text}:80")))
     };
-    addresses.filter_map(read).collect()
+    addresses.filter_map(parse_lenient).collect()
 }
 
 /// Returns true if two listeners could get the same connection. A wildcard covers both address families, as in HAProxy.
-pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
-    let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
-    one.port() == other.port() && (is_wildcard || one.ip() == other.ip())
+pub(super) fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
+    let is_wildcard = first.ip().is_unspecified() || second.ip().is_unspecified();
+    first.port() == second.port() && (is_wildcard || first.ip() == second.ip())
 }
 
 /// Returns true if an nginx or HAProxy configuration has this listener.
@@ -73,7 +73,11 @@ mod tests {
             ("10.0.0.1:80", "0.0.0.0:80", "10.0.0.2:80"),
             ("10.0.0.1", "[::]:80", "81"),
         ] {
-            let overlaps = |text| shared(value).into_iter().any(|one| overlap(one, parse(text).unwrap()));
+            let overlaps = |text| {
+                shared(value)
+                    .into_iter()
+                    .any(|first| overlap(first, parse(text).unwrap()))
+            };
             assert!(overlaps(taken) && !overlaps(free), "{value}");
         }
         assert!(shared("off").is_empty() && shared("unix:/run/a.sock").is_empty());

@@ -75,40 +75,44 @@ impl Output {
         self.stage(text, false).await.map(drop)
     }
 
-    async fn stage(&self, text: &str, keeps: bool) -> Result<Installed, OutputError> {
-        let written = |source| OutputError::Write {
+    async fn stage(&self, text: &str, should_install: bool) -> Result<Installed, OutputError> {
+        let write_error = |source| OutputError::Write {
             path: self.path.clone(),
             source,
         };
-        let before = match std::fs::read(&self.path) {
-            Ok(before) => Some(before),
+        let previous = match std::fs::read(&self.path) {
+            Ok(previous) => Some(previous),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            Err(error) => return Err(written(error)),
+            Err(error) => return Err(write_error(error)),
         };
-        if keeps && before.as_deref() == Some(text.as_bytes()) {
+        if should_install && previous.as_deref() == Some(text.as_bytes()) {
             return Ok(Installed::Same);
         }
         let new = self.temporary_path("new");
-        self.write(&new, text.as_bytes()).map_err(written)?;
-        let apart = self.check.as_ref().is_some_and(|check| check.contains("FILE"));
-        if apart {
+        self.write(&new, text.as_bytes()).map_err(write_error)?;
+        let checks_temporary_file = self.check.as_ref().is_some_and(|check| check.contains("FILE"));
+        if checks_temporary_file {
             let checked = self.check(&new).await;
-            if checked.is_err() || !keeps {
+            if checked.is_err() || !should_install {
                 let _ = std::fs::remove_file(&new);
                 return checked.map(|()| Installed::Same);
             }
         }
-        std::fs::rename(&new, &self.path).map_err(written)?;
-        let checked = if apart { Ok(()) } else { self.check(&self.path).await };
-        if checked.is_err() || !keeps {
-            match before {
-                Some(before) => {
+        std::fs::rename(&new, &self.path).map_err(write_error)?;
+        let checked = if checks_temporary_file {
+            Ok(())
+        } else {
+            self.check(&self.path).await
+        };
+        if checked.is_err() || !should_install {
+            match previous {
+                Some(previous) => {
                     let old = self.temporary_path("old");
-                    self.write(&old, &before)
+                    self.write(&old, &previous)
                         .and_then(|()| std::fs::rename(&old, &self.path))
-                        .map_err(written)?;
+                        .map_err(write_error)?;
                 }
-                None => std::fs::remove_file(&self.path).map_err(written)?,
+                None => std::fs::remove_file(&self.path).map_err(write_error)?,
             }
             return checked.map(|()| Installed::Same);
         }
@@ -142,9 +146,9 @@ impl Output {
     }
 
     /// A temporary path in the same directory, which patterns such as `*.conf` do not match.
-    fn temporary_path(&self, what: &str) -> PathBuf {
+    fn temporary_path(&self, suffix: &str) -> PathBuf {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
-        self.path.with_file_name(format!(".{name}.{what}"))
+        self.path.with_file_name(format!(".{name}.{suffix}"))
     }
 
     /// Writes and syncs a file, with the mode of the file that it replaces, or 0644.
@@ -152,29 +156,29 @@ impl Output {
         let mut options = std::fs::File::options();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
         file.write_all(bytes)?;
-        let known = std::fs::metadata(&self.path).map(|known| known.permissions());
-        file.set_permissions(known.unwrap_or_else(|_| std::fs::Permissions::from_mode(0o644)))?;
+        let existing = std::fs::metadata(&self.path).map(|existing| existing.permissions());
+        file.set_permissions(existing.unwrap_or_else(|_| std::fs::Permissions::from_mode(0o644)))?;
         file.sync_all()
     }
 }
 
 /// Runs a shell command. On failure, returns its exit status and the end of its output.
 async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, OutputError> {
-    let failed = |source| OutputError::Run {
+    let run_error = |source| OutputError::Run {
         command: command.to_owned(),
         source,
     };
-    let (writer, mut reader) = tokio::net::unix::pipe::pipe().map_err(failed)?;
-    let writer = writer.into_blocking_fd().map_err(failed)?;
+    let (writer, mut reader) = tokio::net::unix::pipe::pipe().map_err(run_error)?;
+    let writer = writer.into_blocking_fd().map_err(run_error)?;
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
         .env("FILE", file)
         .stdin(Stdio::null())
-        .stdout(writer.try_clone().map_err(failed)?)
+        .stdout(writer.try_clone().map_err(run_error)?)
         .stderr(writer)
         .kill_on_drop(true)
         .spawn()
-        .map_err(failed)?;
+        .map_err(run_error)?;
     let mut output = Vec::new();
     let status = tokio::time::timeout(COMMAND_TIMEOUT, async {
         // A daemon that the command starts may keep the pipe open, so wait for the exit, not for end of file.
@@ -192,7 +196,7 @@ async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, Out
     });
     let status = match status.await {
         Ok(status) => {
-            let status = status.map_err(failed)?;
+            let status = status.map_err(run_error)?;
             if status.success() {
                 return Ok(None);
             }
@@ -211,8 +215,8 @@ async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, Out
     Ok(Some((status, output)))
 }
 
-fn keep_last(output: &mut Vec<u8>, more: &[u8]) {
-    output.extend_from_slice(more);
+fn keep_last(output: &mut Vec<u8>, chunk: &[u8]) {
+    output.extend_from_slice(chunk);
     let surplus = output.len().saturating_sub(OUTPUT_BYTES_MAX);
     output.drain(..surplus);
 }

@@ -17,8 +17,10 @@ impl Services {
         }
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         // Volumes pin a role to particular agents, so it sends no constraints or demand.
-        let doomed = self.plan.volume_sets().doomed();
-        let mut with_volumes: BTreeSet<&str> = doomed.map(|volume_set| volume_set.role_or(self.roles.own())).collect();
+        let obsolete = self.plan.volume_sets().obsolete();
+        let mut with_volumes: BTreeSet<&str> = obsolete
+            .map(|volume_set| volume_set.role_or(self.roles.own()))
+            .collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
             missing.entry(role).or_default().push((&service.spec, count));
@@ -72,12 +74,12 @@ impl Services {
     fn roles_in_need(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
-        let doomed = self
+        let obsolete = self
             .plan
             .volume_sets()
-            .doomed()
+            .obsolete()
             .map(|volume_set| volume_set.role_or(self.roles.own()));
-        let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(doomed).collect();
+        let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(obsolete).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()
     }

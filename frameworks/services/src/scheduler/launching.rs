@@ -82,7 +82,7 @@ impl Services {
     fn find_places(&self, role: &str, offers: &[Offer], answer: &mut OfferDecisions) {
         let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
         let leaving = offers.iter().any(|offer| !self.is_preferred(offer));
-        if !stateful && !leaving && self.plan.volume_sets().doomed().next().is_none() {
+        if !stateful && !leaving && self.plan.volume_sets().obsolete().next().is_none() {
             return self.place_stateless(role, offers, answer, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
@@ -160,8 +160,8 @@ impl Services {
     }
 
     fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut OfferDecisions) {
-        let doomed = self.plan.volume_sets().doomed();
-        for volume_set in doomed.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
+        let obsolete = self.plan.volume_sets().obsolete();
+        for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
             let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
                 continue;
             };
@@ -199,7 +199,7 @@ impl Services {
                         agents.remove(volume_set.machine.agent_id.as_str());
                         answer.placed.extend(launch_with_volumes(service, index, volumes));
                     }
-                    None if volume_set.made => {}
+                    None if volume_set.exists => {}
                     None => fresh.push(instance),
                 }
             }
@@ -283,7 +283,7 @@ impl Services {
     }
 
     /// Handles the status of an operation that destroys volumes.
-    pub(super) fn destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
+    pub(super) fn forget_destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
         let id = status.operation_id.as_ref().map(|id| id.value.as_str());
         let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY)?.split_once('.')) else {
             return;

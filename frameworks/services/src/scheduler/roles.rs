@@ -23,7 +23,7 @@ impl Services {
         let volumes = self
             .plan
             .volume_sets()
-            .doomed()
+            .obsolete()
             .map(|volume_set| volume_set.role_or(default));
         services.chain(volumes).chain([default]).collect()
     }

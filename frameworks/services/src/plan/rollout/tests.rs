@@ -78,7 +78,13 @@ fn bounds_are_shares_rounded_up_and_always_let_something_change() {
     }
     let mut exclusive = spec(4, UpdatePolicy::default());
     exclusive.constraints = vec![crate::spec::Constraint::new("hostname", Operator::Unique)];
-    assert_eq!(UpdateBounds::of(&exclusive), UpdateBounds { least: 3, extra: 0 });
+    assert_eq!(
+        UpdateBounds::of(&exclusive),
+        UpdateBounds {
+            min_available: 3,
+            max_surge: 0
+        }
+    );
 }
 
 /// How the instances of a version behave.
@@ -136,7 +142,7 @@ struct World {
     base: u32,
     next: u64,
     tasks: BTreeMap<String, (u64, Life)>,
-    doomed: BTreeSet<String>,
+    obsolete: BTreeSet<String>,
     /// True if a ready instance was killed since the last check.
     ended_ready: bool,
 }
@@ -154,7 +160,7 @@ impl World {
             base: 0,
             next: 2,
             tasks: BTreeMap::new(),
-            doomed: BTreeSet::new(),
+            obsolete: BTreeSet::new(),
             ended_ready: false,
         };
         world.put();
@@ -182,12 +188,16 @@ impl World {
                     if let Some((_, life)) = self.tasks.get(&task_id) {
                         // Instances above the maximum are killed in any state, because the service was scaled down.
                         let aside = self.spec.update.strategy == Order::BlueGreen;
-                        let extra = if aside { 0 } else { UpdateBounds::of(&self.spec).extra };
+                        let extra = if aside {
+                            0
+                        } else {
+                            UpdateBounds::of(&self.spec).max_surge
+                        };
                         let most = self.spec.instances + extra;
                         let index = InstanceId::from_task_id(&task_id).unwrap().index;
                         let surplus = Service::number(index) >= most || !Service::same_side(index, self.base);
                         self.ended_ready |= *life == Life::Ready && !surplus;
-                        self.doomed.insert(task_id);
+                        self.obsolete.insert(task_id);
                     }
                 }
                 Effect::Switch { base, .. } => {
@@ -282,7 +292,7 @@ impl World {
         }
         let (task_id, (version, life)) = self.tasks.iter().nth(which % self.tasks.len()).unwrap();
         let (task_id, version) = (task_id.clone(), *version);
-        if self.doomed.remove(&task_id) {
+        if self.obsolete.remove(&task_id) {
             self.tasks.remove(&task_id);
             return self.tell(&task_id, ObservedState::Ended, None);
         }
@@ -323,7 +333,7 @@ impl World {
     fn restart(&mut self) {
         self.plan = Plan::new(self.now);
         self.put();
-        self.doomed.clear();
+        self.obsolete.clear();
         let tasks: Vec<String> = self.tasks.keys().cloned().collect();
         for task_id in &tasks {
             self.step(Input::Recovered(self.of(task_id)));
@@ -387,7 +397,7 @@ impl World {
         let ready = self
             .tasks
             .iter()
-            .filter(|(id, (_, life))| *life == Life::Ready && !self.doomed.contains(*id));
+            .filter(|(id, (_, life))| *life == Life::Ready && !self.obsolete.contains(*id));
         ready.count()
     }
 
@@ -403,12 +413,15 @@ impl World {
         let bounds = UpdateBounds::of(&self.spec);
         let by_update = self.ended_ready && !matches!(event, Event::Scale(_));
         if by_update && self.plan.services()["web"].rollout.is_rolling() {
-            assert!(self.ready() >= bounds.least as usize, "too few are left: {bounds:?}");
+            assert!(
+                self.ready() >= bounds.min_available as usize,
+                "too few are left: {bounds:?}"
+            );
         }
         self.ended_ready = false;
-        let live = self.tasks.keys().filter(|id| !self.doomed.contains(*id)).count();
+        let live = self.tasks.keys().filter(|id| !self.obsolete.contains(*id)).count();
         let aside = self.spec.update.strategy == Order::BlueGreen;
-        let most = self.spec.instances + if aside { self.spec.instances } else { bounds.extra };
+        let most = self.spec.instances + if aside { self.spec.instances } else { bounds.max_surge };
         // A retired version may stay for the configured time, with more instances than are now desired.
         if !self.tasks.keys().any(|id| self.is_retiring(id)) {
             assert!(live <= most as usize, "{live} of {most}");
@@ -553,7 +566,7 @@ fn instances_on_a_draining_agent_are_replaced_first() {
         world.step(Input::Drain("a1".to_owned()));
         let wanted: Vec<_> = world.plan.wanted(world.now).collect();
         assert_eq!(wanted.len(), 1, "{wanted:?}");
-        assert!(world.doomed.is_empty(), "the replacement comes first");
+        assert!(world.obsolete.is_empty(), "the replacement comes first");
         world.go_on();
         assert_eq!(world.versions(), [1; 3]);
         assert!(!world.tasks.contains_key(&tasks[1]) && world.tasks.contains_key(&tasks[0]));

@@ -45,7 +45,7 @@ impl Service {
             if self.sides.is_awaiting() {
                 self.advance_blue_green(effects);
             } else if self.sides.retires_at().is_none() {
-                self.replace(effects);
+                self.kill_outdated(effects);
             }
         }
         self.indices() != self.ranges
@@ -65,8 +65,8 @@ impl Service {
 
     /// Kills as many outdated instances as the minimum allows, unready ones first. Tasks from a previous scheduler are
     /// spared until they are reconciled.
-    fn replace(&mut self, effects: &mut Vec<Effect>) {
-        let least = UpdateBounds::of(&self.spec).least;
+    fn kill_outdated(&mut self, effects: &mut Vec<Effect>) {
+        let least = UpdateBounds::of(&self.spec).min_available;
         let observed = if self.rollout.is_observing() {
             self.counters.current
         } else {
@@ -89,7 +89,7 @@ impl Service {
             if let Some(slot) = self.slots.get_mut(&index) {
                 slot.kill(&self.spec, effects);
             }
-            self.count(index);
+            self.update_counters(index);
         }
     }
 
@@ -114,7 +114,7 @@ impl Service {
             if let Some(slot) = self.slots.get_mut(&index) {
                 slot.kill(&self.spec, effects);
             }
-            self.count(index);
+            self.update_counters(index);
         }
         let is_current = |index: u32| {
             self.counters
@@ -122,12 +122,12 @@ impl Service {
                 .get(&index)
                 .is_some_and(|summary| summary.current)
         };
-        let all = self.sides.aside(self.wanted()).all(is_current);
+        let all = self.sides.standby_indices(self.wanted()).all(is_current);
         if all && !self.rollout.is_observing() && !self.sides.is_switching() {
             self.sides.begin_switch();
             effects.push(Effect::Switch {
                 service: self.spec.id.clone(),
-                base: self.sides.other(),
+                base: self.sides.standby_base(),
             });
         }
     }

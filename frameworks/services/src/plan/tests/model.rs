@@ -48,7 +48,7 @@ struct Task {
     agent: usize,
     alive: bool,
     /// True if a kill was requested.
-    doomed: bool,
+    obsolete: bool,
     /// True while the scheduler believes that this task, or another of its group, is unreachable.
     given_out: bool,
 }
@@ -93,7 +93,7 @@ impl World {
             match effect {
                 Effect::Kill { task_id, .. } => {
                     if let Some(task) = self.tasks.get_mut(&task_id) {
-                        task.doomed = true;
+                        task.obsolete = true;
                     }
                     self.kills.push_back(task_id);
                 }
@@ -186,7 +186,7 @@ impl World {
                 let task = Task {
                     agent,
                     alive: true,
-                    doomed: false,
+                    obsolete: false,
                     given_out: false,
                 };
                 self.tasks.insert(task_id.clone(), task);
@@ -267,7 +267,7 @@ impl World {
         let known: BTreeSet<String> = self.kept.iter().flat_map(Launch::task_ids).collect();
         for (task_id, task) in &mut self.tasks {
             // Tasks that are no longer stored are killed.
-            task.doomed = !known.contains(task_id);
+            task.obsolete = !known.contains(task_id);
         }
         self.put();
         for launch in self.kept.clone().into_iter().rev() {
@@ -294,7 +294,7 @@ impl World {
         for (task_id, _) in self
             .tasks
             .iter()
-            .filter(|(_, task)| task.alive && !task.doomed && !task.given_out)
+            .filter(|(_, task)| task.alive && !task.obsolete && !task.given_out)
         {
             let (instance, main) = InstanceId::from_group_task_id(task_id).unwrap();
             if let Some(other) = seen.insert(instance, main).filter(|other| *other != main) {

@@ -71,9 +71,9 @@ impl Bench {
                 role: None,
                 machine: machine.clone(),
                 volumes: Vec::new(),
-                made: false,
-                doomed: false,
-                doomed_at_ms: None,
+                exists: false,
+                obsolete: false,
+                obsolete_at_ms: None,
             };
             self.kept.insert(id.to_owned(), volume_set.clone());
             self.step(now, Input::VolumeSet(Box::new(volume_set)));
@@ -108,10 +108,10 @@ impl Bench {
         Some(self.plan.volume_sets().of(&instance(index))?.id.as_str())
     }
 
-    /// The stored volume sets, with their `made` and `doomed` flags.
+    /// The stored volume sets, with their `exists` and `obsolete` flags.
     fn kept(&self) -> Vec<(&str, bool, bool)> {
         let kept = self.kept.values();
-        kept.map(|volume_set| (volume_set.id.as_str(), volume_set.made, volume_set.doomed))
+        kept.map(|volume_set| (volume_set.id.as_str(), volume_set.exists, volume_set.obsolete))
             .collect()
     }
 }
@@ -204,19 +204,19 @@ fn volumes_are_abandoned_after_the_replace_timeout() {
 
 #[test]
 fn scale_down_follows_the_volume_policy() {
-    for (scale_down, doomed) in [(ScaleDown::Keep, false), (ScaleDown::Delete, true)] {
+    for (scale_down, obsolete) in [(ScaleDown::Keep, false), (ScaleDown::Delete, true)] {
         let mut bench = Bench::new(2, policy(scale_down, None));
         bench.run(1, 0, "t0", "a1", Some("h0"));
         bench.run(1, 1, "t1", "a2", Some("h1"));
         bench.put(2, 1, policy(scale_down, None));
         assert_eq!(bench.volume_set(1), Some("h1"), "its task has not ended yet");
         bench.tell(3, 1, "t1", ObservedState::Ended);
-        assert_eq!(bench.volume_set(1), (!doomed).then_some("h1"));
-        assert_eq!(bench.kept(), [("h0", true, false), ("h1", true, doomed)]);
+        assert_eq!(bench.volume_set(1), (!obsolete).then_some("h1"));
+        assert_eq!(bench.kept(), [("h0", true, false), ("h1", true, obsolete)]);
         bench.step(4, Input::Remove("db".to_owned()));
         bench.tell(5, 0, "t0", ObservedState::Ended);
         assert!(bench.plan.services().is_empty());
-        assert_eq!(bench.kept(), [("h0", true, doomed), ("h1", true, doomed)]);
+        assert_eq!(bench.kept(), [("h0", true, obsolete), ("h1", true, obsolete)]);
     }
 }
 
@@ -236,7 +236,7 @@ fn undestroyable_volumes_are_forgotten_after_a_month_across_restarts() {
     assert!(again.effects.is_empty(), "{:?}", again.effects);
     again.step(1_000 + month, Input::Tick);
     assert!(again.effects.contains(&Effect::DeleteVolumeSet("h0".to_owned())));
-    assert_eq!(again.plan.volume_sets().doomed().count(), 0);
+    assert_eq!(again.plan.volume_sets().obsolete().count(), 0);
 }
 
 #[test]
@@ -248,9 +248,9 @@ fn an_instance_may_move_before_its_volumes_exist() {
         role: None,
         machine: AgentMetadata::default(),
         volumes: Vec::new(),
-        made: false,
-        doomed: false,
-        doomed_at_ms: None,
+        exists: false,
+        obsolete: false,
+        obsolete_at_ms: None,
     };
     bench.step(1, Input::VolumeSet(Box::new(volume_set("h1"))));
     bench.step(2, Input::VolumeSet(Box::new(volume_set("h2"))));

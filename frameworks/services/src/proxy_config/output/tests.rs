@@ -32,9 +32,9 @@ async fn unchanged_content_is_not_written() {
     assert_eq!(output.install("one").await.unwrap(), Installed::Same);
     assert_eq!(std::fs::metadata(&output.path).unwrap().ino(), inode);
     assert_eq!(output.install("two").await.unwrap(), Installed::Changed);
-    let known = std::fs::metadata(&output.path).unwrap();
-    assert_ne!(known.ino(), inode, "it is replaced as a whole");
-    assert_eq!(known.permissions().mode() & 0o777, 0o640);
+    let existing = std::fs::metadata(&output.path).unwrap();
+    assert_ne!(existing.ino(), inode, "it is replaced as a whole");
+    assert_eq!(existing.permissions().mode() & 0o777, 0o640);
     output.reload().await.unwrap();
     assert_eq!(std::fs::read_to_string(directory.path().join("told")).unwrap(), "two");
     assert_eq!(names(&directory), ["out.cfg", "told"]);
