@@ -119,7 +119,7 @@ pub(crate) async fn copy(
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
-    let tokens = session::tokens(cluster, task);
+    let tokens = session::agent_tokens(cluster, task);
     let mut agent = connect_to_agent(cluster, &mut operator, task, &tokens).await?;
     if let Some(path) = &args.token_file {
         agent = agent

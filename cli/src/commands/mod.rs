@@ -3,7 +3,6 @@
 pub(crate) mod access;
 pub(crate) mod agents;
 pub(crate) mod attach;
-pub(crate) mod cause;
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod events;
@@ -36,6 +35,7 @@ pub(crate) mod terminal;
 pub(crate) mod top;
 pub(crate) mod volumes;
 pub(crate) mod weights;
+pub(crate) mod why;
 #[cfg(any(feature = "services", feature = "streaming"))]
 pub(crate) mod workload;
 

@@ -71,8 +71,8 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
         }
         SecretCommand::Rm { cluster, name } => {
             let secrets = secrets(&cluster);
-            let known = secrets.get(name.as_str()).await.map_err(failure(&cluster))?;
-            if known.is_none() {
+            let existing = secrets.get(name.as_str()).await.map_err(failure(&cluster))?;
+            if existing.is_none() {
                 return Err(Failure::not_found(format!("there is no secret `{name}`")));
             }
             let removed = secrets.delete(name).await;

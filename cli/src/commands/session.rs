@@ -40,12 +40,12 @@ impl TargetArgs {
             let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
             return Err(Failure::not_found(text));
         }
-        let passes = passes(cluster, &task);
-        let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &passes).await?;
+        let tokens = agent_tokens(cluster, &task);
+        let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &tokens).await?;
         let container = container_of(&mut agent, &task).await?;
         let token = match &self.token_file {
             Some(path) => Some(read_token(path)?),
-            None if has_scoped_token(&passes).await? => None,
+            None if has_scoped_token(&tokens).await? => None,
             None => Some(read_agent_token_file(&mut agent).await?),
         };
         if let Some(token) = token {
@@ -56,15 +56,15 @@ impl TargetArgs {
 }
 
 /// Returns the source of scoped tokens for a task's executor.
-pub(crate) fn passes(cluster: &ClusterArgs, task: &Task) -> AgentTokens {
+pub(crate) fn agent_tokens(cluster: &ClusterArgs, task: &Task) -> AgentTokens {
     let executor = super::executor_id(task).into();
     AgentTokens::new(&cluster.master, task.agent_id.clone()).within(&task.framework_id, &executor)
 }
 
 /// Returns true if the masters issue a scoped token for `exec`. They issue none if the caller has no credential or the
 /// agent no certificate.
-pub(crate) async fn has_scoped_token(passes: &AgentTokens) -> Result<bool, Failure> {
-    let token = passes.token(Right::Exec).await;
+pub(crate) async fn has_scoped_token(tokens: &AgentTokens) -> Result<bool, Failure> {
+    let token = tokens.token(Right::Exec).await;
     token
         .map(|token| token.is_some())
         .map_err(|error| token_failure(&error))

@@ -111,7 +111,7 @@ struct EntryObject {
 }
 
 impl EntryObject {
-    fn of(entry: Entry) -> Self {
+    fn from_entry(entry: Entry) -> Self {
         let text = std::str::from_utf8(&entry.value).ok().map(str::to_owned);
         let hex = || entry.value.iter().map(|byte| format!("{byte:02x}")).collect();
         EntryObject {
@@ -164,7 +164,7 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
                     output::bytes(output::printable(&String::from_utf8_lossy(&entry.value)).as_bytes())?
                 }
                 Format::Table => output::bytes(&entry.value)?,
-                format => output::record(format, &EntryObject::of(entry))?,
+                format => output::record(format, &EntryObject::from_entry(entry))?,
             };
             Ok(())
         }
@@ -223,7 +223,7 @@ async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, pr
     let mut watch = state(cluster, namespace).watch(prefix);
     loop {
         let object = match watch.next().await.map_err(failure(cluster))? {
-            Change::Put(entry) => EntryObject::of(entry),
+            Change::Put(entry) => EntryObject::from_entry(entry),
             Change::Deleted { key, version } => EntryObject::deleted(key, version),
             Change::Current => continue,
         };
@@ -251,17 +251,17 @@ fn state(cluster: &ClusterArgs, namespace: String) -> State {
 
 /// Returns the new version, or a failure for a conflict or an unknown outcome.
 fn written_version(outcome: Outcome) -> Result<u64, Failure> {
-    let there = |present: Option<Entry>| match present {
+    let describe_current = |present: Option<Entry>| match present {
         Some(entry) => format!("the key has version {}", entry.version),
         None => "the key does not exist".to_owned(),
     };
     match outcome {
         Outcome::Done { version } => Ok(version),
-        Outcome::Conflict { present } => Err(Failure::rejected(there(present))),
+        Outcome::Conflict { present } => Err(Failure::rejected(describe_current(present))),
         Outcome::Unknown { present } => {
             let text = format!(
                 "the response was lost, so the change may have been applied; {} now",
-                there(present)
+                describe_current(present)
             );
             Err(Failure::failed(text))
         }
@@ -272,7 +272,7 @@ pub(super) fn failure(cluster: &ClusterArgs) -> impl Fn(StateError) -> Failure {
     |error| match error {
         StateError::Unavailable(text) => cluster.unreachable(text),
         unknown @ StateError::Unknown(_) => Failure::failed(unknown),
-        refused => Failure::rejected(refused),
+        rejection => Failure::rejected(rejection),
     }
 }
 
@@ -295,11 +295,11 @@ mod tests {
         };
         let json = |object| serde_json::to_string(&object).expect("plain data");
         assert_eq!(
-            json(EntryObject::of(entry(b"v"))),
+            json(EntryObject::from_entry(entry(b"v"))),
             r#"{"key":"k","version":3,"value":"v"}"#
         );
         assert_eq!(
-            json(EntryObject::of(entry(b"\xff\x00"))),
+            json(EntryObject::from_entry(entry(b"\xff\x00"))),
             r#"{"key":"k","version":3,"value_hex":"ff00"}"#
         );
         let deleted = EntryObject::deleted("k".into(), None);

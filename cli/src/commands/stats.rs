@@ -71,7 +71,7 @@ impl Row for StatsRow {
         let number = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}"));
         let percent = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.0}%"));
         let bytes = |value: Option<u64>| value.map_or("-".into(), format_bytes);
-        let waits = [
+        let pressures = [
             self.cpu_pressure_percent,
             self.memory_pressure_percent,
             self.io_pressure_percent,
@@ -90,7 +90,7 @@ impl Row for StatsRow {
             bytes(self.net_rx_bytes),
             bytes(self.net_tx_bytes),
             // Pressure stall percentages of CPU, memory and I/O.
-            waits.map(percent).join("/"),
+            pressures.map(percent).join("/"),
         ]
     }
 }
@@ -107,35 +107,37 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         tasks = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
     }
     let find = |text: &String| find_task(&tasks, text, args.framework.as_deref());
-    let wanted = args.task.as_ref().map(find).transpose()?;
+    let selected = args.task.as_ref().map(find).transpose()?;
     tasks.retain(is_active);
-    let tasks = wanted.clone().map_or(tasks, |task| vec![task]);
+    let tasks = selected.clone().map_or(tasks, |task| vec![task]);
     let all = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for agent in &all.agents {
         let id = agent.agent_info.id.clone().unwrap_or_default();
-        let passes: Vec<AgentTokens> = match wanted.is_some() || is_limited {
+        let tokens: Vec<AgentTokens> = match selected.is_some() || is_limited {
             true => {
-                let own = tasks.iter().filter(|task| task.agent_id == id);
-                own.map(|task| session::passes(cluster, task)).collect()
+                let matching = tasks.iter().filter(|task| task.agent_id == id);
+                matching.map(|task| session::agent_tokens(cluster, task)).collect()
             }
             false => vec![AgentTokens::new(&cluster.master, id)],
         };
-        for passes in passes {
+        for tokens in tokens {
             let address = agents::address(agent);
-            asked.push((
+            requests.push((
                 agent,
-                tokio::spawn(async move { containers(&address, passes, interval).await }),
+                tokio::spawn(async move { containers(&address, tokens, interval).await }),
             ));
         }
     }
     let (mut rows, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (agent, answer) in asked {
-        match answer.await.map_err(Failure::failed)? {
-            Ok((before, now)) => {
+    for (agent, request) in requests {
+        match request.await.map_err(Failure::failed)? {
+            Ok((before, current)) => {
                 // The tasks of a pod share a scoped token.
-                let new = now.iter().filter(|now| seen.insert(now.container_id.value.clone()));
-                rows.extend(new.map(|now| row(now, &before)));
+                let new = current
+                    .iter()
+                    .filter(|current| seen.insert(current.container_id.value.clone()));
+                rows.extend(new.map(|current| row(current, &before)));
             }
             Err(error) if error.is_rejection() => return Err(session::token_failure(&error)),
             Err(problem) => problems.push(format!(
@@ -146,7 +148,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         }
     }
     problems.dedup();
-    if let Some(task) = &wanted {
+    if let Some(task) = &selected {
         let executor = super::executor_id(task);
         rows.retain(|row| row.framework_id == task.framework_id.value);
         let is_listed = rows.iter().any(|row| row.task_id == task.task_id.value);
@@ -168,76 +170,81 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
 /// Samples an agent's containers twice, `interval` apart.
 async fn containers(
     address: &str,
-    passes: AgentTokens,
+    tokens: AgentTokens,
     interval: Duration,
 ) -> Result<(Vec<Container>, Vec<Container>), CallError> {
-    let mut agent = AgentClient::connect_with(address, passes).await?;
+    let mut agent = AgentClient::connect_with(address, tokens).await?;
     let before = agent.get_containers().await?;
     tokio::time::sleep(interval).await;
-    let now = agent.get_containers().await?;
-    Ok((before.containers, now.containers))
+    let current = agent.get_containers().await?;
+    Ok((before.containers, current.containers))
 }
 
-fn row(now: &Container, before: &[Container]) -> StatsRow {
-    let earlier = before.iter().find(|other| other.container_id == now.container_id);
+fn row(current: &Container, before: &[Container]) -> StatsRow {
+    let earlier = before.iter().find(|other| other.container_id == current.container_id);
     let earlier = earlier
         .and_then(|other| other.resource_statistics.clone())
         .unwrap_or_default();
     let id = StatsRow {
-        framework_id: now.framework_id.clone().unwrap_or_default().value,
-        task_id: match &now.task_id {
+        framework_id: current.framework_id.clone().unwrap_or_default().value,
+        task_id: match &current.task_id {
             Some(task) => task.value.clone(),
             // A custom executor's container, or an agent that does not report task ids.
-            None => now.executor_id.clone().unwrap_or_default().value,
+            None => current.executor_id.clone().unwrap_or_default().value,
         },
-        container_id: now.container_id.value.clone(),
+        container_id: current.container_id.value.clone(),
         ..StatsRow::default()
     };
-    let Some(now) = &now.resource_statistics else { return id };
-    let disk = |operation| disk_bytes(now, operation);
-    let pressure = now.pressure.unwrap_or_default();
-    let some =
-        |pressure: Option<proffer_proto::v1::pressure_statistics::Pressure>| pressure.and_then(|one| one.some_percent);
+    let Some(current) = &current.resource_statistics else {
+        return id;
+    };
+    let disk = |operation| disk_bytes(current, operation);
+    let pressure = current.pressure.unwrap_or_default();
+    let some_percent = |pressure: Option<proffer_proto::v1::pressure_statistics::Pressure>| {
+        pressure.and_then(|pressure| pressure.some_percent)
+    };
     StatsRow {
-        cpus: cpus(&earlier, now),
-        cpus_limit: now.cpus_limit,
-        throttled_percent: throttled(&earlier, now),
-        mem_bytes: now.mem_total_bytes,
-        mem_peak_bytes: now.mem_peak_bytes,
-        mem_limit_bytes: now.mem_limit_bytes,
-        processes: now.processes,
-        threads: now.threads,
+        cpus: cpus(&earlier, current),
+        cpus_limit: current.cpus_limit,
+        throttled_percent: throttled(&earlier, current),
+        mem_bytes: current.mem_total_bytes,
+        mem_peak_bytes: current.mem_peak_bytes,
+        mem_limit_bytes: current.mem_limit_bytes,
+        processes: current.processes,
+        threads: current.threads,
         disk_read_bytes: disk(Operation::Read),
         disk_written_bytes: disk(Operation::Write),
-        net_rx_bytes: now.net_rx_bytes,
-        net_tx_bytes: now.net_tx_bytes,
-        cpu_pressure_percent: some(pressure.cpu),
-        memory_pressure_percent: some(pressure.memory),
-        io_pressure_percent: some(pressure.io),
+        net_rx_bytes: current.net_rx_bytes,
+        net_tx_bytes: current.net_tx_bytes,
+        cpu_pressure_percent: some_percent(pressure.cpu),
+        memory_pressure_percent: some_percent(pressure.memory),
+        io_pressure_percent: some_percent(pressure.io),
         ..id
     }
 }
 
 /// Returns the average number of CPUs in use between two samples.
-fn cpus(earlier: &ResourceStatistics, now: &ResourceStatistics) -> Option<f64> {
+fn cpus(earlier: &ResourceStatistics, current: &ResourceStatistics) -> Option<f64> {
     let seconds = |sample: &ResourceStatistics| Some(sample.cpus_user_time_secs? + sample.cpus_system_time_secs?);
-    let span = now.timestamp - earlier.timestamp;
-    (span > 0.0).then_some((seconds(now)? - seconds(earlier)?) / span)
+    let span = current.timestamp - earlier.timestamp;
+    (span > 0.0).then_some((seconds(current)? - seconds(earlier)?) / span)
 }
 
 /// Returns the percentage of CFS periods that were throttled between two samples.
-fn throttled(earlier: &ResourceStatistics, now: &ResourceStatistics) -> Option<f64> {
-    let between = |now: Option<u32>, earlier: Option<u32>| now?.checked_sub(earlier?);
-    let periods = between(now.cpus_nr_periods, earlier.cpus_nr_periods)?;
-    let throttled = between(now.cpus_nr_throttled, earlier.cpus_nr_throttled)?;
+fn throttled(earlier: &ResourceStatistics, current: &ResourceStatistics) -> Option<f64> {
+    let delta = |current: Option<u32>, earlier: Option<u32>| current?.checked_sub(earlier?);
+    let periods = delta(current.cpus_nr_periods, earlier.cpus_nr_periods)?;
+    let throttled = delta(current.cpus_nr_throttled, earlier.cpus_nr_throttled)?;
     (periods > 0).then(|| f64::from(throttled) / f64::from(periods) * 100.0)
 }
 
 fn disk_bytes(statistics: &ResourceStatistics, operation: Operation) -> Option<u64> {
     let all = statistics.blkio_statistics.iter().flat_map(|disks| &disks.throttling);
     let values = all.flat_map(|disk| &disk.io_service_bytes);
-    let own = values.filter(|value| value.op() == operation);
-    own.filter_map(|value| value.value).reduce(|sum, value| sum + value)
+    let matching = values.filter(|value| value.op() == operation);
+    matching
+        .filter_map(|value| value.value)
+        .reduce(|sum, value| sum + value)
 }
 
 #[cfg(test)]
@@ -254,12 +261,12 @@ mod tests {
             cpus_nr_throttled: Some(throttled),
             ..Default::default()
         };
-        let (earlier, now) = (sample(10.0, 5.0, 100, 10), sample(12.0, 6.0, 120, 15));
-        assert_eq!(cpus(&earlier, &now), Some(0.5));
-        assert_eq!(throttled(&earlier, &now), Some(25.0));
-        assert_eq!(cpus(&now, &now), None);
+        let (earlier, current) = (sample(10.0, 5.0, 100, 10), sample(12.0, 6.0, 120, 15));
+        assert_eq!(cpus(&earlier, &current), Some(0.5));
+        assert_eq!(throttled(&earlier, &current), Some(25.0));
+        assert_eq!(cpus(&current, &current), None);
         assert_eq!(
-            throttled(&ResourceStatistics::default(), &now),
+            throttled(&ResourceStatistics::default(), &current),
             None,
             "it was not there before"
         );

@@ -38,7 +38,7 @@ pub(super) async fn forward_stdin(access: AgentEndpoint, container: ContainerId)
             Ok::<(), Failure>(())
         };
         let call = async {
-            let mut agent = AgentClient::connect_with(&access.address, access.passes.clone()).await?;
+            let mut agent = AgentClient::connect_with(&access.address, access.tokens.clone()).await?;
             if let Some(token) = &access.token {
                 agent = agent.token(token)?;
             }

@@ -387,17 +387,17 @@ impl<'a> Run<'a> {
             return Ok(());
         };
         let executor = location.task_id.value.as_str().into();
-        let passes =
+        let tokens =
             AgentTokens::new(&self.masters, location.agent_id.clone()).within(&location.framework_id, &executor);
         let token = match (&self.args.token_file, has_input) {
             (Some(path), _) => Some(session::read_token(path)?),
-            (None, true) if !session::has_scoped_token(&passes).await? => {
+            (None, true) if !session::has_scoped_token(&tokens).await? => {
                 Some(session::token_of(&location.address).await?)
             }
             (None, _) => None,
         };
         let address = location.address.clone();
-        let access = AgentEndpoint { address, passes, token };
+        let access = AgentEndpoint { address, tokens, token };
         for stream in [Stream::Stdout, Stream::Stderr] {
             let source = OutputStream::new(location, &container, stream, access.clone(), self.has_ended.subscribe());
             self.streams.spawn(source.copy());

@@ -37,7 +37,7 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct AgentEndpoint {
     pub(super) address: String,
-    pub(super) passes: AgentTokens,
+    pub(super) tokens: AgentTokens,
     /// The agent's own token, used if the masters issue no scoped tokens.
     pub(super) token: Option<String>,
 }
@@ -67,7 +67,7 @@ enum StreamError {
     /// The output before this offset was removed.
     Gap(u64),
     /// The agent has no such file, or does not serve it.
-    Refused(String),
+    Rejected(String),
     /// A retry may succeed.
     Disconnected(String),
 }
@@ -75,7 +75,7 @@ enum StreamError {
 impl From<ClientError> for StreamError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Impossible(_) => StreamError::Refused(error.to_string()),
+            ClientError::Impossible(_) => StreamError::Rejected(error.to_string()),
             error => StreamError::Disconnected(error.to_string()),
         }
     }
@@ -84,7 +84,7 @@ impl From<ClientError> for StreamError {
 impl From<CallError> for StreamError {
     fn from(error: CallError) -> Self {
         match error.is_rejection() {
-            true => StreamError::Refused(error.to_string()),
+            true => StreamError::Rejected(error.to_string()),
             false => StreamError::Disconnected(error.to_string()),
         }
     }
@@ -123,8 +123,8 @@ impl OutputStream {
     /// Copies until the container has ended, and prints a message for each loss.
     pub(super) async fn copy(self) -> Result<CopyResult, WriteError> {
         // A separate task, because the lease must be renewed while a write blocks. Dropping the set aborts it.
-        let mut acknowledging = JoinSet::new();
-        acknowledging.spawn(self.clone().acknowledge());
+        let mut acknowledger = JoinSet::new();
+        acknowledger.spawn(self.clone().acknowledge());
         let (stream, address) = (self.stream, &self.access.address);
         let mut has_loss = false;
         // Start of the current outage, and whether it was reported.
@@ -135,7 +135,7 @@ impl OutputStream {
                     outage = None;
                     self.follow(response).await
                 }
-                Err(broken) => Err(broken),
+                Err(error) => Err(error),
             };
             let reason = match followed {
                 Ok(()) => break,
@@ -148,7 +148,7 @@ impl OutputStream {
                     has_loss = true;
                     continue;
                 }
-                Err(StreamError::Refused(reason)) => reason,
+                Err(StreamError::Rejected(reason)) => reason,
                 Err(StreamError::Disconnected(reason)) => {
                     let (since, is_reported) = outage.get_or_insert((Instant::now(), false));
                     let is_overdue = since.elapsed() > AGENT_TIMEOUT;
@@ -203,7 +203,7 @@ impl OutputStream {
     }
 
     async fn open(&self) -> Result<client::Stream, StreamError> {
-        let connector = self.access.passes.connector().await?;
+        let connector = self.access.tokens.connector().await?;
         let route = format!("/files/follow?path={}&offset={}&exact=true", self.path, self.offset());
         let mut response = self.request("GET", route, connector).await?.open().await?;
         let status = response.status;
@@ -216,7 +216,7 @@ impl OutputStream {
             (410, Ok(Gone { kept_from })) => StreamError::Gap(kept_from),
             // The scoped token may have expired, or the agent may not know the masters' key yet.
             (401 | 500.., _) => StreamError::Disconnected(reason),
-            _ => StreamError::Refused(reason),
+            _ => StreamError::Rejected(reason),
         })
     }
 
@@ -230,7 +230,7 @@ impl OutputStream {
             let _ = timeout(ACKNOWLEDGEMENT_DELAY, progress.wait_for(|offset| *offset >= step)).await;
             let offset = self.offset();
             if connector.is_none() {
-                connector = self.access.passes.connector().await.ok();
+                connector = self.access.tokens.connector().await.ok();
             }
             let sent = async {
                 let route = format!("/files/acknowledge?path={}&offset={offset}", self.path);
@@ -255,10 +255,10 @@ impl OutputStream {
         route: String,
         connector: Option<Connector>,
     ) -> Result<Request, CallError> {
-        let AgentEndpoint { address, passes, token } = &self.access;
+        let AgentEndpoint { address, tokens, token } = &self.access;
         let token = match token {
             Some(token) => Some(token.clone()),
-            None => passes.token(Right::Read).await?,
+            None => tokens.token(Right::Read).await?,
         };
         let request = Request::new(method, address, route).over(connector);
         Ok(match token {

@@ -51,11 +51,11 @@ impl<'a> PendingReporter<'a> {
     pub(super) async fn explain(&mut self) -> Failure {
         loop {
             tokio::time::sleep_until(self.next).await;
-            let asked = match &self.framework_id {
+            let response = match &self.framework_id {
                 Some(id) => self.operator.explain(Some(id.clone()), None).await.map(Some),
                 None => self.operator.get_master().await.map(|_| None),
             };
-            match asked {
+            match response {
                 Ok(Some(explained)) => {
                     let unmet = self.unmet_constraint().await;
                     self.report(unmet.unwrap_or_else(|| reason(&explained)));
@@ -76,10 +76,10 @@ impl<'a> PendingReporter<'a> {
         self.constraints.unmet(&agents).filter(|_| !agents.is_empty())
     }
 
-    fn report(&mut self, what: String) {
-        if self.last_reported.as_ref() != Some(&what) {
-            warn(format_args!("waiting for {what}"));
-            self.last_reported = Some(what);
+    fn report(&mut self, reason_text: String) {
+        if self.last_reported.as_ref() != Some(&reason_text) {
+            warn(format_args!("waiting for {reason_text}"));
+            self.last_reported = Some(reason_text);
         }
     }
 }

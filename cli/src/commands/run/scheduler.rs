@@ -113,7 +113,7 @@ impl Scheduler for RunScheduler {
         let eligible = offers
             .iter()
             .filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)));
-        let Some(location) = Matcher::new(eligible).location(self.task.shape()) else {
+        let Some(location) = Matcher::new(eligible).place(self.task.shape()) else {
             return;
         };
         let offer = offers.iter().find(|offer| location.offer_ids.contains(&offer.id));

@@ -138,12 +138,15 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         let numbers = ports.clone().map(|port| (text(&port["name"]), port["port"].as_u64()));
         let ports = ports.map(|port| format!("{}:{}", text(&port["name"]), port["port"]));
         let state = text(&instance["state"]);
-        let (crashes, silent) = (instance["crash_looping"] == true, instance["silent"] == true);
+        let (is_crash_looping, silent) = (instance["crash_looping"] == true, instance["silent"] == true);
         let last_end_ago = seconds_since(&instance["last_end_ms"]);
         InstanceRow {
             index: instance["index"].as_u64().into(),
-            state: Dual::new(state.clone(), state + if crashes { " (crash loop)" } else { "" }),
-            crash_looping: crashes,
+            state: Dual::new(
+                state.clone(),
+                state + if is_crash_looping { " (crash loop)" } else { "" },
+            ),
+            crash_looping: is_crash_looping,
             silent,
             ready: instance["ready"].as_bool() == Some(true),
             version: instance["version"].as_u64().into(),
@@ -164,8 +167,8 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
     if output.output == Format::Table {
         let update = &service["update"];
         let mut line = format!("version {}, update {}", service["version"], text(&update["state"]));
-        for (name, why) in [("because", &update["reason"]), ("reverted because", &update["reverts"])] {
-            if let Some(why) = why.as_str() {
+        for (name, reason) in [("because", &update["reason"]), ("reverted because", &update["reverts"])] {
+            if let Some(why) = reason.as_str() {
                 line.push_str(&format!(", {name} {why}"));
             }
         }
@@ -219,7 +222,7 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
             continue;
         };
         let name = format!("{id}.{}", instance["index"]);
-        match reasons.iter_mut().find(|(known, _)| known == why) {
+        match reasons.iter_mut().find(|(existing, _)| existing == why) {
             Some((_, names)) => names.push(name),
             None => reasons.push((why.to_owned(), vec![name])),
         }
@@ -231,9 +234,9 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
         } else {
             String::new()
         };
-        let does = if names.len() == 1 { "waits" } else { "wait" };
+        let verb = if names.len() == 1 { "waits" } else { "wait" };
         let names: Vec<String> = names.into_iter().take(NAMES_MAX).collect();
-        format!("{}{more} {does}: {}", names.join(", "), plain(&why))
+        format!("{}{more} {verb}: {}", names.join(", "), plain(&why))
     });
     lines.collect()
 }
@@ -322,7 +325,7 @@ fn sidecars(service: &Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let lines = instances.filter_map(|instance| {
         let sidecars = instance["sidecars"].as_array()?.iter();
-        let states = sidecars.map(|one| format!("{} {}", text(&one["name"]), text(&one["state"])));
+        let states = sidecars.map(|item| format!("{} {}", text(&item["name"]), text(&item["state"])));
         let states = states.collect::<Vec<_>>().join(", ");
         let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
         Some(format!("{id}.{index} has sidecars: {states}"))
@@ -335,15 +338,17 @@ fn volumes(service: &Value) -> Vec<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let waiting = list(&service["instances"])
         .into_iter()
-        .filter(|one| one["state"] == "missing");
-    let waiting = waiting.map(|one| ("waits for", one["volumes"].clone()));
-    let kept = list(&service["kept_volumes"]).into_iter().map(|one| ("has left", one));
-    let lines = waiting.chain(kept).filter(|(_, volumes)| volumes.is_object());
-    let lines = lines.map(|(does, volumes)| {
+        .filter(|item| item["state"] == "missing");
+    let waiting = waiting.map(|item| ("waits for", item["volumes"].clone()));
+    let retained = list(&service["kept_volumes"])
+        .into_iter()
+        .map(|item| ("has left", item));
+    let lines = waiting.chain(retained).filter(|(_, volumes)| volumes.is_object());
+    let lines = lines.map(|(verb, volumes)| {
         let ids: Vec<_> = list(&volumes["volumes"]).iter().map(text).collect();
         let (id, index) = (text(&service["spec"]["id"]), &volumes["index"]);
         let (host, agent) = (text(&volumes["host"]), text(&volumes["agent_id"]));
-        format!("{id}.{index} {does} its volumes {} on {host} ({agent})", ids.join(", "))
+        format!("{id}.{index} {verb} its volumes {} on {host} ({agent})", ids.join(", "))
     });
     lines.collect()
 }
@@ -385,8 +390,8 @@ impl Row for VersionRow {
 /// Lists versions, newest first.
 pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Failure> {
     let number = |value: &Value| value.as_u64().unwrap_or_default();
-    let past = versions["history"].as_array().into_iter().flatten().rev();
-    let rows = std::iter::once(versions).chain(past).map(|version| VersionRow {
+    let history = versions["history"].as_array().into_iter().flatten().rev();
+    let rows = std::iter::once(versions).chain(history).map(|version| VersionRow {
         version: number(&version["version"]),
         instance_version: number(&version["instance_version"]),
         at_ms: number(&version["at_ms"]),
@@ -441,30 +446,30 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
 
 /// Describes the effects of a change on quotas and on revocable tasks.
 fn side_effects(plan: &Value) -> Vec<String> {
-    let mut said = Vec::new();
+    let mut effects = Vec::new();
     for quota in plan["quota"].as_array().into_iter().flatten() {
         let (role, resource) = (text(&quota["role"]), text(&quota["resource"]));
-        let most = quota["limit"].as_f64().map(|limit| format!(" of at most {limit}"));
+        let of_limit = quota["limit"].as_f64().map(|limit| format!(" of at most {limit}"));
         let (used, more) = (&quota["used"], &quota["more"]);
-        let beyond = if quota["beyond_limit"] == true {
+        let over_limit = if quota["beyond_limit"] == true {
             ", which exceeds the limit"
         } else {
             ""
         };
-        let most = most.unwrap_or_default();
-        said.push(format!(
-            "adds {more} {resource} to the role {role}, which uses {used}{most}{beyond}"
+        let of_limit = of_limit.unwrap_or_default();
+        effects.push(format!(
+            "adds {more} {resource} to the role {role}, which uses {used}{of_limit}{over_limit}"
         ));
     }
     for recall in plan["recalls"].as_array().into_iter().flatten() {
         let tasks = recall["tasks"].as_array().into_iter().flatten().map(text);
         let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
-        said.push(match tasks.is_empty() {
+        effects.push(match tasks.is_empty() {
             true => format!("preempts revocable resources on {host}"),
             false => format!("preempts revocable tasks on {host}: {tasks}"),
         });
     }
-    said
+    effects
 }
 
 /// Formats a JSON value for display; null becomes empty.

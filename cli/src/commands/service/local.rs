@@ -19,16 +19,31 @@ pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
 /// Converts the Marathon applications in a file to specifications, and lists unsupported settings. Prints the result,
 /// or writes one file for each application into a directory.
 pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
-    let all = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
-    let unsupported = all.applications.iter().flat_map(|one| &one.unsupported);
-    for left in all.unsupported.iter().chain(unsupported) {
-        eprintln!("left out: {}", output::printable(&left.to_string()));
+    let converted = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
+    let unsupported = converted
+        .applications
+        .iter()
+        .flat_map(|application| &application.unsupported);
+    for setting in converted.unsupported.iter().chain(unsupported) {
+        eprintln!("left out: {}", output::printable(&setting.to_string()));
     }
-    let invalid = all.applications.iter().filter(|one| !one.invalid.is_empty());
+    let invalid = converted
+        .applications
+        .iter()
+        .filter(|application| !application.invalid.is_empty());
     let invalid: Vec<_> = invalid
-        .inspect(|one| one.invalid.iter().for_each(|invalid| eprintln!("invalid: {invalid}")))
+        .inspect(|application| {
+            application
+                .invalid
+                .iter()
+                .for_each(|invalid| eprintln!("invalid: {invalid}"))
+        })
         .collect();
-    let drafts: Vec<_> = all.applications.iter().map(marathon::Application::draft).collect();
+    let drafts: Vec<_> = converted
+        .applications
+        .iter()
+        .map(marathon::Application::draft)
+        .collect();
     match (into, drafts.as_slice()) {
         (Some(directory), _) => {
             for draft in drafts.iter().filter(|draft| !draft.id.is_empty()) {
@@ -38,13 +53,13 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
                 print(&format!("{}\n", path.display()))?;
             }
         }
-        (None, [one]) => output::document(format, one)?,
-        (None, several) => output::document(format, &several)?,
+        (None, [application]) => output::document(format, application)?,
+        (None, drafts) => output::document(format, &drafts)?,
     }
     if invalid.is_empty() {
         return Ok(());
     }
-    let ids: Vec<_> = invalid.iter().map(|one| one.id.as_str()).collect();
+    let ids: Vec<_> = invalid.iter().map(|application| application.id.as_str()).collect();
     let text = format!("{} has errors that must be corrected first", ids.join(", "));
     Err(rejected(file, &text))
 }
@@ -71,7 +86,7 @@ fn read(file: &Path) -> Result<String, Failure> {
         std::fs::read(file).map(|content| bytes = content)
     };
     read.map_err(|error| Failure::not_found(format!("{}: {error}", file.display())))?;
-    text(&bytes).ok_or_else(|| rejected(file, &"is not UTF-8 text; expected a service in YAML or JSON"))
+    text(&bytes).ok_or_else(|| rejected(file, &"the file is not UTF-8 text; expected a service in YAML or JSON"))
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
@@ -86,8 +101,8 @@ fn text(bytes: &[u8]) -> Option<String> {
     String::from_utf16(&units).ok().filter(|_| rest.is_empty())
 }
 
-fn rejected(file: &Path, why: &dyn Display) -> Failure {
-    Failure::rejected(format!("{}: {why}", file.display()))
+fn rejected(file: &Path, reason: &dyn Display) -> Failure {
+    Failure::rejected(format!("{}: {reason}", file.display()))
 }
 
 #[cfg(test)]

@@ -207,7 +207,7 @@ pub(crate) struct ChangeArgs {
 }
 
 pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
-    let done = match command {
+    let result = match command {
         // `exec` returns the exit code of its program.
         ServiceCommand::Exec {
             services,
@@ -300,7 +300,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         ServiceCommand::Check { format, file } => Ok(output::document(format.output, &local::spec(&file)?)?),
         ServiceCommand::Convert { format, file, into } => local::convert(&file, into.as_deref(), format.output),
     };
-    done.map(|()| ExitCode::SUCCESS)
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 /// The path of a service in the scheduler's API.
@@ -323,20 +323,20 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
 
 async fn exec_in(
     services: &SchedulerArgs,
-    named: &InstanceSelector,
+    selector: &InstanceSelector,
     member: &MemberArgs,
     token_file: Option<PathBuf>,
     program: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
-    let tasks = instances::tasks(services, named, member).await?;
+    let tasks = instances::tasks(services, selector, member).await?;
     let task = match &tasks.iter().collect::<Vec<_>>()[..] {
         [(_, task)] => *task,
         several => {
-            let named: Vec<_> = several
+            let selector: Vec<_> = several
                 .iter()
-                .map(|(index, _)| format!("{}.{index}", named.service))
+                .map(|(index, _)| format!("{}.{index}", selector.service))
                 .collect();
-            let text = format!("the service has several instances; name one of {}", named.join(", "));
+            let text = format!("the service has several instances; name one of {}", selector.join(", "));
             return Err(Failure::not_found(text));
         }
     };

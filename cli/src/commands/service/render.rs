@@ -66,12 +66,12 @@ fn seconds(text: &str) -> Result<Duration, String> {
 
 /// Prints a built-in template.
 pub(super) fn show(name: &str) -> Result<(), Failure> {
-    match BUILT_IN.iter().find(|(known, _)| *known == name) {
+    match BUILT_IN.iter().find(|(built_in, _)| *built_in == name) {
         Some((_, source)) => print(source),
         None => {
-            let known = BUILT_IN.map(|(known, _)| known).join(", ");
+            let built_in = BUILT_IN.map(|(built_in, _)| built_in).join(", ");
             Err(Failure::not_found(format!(
-                "no template is named `{name}`; available: {known}"
+                "no template is named `{name}`; available: {built_in}"
             )))
         }
     }
@@ -79,9 +79,9 @@ pub(super) fn show(name: &str) -> Result<(), Failure> {
 
 pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(), Failure> {
     let params: BTreeMap<_, _> = args.params.iter().cloned().collect();
-    let template = Template::open(&args.template, params).map_err(|error| refused(&error))?;
+    let template = Template::open(&args.template, params).map_err(|error| template_failure(&error))?;
     if !args.watch {
-        return once(services, args, template).await;
+        return render_once(services, args, template).await;
     }
     if args.out == Path::new("-") {
         return Err(Failure::rejected("--watch needs a file for --out"));
@@ -94,7 +94,7 @@ pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(
     }
 }
 
-async fn once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
+async fn render_once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // Index 0 waits for the first data, which a scheduler that has just started does not have yet.
     let directory = directory(
         &SchedulerClient::find(services).await?,
@@ -104,14 +104,14 @@ async fn once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -
     )
     .await?;
     if args.out == Path::new("-") {
-        let made = template.make(&directory).map_err(|error| refused(&error))?;
-        OmissionReporter::default().report(made.left_out);
-        return print(&made.text);
+        let rendered = template.make(&directory).map_err(|error| template_failure(&error))?;
+        OmissionReporter::default().report(rendered.left_out);
+        return print(&rendered.text);
     }
     let mut renderer = renderer(args, template);
     let updated = renderer.update(&directory).await;
     OmissionReporter::default().report(renderer.left_out());
-    if updated.map_err(failed)? == Installed::Changed {
+    if updated.map_err(render_failure)? == Installed::Changed {
         print(&format!("{} changed\n", args.out.display()))?;
     }
     Ok(())
@@ -123,11 +123,15 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
     let (mut client, mut index) = (None, None);
     // A previous process may have changed the file and died before the reload.
     renderer.require_reload();
-    let mut settled = false;
+    let mut is_up_to_date = false;
     let mut errors = ErrorDeduplicator::default();
     let mut left_out = OmissionReporter::default();
     loop {
-        let wait = if settled { POLL_TIMEOUT } else { RETRY_POLL_TIMEOUT };
+        let wait = if is_up_to_date {
+            POLL_TIMEOUT
+        } else {
+            RETRY_POLL_TIMEOUT
+        };
         let directory = match ask(services, args, &mut client, index, wait).await {
             Ok(directory) => directory,
             Err(failure) => {
@@ -138,14 +142,14 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
             }
         };
         let found = directory["index"].as_u64();
-        if settled && found == index {
+        if is_up_to_date && found == index {
             continue;
         }
         index = found;
-        let made = renderer.update(&directory).await.map_err(failed);
+        let rendered = renderer.update(&directory).await.map_err(render_failure);
         left_out.report(renderer.left_out());
-        settled = made.is_ok() && !renderer.wants_retry();
-        match made {
+        is_up_to_date = rendered.is_ok() && !renderer.wants_retry();
+        match rendered {
             Ok(Installed::Same) => errors.reset(),
             Ok(Installed::Changed) => {
                 errors.reset();
@@ -176,9 +180,9 @@ async fn ask(
 /// Returns the proxy's worker processes, if there is a reload command and the PID file is known.
 fn workers(args: &RenderArgs) -> Option<Workers> {
     args.reload.as_ref()?;
-    let known = BUILT_IN.iter().find(|(name, _)| *name == args.template);
-    let usual = known.map(|(name, _)| PathBuf::from(format!("/run/{name}.pid")));
-    args.pid_file.clone().or(usual).map(Workers::of)
+    let built_in = BUILT_IN.iter().find(|(name, _)| *name == args.template);
+    let default_path = built_in.map(|(name, _)| PathBuf::from(format!("/run/{name}.pid")));
+    args.pid_file.clone().or(default_path).map(Workers::of)
 }
 
 /// Prints each omitted entry once.
@@ -186,11 +190,11 @@ fn workers(args: &RenderArgs) -> Option<Workers> {
 struct OmissionReporter(Vec<String>);
 
 impl OmissionReporter {
-    fn report(&mut self, now: Vec<String>) {
-        for text in now.iter().filter(|text| !self.0.contains(text)) {
+    fn report(&mut self, omitted: Vec<String>) {
+        for text in omitted.iter().filter(|text| !self.0.contains(text)) {
             eprintln!("proffer: {text}");
         }
-        self.0 = now;
+        self.0 = omitted;
     }
 }
 
@@ -241,13 +245,13 @@ fn renderer(args: &RenderArgs, template: Template) -> Renderer {
     Renderer::new(template, output, workers(args))
 }
 
-fn refused(error: &TemplateError) -> Failure {
+fn template_failure(error: &TemplateError) -> Failure {
     Failure::rejected(with_causes(error))
 }
 
-fn failed(error: RenderError) -> Failure {
+fn render_failure(error: RenderError) -> Failure {
     match error {
-        RenderError::Template(error) => refused(&error),
-        error => Failure::failed(with_causes(&error)),
+        RenderError::Template(error) => template_failure(&error),
+        error => Failure::render_failure(with_causes(&error)),
     }
 }

@@ -19,18 +19,18 @@ pub(super) async fn change(
     client: &SchedulerClient,
     id: &str,
     method: &str,
-    what: &str,
+    path_suffix: &str,
     body: Option<Value>,
     args: &ChangeArgs,
 ) -> Result<(), Failure> {
     let query = args.if_version.map(|version| format!("?version={version}"));
-    let path = format!("{}{what}{}", path(id), query.unwrap_or_default());
+    let path = format!("{}{path_suffix}{}", path(id), query.unwrap_or_default());
     let accepted = client.ask(method, &path, body).await?;
     let version = accepted["version"].as_u64().unwrap_or_default();
-    let again = accepted["again"]
+    let same_as = accepted["again"]
         .as_u64()
-        .map(|again| format!(", the same as version {again}"));
-    print(&format!("{id}: version {version}{}\n", again.unwrap_or_default()))?;
+        .map(|same_as| format!(", the same as version {same_as}"));
+    print(&format!("{id}: version {version}{}\n", same_as.unwrap_or_default()))?;
     match args.wait {
         Some(seconds) => wait(client, id, version, Duration::from_secs(seconds)).await,
         None => Ok(()),
@@ -39,18 +39,18 @@ pub(super) async fn change(
 
 /// Waits for an update, and fails unless it completes. The version's minimum ready time extends the timeout.
 async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
+    let started = Instant::current();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
     loop {
         let service = client.ask("GET", &path(id), None).await?;
-        let (now, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
+        let (current, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
         min_ready = update["min_ready_ms"].as_u64().map_or(min_ready, Duration::from_millis);
         let timeout = timeout.saturating_add(min_ready);
         match update["state"].as_str() {
-            _ if now != version => match update["reverts"].as_str() {
+            _ if current != version => match update["reverts"].as_str() {
                 Some(reason) => return failed(format!("version {version} was reverted: {reason}")),
-                None => return failed(format!("version {version} was superseded by version {now}")),
+                None => return failed(format!("version {version} was superseded by version {current}")),
             },
             Some("done") if is_settled(&service) => {
                 return print(&format!(
@@ -59,7 +59,7 @@ async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duratio
                 ));
             }
             Some("paused") => return failed(format!("the update is paused: {}", update["reason"])),
-            _ if began.elapsed() >= timeout => {
+            _ if started.elapsed() >= timeout => {
                 let (ready, outdated) = (&service["ready"], &update["outdated"]);
                 let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
                 return failed(format!(

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use proffer_services::ServiceSpec;
 
-use super::run::change as make;
+use super::run::change as submit_change;
 use super::{ChangeArgs, RoleArgs, local, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
@@ -30,13 +30,13 @@ pub(crate) struct UpdateArgs {
 /// not lost.
 pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(), Failure> {
     let id = &args.id;
-    let known = client.ask("GET", &path(id), None).await?;
+    let current = client.ask("GET", &path(id), None).await?;
     let mut change = args.change.clone();
     let spec = match &args.file {
         Some(file) => local::spec(file)?,
         None => {
-            change.if_version = change.if_version.or(known["version"].as_u64());
-            ServiceSpec::from_value(known["spec"].clone()).map_err(|rejection| rejected(&rejection))?
+            change.if_version = change.if_version.or(current["version"].as_u64());
+            ServiceSpec::from_value(current["spec"].clone()).map_err(|rejection| rejected(&rejection))?
         }
     };
     let spec = spec.with(&args.set).map_err(|rejection| rejected(&rejection))?;
@@ -45,9 +45,9 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
         return Err(Failure::rejected(text));
     }
     let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;
-    make(client, id, "PUT", "", Some(body), &change).await
+    submit_change(client, id, "PUT", "", Some(body), &change).await
 }
 
-fn rejected(why: &dyn std::fmt::Display) -> Failure {
-    Failure::rejected(why.to_string())
+fn rejected(reason: &dyn std::fmt::Display) -> Failure {
+    Failure::rejected(reason.to_string())
 }
