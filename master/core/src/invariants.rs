@@ -122,7 +122,7 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
                 held.add(&parked.resources);
             }
         }
-        held.add(&revocable::promised(leader, slot));
+        held.add(&revocable::promised_to(leader, slot));
         if held != leader.allocator().held(slot) {
             return Err(format!("the allocation of role {} is miscounted", framework_role.role));
         }

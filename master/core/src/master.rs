@@ -282,7 +282,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Gang(gang) => gangs::on_deadline(leader, step, gang),
             Timer::GangScan => gangs::request_full_scan(leader),
             Timer::Revocable => revocable::request_scan(leader),
-            Timer::Preemption(agent) => revocable::due(leader, step, agent),
+            Timer::Preemption(agent) => revocable::on_deadline(leader, step, agent),
             Timer::InverseOffer(agent, framework) => evacuation::on_filter_expired(leader, agent, framework),
             Timer::Filters => offers::expire_filters(leader, step.now),
             Timer::Workloads(framework) => publish::expire(leader, step, framework),
@@ -309,7 +309,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             let from = agents::Origin { address, credential };
             agents::register(leader, step, connection, *register, from);
         }
-        Input::AgentMessage { connection, message } => agent_messages::message(leader, step, connection, *message),
+        Input::AgentMessage { connection, message } => agent_messages::handle(leader, step, connection, *message),
         Input::AgentDisconnected { connection } => agents::disconnected(leader, step, connection),
         Input::Subscribe {
             request,
@@ -358,7 +358,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
 fn handle_on_follower(registry: &Registry, input: Input, effects: &mut Effects) {
     match input {
         Input::Access { request, caller, call } => {
-            let answer = authorization::call_anywhere(registry, &caller, &call);
+            let answer = authorization::call_on_follower(registry, &caller, &call);
             effects.answer(request, answer.unwrap_or(Answer::NotLeader));
         }
         Input::AgentRegister { connection, .. } => effects.push(Effect::CloseAgent { connection }),

@@ -20,7 +20,7 @@ pub(crate) struct Launcher {
     pub(crate) framework_role: FrameworkRoleSlot,
     pub(crate) role: String,
     /// The remaining resources, without an allocation role.
-    pub(crate) left: Resources,
+    pub(crate) remaining: Resources,
     /// True if a task was launched or an operation was applied.
     pub(crate) launched: bool,
     /// Set for backfill offers: the lease, and the time of the ACCEPT.
@@ -33,14 +33,14 @@ impl Launcher {
         framework: FrameworkSlot,
         agent: AgentSlot,
         framework_role: FrameworkRoleSlot,
-        left: Resources,
+        remaining: Resources,
     ) -> Self {
         Launcher {
             framework,
             agent,
             framework_role,
             role: allocation.framework_roles[framework_role].role.clone(),
-            left,
+            remaining,
             launched: false,
             backfill: None,
         }
@@ -72,8 +72,8 @@ impl Launcher {
         resources: Resources,
         executor_id: Option<v1::ExecutorId>,
     ) -> v1::TaskInfo {
-        if !self.left.try_subtract(&resources) {
-            self.left = Resources::new();
+        if !self.remaining.try_subtract(&resources) {
+            self.remaining = Resources::new();
         }
         let resources = resources.allocate(&self.role);
         info.resources = resources.to_wire();

@@ -9,7 +9,7 @@ use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
 /// Handles any message of an agent after its Register.
-pub(crate) fn message(
+pub(crate) fn handle(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     connection: ConnectionId,
@@ -17,8 +17,8 @@ pub(crate) fn message(
 ) {
     let slot = leader.connections.get(&connection).copied();
     let body = match (message.body, slot) {
-        (Some(agent_message::Body::Register(again)), _) => {
-            return agents::register(leader, step, connection, again, agents::Origin::default());
+        (Some(agent_message::Body::Register(register)), _) => {
+            return agents::register(leader, step, connection, register, agents::Origin::default());
         }
         (Some(body), Some(Some(slot))) => (body, slot),
         _ => return,

@@ -35,7 +35,7 @@ pub(crate) fn decline(
                 if let Some(offer) = offers::take(leader, number) {
                     offers::release(leader, &offer);
                     offer_hoarding::on_answered(leader, step, number, &offer);
-                    revocable::answered(leader, step, offer.framework_role, offer.agent, false);
+                    revocable::on_answered(leader, step, offer.framework_role, offer.agent, false);
                     offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
                 }
             }

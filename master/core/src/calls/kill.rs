@@ -85,5 +85,5 @@ pub(crate) fn unknown(task: &v1::TaskId) -> Rejection {
 
 fn check(policy: Option<&KillPolicy>) -> Result<(), Rejection> {
     let grace = policy.and_then(|policy| policy.grace_period.as_ref());
-    validate::duration(grace, "kill_policy.grace_period.nanoseconds")
+    validate::check_duration(grace, "kill_policy.grace_period.nanoseconds")
 }

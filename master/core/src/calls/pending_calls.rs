@@ -60,7 +60,7 @@ pub(crate) fn committed(
         Pending::Convert(agent, converting) => operations::committed(leader, step, agent, *converting),
         Pending::Roles(request, named) => roles::committed(leader, step, request, &named),
         Pending::Write(write) => framework_state::written(leader, step, &write, index, applied),
-        Pending::Access(request, answer) => authorization::committed(leader, step, request, *answer),
+        Pending::Access(request, answer) => authorization::on_committed(leader, step, request, *answer),
     }
 }
 

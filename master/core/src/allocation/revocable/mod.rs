@@ -27,8 +27,8 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(crate) use preemption::{due, forget_framework_role, promised};
-pub(crate) use preemption_rate::answered;
+pub(crate) use preemption::{forget_framework_role, on_deadline, promised_to};
+pub(crate) use preemption_rate::on_answered;
 pub(crate) use status::{Totals, loans_on, status};
 
 use crate::allocation::offers::NewOffers;
@@ -97,7 +97,7 @@ pub(crate) fn request_scan(allocation: &mut Allocation) {
 pub(crate) fn prepare(allocation: &mut Allocation, step: &mut Step<'_>) {
     if !allocation.revocable.dirty.is_empty() {
         let agents = allocation.revocable.dirty.clone();
-        preemption::progress(allocation, step, &agents);
+        preemption::advance(allocation, step, &agents);
         release_backing(allocation, &agents);
     }
 }
@@ -134,7 +134,7 @@ pub(super) fn begin_scan(allocation: &mut Allocation, step: &Step<'_>, demand_ch
 
 /// Finishes completed preemptions and releases excess backing. Returns true if resources were freed.
 pub(super) fn release_unused(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan) -> bool {
-    let ended = preemption::progress(allocation, step, &scan.agents);
+    let ended = preemption::advance(allocation, step, &scan.agents);
     release_backing(allocation, &scan.agents) || ended
 }
 

@@ -1,4 +1,4 @@
-//! Preemption: takes back revocable resources when the allocator would grant them to their owner.
+//! Preemption: reclaims revocable resources when the allocator would grant them to their owner.
 //!
 //! Outstanding revocable offers are rescinded first. If that is not enough, the most recently launched tasks are chosen
 //! until they cover the need. Their frameworks get inverse offers, and the tasks are killed after the grace period. The
@@ -41,7 +41,7 @@ pub(super) struct Preemption {
 impl Preemption {
     /// Returns true if the framework role is one of the preemptors.
     pub(super) fn is_for(&self, framework_role: FrameworkRoleSlot) -> bool {
-        self.promised.iter().any(|(wants, _)| *wants == framework_role)
+        self.promised.iter().any(|(preemptor, _)| *preemptor == framework_role)
     }
 
     pub(super) fn promised(&self) -> Resources {
@@ -49,26 +49,27 @@ impl Preemption {
     }
 
     /// Returns the victims that still hold resources.
-    fn left(&self, allocation: &Allocation) -> Vec<TaskSlot> {
+    fn remaining_victims(&self, allocation: &Allocation) -> Vec<TaskSlot> {
         let tasks = self.tasks.iter();
-        let holds = |slot: TaskSlot, (framework, id): &(v1::FrameworkId, v1::TaskId)| {
+        let holds_resources = |slot: TaskSlot, (framework, id): &(v1::FrameworkId, v1::TaskId)| {
             let task = allocation.tasks.get(slot);
             task.is_some_and(|task| {
                 task.held && task.record.id() == *id && allocation.frameworks[task.framework].id == *framework
             })
         };
         tasks
-            .filter(|(slot, key)| holds(**slot, key))
+            .filter(|(slot, key)| holds_resources(**slot, key))
             .map(|(slot, _)| *slot)
             .collect()
     }
 }
 
 /// Returns the resources charged to a framework role for preemptions in progress.
-pub(crate) fn promised(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Resources {
+pub(crate) fn promised_to(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Resources {
     let preemptions = allocation.revocable.preemptions.values();
-    let of = preemptions.flat_map(|preemption| &preemption.promised);
-    of.filter(|(wants, _)| *wants == framework_role)
+    let promises = preemptions.flat_map(|preemption| &preemption.promised);
+    promises
+        .filter(|(preemptor, _)| *preemptor == framework_role)
         .map(|(_, resources)| resources)
         .sum()
 }
@@ -77,34 +78,34 @@ pub(crate) fn promised(allocation: &Allocation, framework_role: FrameworkRoleSlo
 pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
     allocation.revocable.rates.remove(&framework_role);
     let preemptions = allocation.revocable.preemptions.iter();
-    let promising = preemptions
+    let affected_agents = preemptions
         .filter(|(_, preemption)| preemption.is_for(framework_role))
         .map(|(agent, _)| *agent);
-    let promising: Vec<AgentSlot> = promising.collect();
+    let affected_agents: Vec<AgentSlot> = affected_agents.collect();
     for (agent, preemption) in &mut allocation.revocable.preemptions {
-        preemption.promised.retain(|(wants, resources)| {
-            if *wants == framework_role {
+        preemption.promised.retain(|(preemptor, resources)| {
+            if *preemptor == framework_role {
                 allocation.allocator.credit(framework_role, resources);
                 allocation.revocable.dirty.insert(*agent);
             }
-            *wants != framework_role
+            *preemptor != framework_role
         });
     }
-    for agent in promising {
+    for agent in affected_agents {
         update_lent(allocation, agent);
     }
 }
 
 /// Ends preemptions that are complete or no longer needed, and sends missing inverse offers. Returns true if one ended.
-pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
+pub(super) fn advance(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut ended = false;
     for agent in agents {
         let Some(preemption) = allocation.revocable.preemptions.get(agent) else {
             continue;
         };
-        let is_done = preemption.left(allocation).is_empty();
+        let is_done = preemption.remaining_victims(allocation).is_empty();
         if is_done || (!preemption.killed && !is_contended(allocation, *agent, preemption)) {
-            end(allocation, step, *agent, is_done);
+            finish(allocation, step, *agent, is_done);
             ended = true;
         } else if !preemption.killed {
             send_inverse_offers(allocation, step, *agent);
@@ -114,21 +115,21 @@ pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents:
 }
 
 fn is_contended(allocation: &Allocation, agent: AgentSlot, preemption: &Preemption) -> bool {
-    let wants = |framework_role: FrameworkRoleSlot| {
+    let still_wants = |framework_role: FrameworkRoleSlot| {
         let state = &allocation.framework_roles[framework_role];
         let framework = &allocation.frameworks[state.framework];
-        let there = state.subscribed && !state.suppressed && !framework.removing && framework.stream().is_some();
-        there && !allocation.allocator.is_demand_met(framework_role)
+        let is_active = state.subscribed && !state.suppressed && !framework.removing && framework.stream().is_some();
+        is_active && !allocation.allocator.is_demand_met(framework_role)
     };
-    let there = allocation.agents.get(agent).is_some_and(|agent| agent.is_offered());
-    there
+    let is_offered = allocation.agents.get(agent).is_some_and(|agent| agent.is_offered());
+    already_free
         && preemption
             .promised
             .iter()
-            .any(|(framework_role, _)| wants(*framework_role))
+            .any(|(framework_role, _)| still_wants(*framework_role))
 }
 
-fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done: bool) {
+fn finish(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done: bool) {
     allocation.timers.cancel(Timer::Preemption(agent));
     let Some(preemption) = allocation.revocable.preemptions.remove(&agent) else {
         return;
@@ -143,7 +144,7 @@ fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done:
     for (framework_role, resources) in preemption.promised {
         allocation.allocator.credit(framework_role, &resources);
         if done {
-            preemption_rate::completed(allocation, framework_role, agent);
+            preemption_rate::on_completed(allocation, framework_role, agent);
         }
     }
 }
@@ -157,21 +158,25 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, agents: 
         if !is_lending || allocation.agents.get(*agent).is_none() {
             continue;
         }
-        let promised = wanted_on(allocation, step.now, *agent);
+        let promised = find_preemptors(allocation, step.now, *agent);
         if promised.is_empty() {
             continue;
         }
         if rescind_offers(allocation, step, *agent, &promised) {
             freed = true;
         } else {
-            begin(allocation, step, *agent, promised);
+            start(allocation, step, *agent, promised);
         }
     }
     freed
 }
 
 /// Returns the framework roles that would preempt lent resources on an agent, and the amounts.
-fn wanted_on(allocation: &mut Allocation, now: Timestamp, agent: AgentSlot) -> Vec<(FrameworkRoleSlot, Resources)> {
+fn find_preemptors(
+    allocation: &mut Allocation,
+    now: Timestamp,
+    agent: AgentSlot,
+) -> Vec<(FrameworkRoleSlot, Resources)> {
     let backing = allocation.agent_usage[agent].backing.clone();
     if backing.is_empty() {
         return Vec::new();
@@ -180,48 +185,51 @@ fn wanted_on(allocation: &mut Allocation, now: Timestamp, agent: AgentSlot) -> V
     let mut free = allocation.allocator.free(agent).cloned().unwrap_or_default();
     let mut promised = Vec::new();
     for (framework_role, resources) in grants {
-        let there = resources.common(&free);
-        free = free.without(&there);
-        let back = resources.without(&there).common(&backing);
-        let back = needed(allocation, framework_role, agent, &there, back);
-        if !back.is_empty() && preemption_rate::may_preempt(allocation, now, framework_role) {
-            promised.push((framework_role, back));
+        let already_free = resources.common(&free);
+        free = free.without(&already_free);
+        let reclaimed = resources.without(&already_free).common(&backing);
+        let reclaimed = needed_part(allocation, framework_role, agent, &already_free, reclaimed);
+        if !reclaimed.is_empty() && preemption_rate::may_preempt(allocation, now, framework_role) {
+            promised.push((framework_role, reclaimed));
         }
     }
     promised
 }
 
-/// Returns the part of `back` that the framework role needs in addition to `there`: enough for the shapes of its
+/// Returns the part of `reclaimed` that the framework role needs in addition to `already_free`: enough for the shapes of its
 /// declared demand that fit, or everything if it declared none.
-fn needed(
+fn needed_part(
     allocation: &Allocation,
     framework_role: FrameworkRoleSlot,
     agent: AgentSlot,
-    there: &Resources,
-    back: Resources,
+    already_free: &Resources,
+    reclaimed: Resources,
 ) -> Resources {
     let Some(shapes) = demand::unmet_shapes(allocation, framework_role) else {
-        return back;
+        return reclaimed;
     };
-    let all = Quantities::from_resources(&(there.clone() + &back));
+    let total = Quantities::from_resources(&(already_free.clone() + &reclaimed));
     let mut needed = Quantities::default();
-    for shape in shapes.iter().filter(|shape| shape.agent.is_none_or(|at| at == agent)) {
+    for shape in shapes
+        .iter()
+        .filter(|shape| shape.agent.is_none_or(|pinned| pinned == agent))
+    {
         for _ in 0..shape.count {
-            let more = needed.plus(&shape.resources);
-            if !all.contains(&more) {
+            let next = needed.plus(&shape.resources);
+            if !total.contains(&next) {
                 break;
             }
-            needed = more;
+            needed = next;
         }
     }
-    let there = Quantities::from_resources(there);
+    let already_free = Quantities::from_resources(already_free);
     let mut taken: BTreeMap<String, u64> = BTreeMap::new();
-    back.bounded(|entry| {
+    reclaimed.bounded(|entry| {
         let wanted = needed.get(entry.name()).thousandths();
         let taken = taken.entry(entry.name().to_owned()).or_default();
-        let left = wanted.saturating_sub(there.get(entry.name()).thousandths() + *taken);
-        *taken += left.min(entry.thousandths());
-        Some(left)
+        let shortfall = wanted.saturating_sub(already_free.get(entry.name()).thousandths() + *taken);
+        *taken += shortfall.min(entry.thousandths());
+        Some(shortfall)
     })
 }
 
@@ -247,13 +255,13 @@ fn rescind_offers(
 }
 
 /// Returns the timestamp of a task's first status, in seconds. A task without a status counts as the newest.
-fn started(task: &Task) -> f64 {
+fn start_time(task: &Task) -> f64 {
     let statuses = task.record.task().statuses;
     let first = statuses.first().and_then(|status| status.timestamp);
     first.unwrap_or(f64::INFINITY)
 }
 
-fn begin(
+fn start(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     agent: AgentSlot,
@@ -265,33 +273,33 @@ fn begin(
         .iter()
         .map(|slot| (*slot, &allocation.tasks[*slot]));
     let tasks = tasks.filter(|(_, task)| task.held);
-    let mut tasks: Vec<(f64, TaskSlot, &Task)> = tasks.map(|(slot, task)| (started(task), slot, task)).collect();
-    tasks.sort_by(|(one, ..), (other, ..)| other.total_cmp(one));
-    let mut chosen = BTreeMap::new();
+    let mut tasks: Vec<(f64, TaskSlot, &Task)> = tasks.map(|(slot, task)| (start_time(task), slot, task)).collect();
+    tasks.sort_by(|(a, ..), (b, ..)| b.total_cmp(a));
+    let mut victims = BTreeMap::new();
     for (_, slot, task) in tasks {
         let lent = normalize(&task.resources.revocable());
         if !missing.common(&lent).is_empty() {
             missing = missing.without(&lent);
-            chosen.insert(
+            victims.insert(
                 slot,
                 (allocation.frameworks[task.framework].id.clone(), task.record.id()),
             );
         }
     }
-    if chosen.is_empty() {
+    if victims.is_empty() {
         // Only orphans of removed frameworks remain, and they are already being killed.
         return;
     }
     for (framework_role, resources) in &promised {
         allocation.allocator.charge(*framework_role, resources);
     }
-    allocation.revocable.totals.recalled += chosen.len() as u64;
+    allocation.revocable.totals.preempted += victims.len() as u64;
     let deadline = step.now.plus(step.config.revocable_grace);
     let preemption = Preemption {
         deadline,
         killed: false,
         promised,
-        tasks: chosen,
+        tasks: victims,
     };
     allocation.revocable.preemptions.insert(agent, preemption);
     update_lent(allocation, agent);
@@ -305,14 +313,14 @@ fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: 
         start: preemption.deadline.to_wire(),
         duration: None,
     };
-    let mut asked: BTreeMap<FrameworkSlot, Vec<v1::Resource>> = BTreeMap::new();
-    for slot in preemption.left(allocation) {
+    let mut by_framework: BTreeMap<FrameworkSlot, Vec<v1::Resource>> = BTreeMap::new();
+    for slot in preemption.remaining_victims(allocation) {
         let task = &allocation.tasks[slot];
         let role = &allocation.framework_roles[task.framework_role].role;
         let lent = task.resources.revocable().allocate(role).to_wire();
-        asked.entry(task.framework).or_default().extend(lent);
+        by_framework.entry(task.framework).or_default().extend(lent);
     }
-    for (framework, resources) in asked {
+    for (framework, resources) in by_framework {
         let key = (agent, framework, Cause::Preemption);
         if allocation.frameworks[framework].stream().is_some() && !inverse_offers::exists(allocation, key) {
             let offer = inverse_offers::create(allocation, step.now, key, window, resources);
@@ -327,20 +335,24 @@ fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: 
 }
 
 /// Kills the victims when the grace period ends, and retries the kills.
-pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
+pub(crate) fn on_deadline(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     let Some(preemption) = allocation.revocable.preemptions.get(&agent) else {
         return;
     };
-    let (first, left, all) = (!preemption.killed, preemption.left(allocation), preemption.tasks.len());
+    let (first, remaining_victims, total) = (
+        !preemption.killed,
+        preemption.remaining_victims(allocation),
+        preemption.tasks.len(),
+    );
     if let Some(preemption) = allocation.revocable.preemptions.get_mut(&agent) {
         preemption.killed = true;
     }
     if first {
         let totals = &mut allocation.revocable.totals;
-        totals.killed += left.len() as u64;
-        totals.returned += (all - left.len()) as u64;
+        totals.killed += remaining_victims.len() as u64;
+        totals.returned += (total - remaining_victims.len()) as u64;
     }
-    for slot in left {
+    for slot in remaining_victims {
         allocation.tasks[slot].preempted = true;
         send::kill_preempted(allocation, step, slot);
     }

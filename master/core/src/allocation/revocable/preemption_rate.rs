@@ -24,7 +24,7 @@ pub(super) struct PreemptionRate {
     strikes: u32,
     not_before: Timestamp,
     /// Agents with a completed preemption whose offer the framework has not answered yet.
-    given: BTreeSet<AgentSlot>,
+    unanswered_agents: BTreeSet<AgentSlot>,
 }
 
 impl Default for PreemptionRate {
@@ -33,7 +33,7 @@ impl Default for PreemptionRate {
             concurrency: 1,
             strikes: 0,
             not_before: Timestamp::default(),
-            given: BTreeSet::new(),
+            unanswered_agents: BTreeSet::new(),
         }
     }
 }
@@ -42,32 +42,32 @@ impl Default for PreemptionRate {
 /// offers.
 pub(super) fn may_preempt(allocation: &Allocation, now: Timestamp, framework_role: FrameworkRoleSlot) -> bool {
     let offers = &allocation.framework_allocations[allocation.framework_roles[framework_role].framework].offers;
-    let firm = |offer: &Offer| {
+    let is_non_revocable = |offer: &Offer| {
         offer.framework_role == framework_role && offer.resources.iter().any(|entry| !entry.key().is_revocable())
     };
-    if offers.iter().any(|number| firm(&allocation.offers[number])) {
+    if offers.iter().any(|number| is_non_revocable(&allocation.offers[number])) {
         return false;
     }
     let preemptions = allocation.revocable.preemptions.values();
-    let under_way = preemptions
+    let in_progress = preemptions
         .filter(|preemption| preemption.is_for(framework_role))
         .count() as u64;
     if let Some(shapes) = demand::unmet_shapes(allocation, framework_role) {
-        return under_way < shapes.iter().map(|shape| u64::from(shape.count)).sum();
+        return in_progress < shapes.iter().map(|shape| u64::from(shape.count)).sum();
     }
     match allocation.revocable.rates.get(&framework_role) {
-        None => under_way < 1,
-        Some(rate) => under_way < u64::from(rate.concurrency) && now >= rate.not_before,
+        None => in_progress < 1,
+        Some(rate) => in_progress < u64::from(rate.concurrency) && now >= rate.not_before,
     }
 }
 
-pub(super) fn completed(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
+pub(super) fn on_completed(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
     let rate = allocation.revocable.rates.entry(framework_role).or_default();
-    rate.given.insert(agent);
+    rate.unanswered_agents.insert(agent);
 }
 
 /// Adjusts the rate limit when the framework answers an offer of the agent.
-pub(crate) fn answered(
+pub(crate) fn on_answered(
     allocation: &mut Allocation,
     step: &Step<'_>,
     framework_role: FrameworkRoleSlot,
@@ -77,13 +77,13 @@ pub(crate) fn answered(
     let Some(rate) = allocation.revocable.rates.get_mut(&framework_role) else {
         return;
     };
-    if !rate.given.remove(&agent) {
+    if !rate.unanswered_agents.remove(&agent) {
         return;
     }
     if used {
         *rate = PreemptionRate {
             concurrency: (rate.concurrency * 2).min(CONCURRENCY_MAX),
-            given: std::mem::take(&mut rate.given),
+            unanswered_agents: std::mem::take(&mut rate.unanswered_agents),
             ..PreemptionRate::default()
         };
     } else {

@@ -14,7 +14,7 @@ use crate::state::time::Timestamp;
 pub(crate) struct Totals {
     pub(crate) offers: u64,
     /// Tasks chosen for preemption.
-    pub(crate) recalled: u64,
+    pub(crate) preempted: u64,
     /// Chosen tasks that terminated within the grace period.
     pub(crate) returned: u64,
     /// Chosen tasks that were killed.
@@ -41,7 +41,7 @@ pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
             .revocable
             .preemptions
             .get(&agent)
-            .map(|recall| recall.deadline),
+            .map(|preemption| preemption.deadline),
     }
 }
 
@@ -51,34 +51,36 @@ pub(crate) fn status(allocation: &Allocation) -> GetLoans {
     let agents = lending.filter_map(|slot| Some((*slot, allocation.agents.get(*slot)?)));
     let totals = &allocation.revocable.totals;
     GetLoans {
-        agents: agents.map(|(slot, agent)| agent_of(allocation, slot, agent)).collect(),
+        agents: agents
+            .map(|(slot, agent)| agent_status(allocation, slot, agent))
+            .collect(),
         offers: totals.offers,
-        tasks_recalled: totals.recalled,
+        tasks_recalled: totals.preempted,
         tasks_returned: totals.returned,
         tasks_killed: totals.killed,
     }
 }
 
-fn agent_of(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loans::Agent {
+fn agent_status(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loans::Agent {
     let tasks = agent.tasks.iter().map(|task| &allocation.tasks[*task]);
-    let of_tasks = tasks.filter(|task| task.held).map(|task| get_loans::Loan {
+    let task_loans = tasks.filter(|task| task.held).map(|task| get_loans::Loan {
         task_id: Some(task.record.id()),
         ..loan(allocation, task.framework_role, &task.resources)
     });
-    let own = &allocation.agent_usage[slot];
-    let offers = own.offers.iter().map(|number| &allocation.offers[number]);
-    let of_offers = offers.map(|offer| loan(allocation, offer.framework_role, &offer.resources));
-    let loans = of_tasks.chain(of_offers).filter(|loan| !loan.resources.is_empty());
+    let usage = &allocation.agent_usage[slot];
+    let offers = usage.offers.iter().map(|number| &allocation.offers[number]);
+    let offer_loans = offers.map(|offer| loan(allocation, offer.framework_role, &offer.resources));
+    let loans = task_loans.chain(offer_loans).filter(|loan| !loan.resources.is_empty());
     get_loans::Agent {
         agent_id: agent.id.clone(),
         hostname: agent.info.hostname.clone(),
-        backing: own.backing.to_wire(),
+        backing: usage.backing.to_wire(),
         loans: loans.collect(),
         recall: allocation
             .revocable
             .preemptions
             .get(&slot)
-            .map(|recall| preemption_on(allocation, recall)),
+            .map(|preemption| preemption_status(allocation, preemption)),
     }
 }
 
@@ -94,8 +96,8 @@ fn loan(allocation: &Allocation, framework_role: FrameworkRoleSlot, resources: &
     }
 }
 
-fn preemption_on(allocation: &Allocation, recall: &Preemption) -> get_loans::Recall {
-    let wants = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
+fn preemption_status(allocation: &Allocation, preemption: &Preemption) -> get_loans::Recall {
+    let to_wanted = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
         let state = &allocation.framework_roles[*framework_role];
         let framework = &allocation.frameworks[state.framework];
         get_loans::Wanted {
@@ -106,8 +108,8 @@ fn preemption_on(allocation: &Allocation, recall: &Preemption) -> get_loans::Rec
         }
     };
     get_loans::Recall {
-        deadline: recall.deadline.to_wire(),
-        killed: recall.killed,
-        wanted: recall.promised.iter().map(wants).collect(),
+        deadline: preemption.deadline.to_wire(),
+        killed: preemption.killed,
+        wanted: preemption.promised.iter().map(to_wanted).collect(),
     }
 }

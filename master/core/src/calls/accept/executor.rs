@@ -26,8 +26,8 @@ pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str
         validate::check_container(container).map_err(|rejection| rejection.within("container"))?;
     }
     let grace = info.shutdown_grace_period.as_ref();
-    validate::duration(grace, "shutdown_grace_period.nanoseconds")?;
-    let resources = validate::allocated(&info.resources, role)?;
+    validate::check_duration(grace, "shutdown_grace_period.nanoseconds")?;
+    let resources = validate::parse_allocated(&info.resources, role)?;
     if let Some(entry) = resources.revocable().iter().next() {
         let problem = format!(
             "contain revocable {}, but an executor cannot be preempted",
@@ -40,18 +40,18 @@ pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str
 }
 
 /// Checks that the remaining offered resources contain those of a new executor.
-pub(super) fn fits(resources: &Resources, left: &Resources) -> Result<(), Rejection> {
-    if left.contains(resources) {
+pub(super) fn check_fits(resources: &Resources, remaining: &Resources) -> Result<(), Rejection> {
+    if remaining.contains(resources) {
         return Ok(());
     }
     let problem = format!("are {resources}, which exceeds the remaining offered resources");
-    Err(Rejection::new("resources", problem, format!("at most {left}")))
+    Err(Rejection::new("resources", problem, format!("at most {remaining}")))
 }
 
 /// Returns true if two `ExecutorInfo`s describe the same executor. Schedulers rebuild them for each task from unordered
 /// maps, so order is ignored. So are labels and the grace period, which do not affect how it was started.
-pub(super) fn is_same(one: &ExecutorInfo, other: &ExecutorInfo) -> bool {
-    one == other || normalized(one) == normalized(other)
+pub(super) fn is_same(first: &ExecutorInfo, other: &ExecutorInfo) -> bool {
+    first == other || normalized(first) == normalized(other)
 }
 
 /// Returns a canonical form, with sorted lists and explicit defaults.
@@ -71,7 +71,9 @@ fn normalized(info: &ExecutorInfo) -> ExecutorInfo {
             for variable in &mut environment.variables {
                 variable.r#type = Some(variable.r#type().into());
             }
-            environment.variables.sort_by(|one, other| one.name.cmp(&other.name));
+            environment
+                .variables
+                .sort_by(|first, other| first.name.cmp(&other.name));
         }
         command
             .environment
@@ -81,7 +83,7 @@ fn normalized(info: &ExecutorInfo) -> ExecutorInfo {
             uri.executable = Some(uri.executable());
             uri.cache = Some(uri.cache());
         }
-        command.uris.sort_by(|one, other| one.value.cmp(&other.value));
+        command.uris.sort_by(|first, other| first.value.cmp(&other.value));
     }
     if let Some(container) = &mut normalized.container {
         let path = |volume: &v1::Volume| volume.container_path.clone();
@@ -90,9 +92,9 @@ fn normalized(info: &ExecutorInfo) -> ExecutorInfo {
     normalized
 }
 
-pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
+pub(super) fn check_for_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
-        Type::Unknown | Type::Custom => with_command(info),
+        Type::Unknown | Type::Custom => require_command(info),
         Type::Default => {
             let accepted = "CUSTOM; the default executor runs task groups (LAUNCH_GROUP)";
             Err(Rejection::new("type", "is DEFAULT", accepted))
@@ -100,14 +102,14 @@ pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     }
 }
 
-pub(super) fn of_group(info: &ExecutorInfo) -> Result<(), Rejection> {
+pub(super) fn check_for_group(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
         Type::Unknown => Err(Rejection::new(
             "type",
             "is missing, or UNKNOWN",
             "DEFAULT for the agent's own executor, or CUSTOM with `command`",
         )),
-        Type::Custom => with_command(info),
+        Type::Custom => require_command(info),
         Type::Default if info.command.is_some() => {
             let problem = "is set, but the executor is the agent's own (DEFAULT)";
             Err(Rejection::new("command", problem, "no command, or the type CUSTOM"))
@@ -116,15 +118,19 @@ pub(super) fn of_group(info: &ExecutorInfo) -> Result<(), Rejection> {
     }
 }
 
-fn with_command(info: &ExecutorInfo) -> Result<(), Rejection> {
+fn require_command(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.command {
         Some(_) => Ok(()),
         None => Err(Rejection::new("command", "is missing", "the executor's command")),
     }
 }
 
-pub(super) fn grouped_task(task: &v1::TaskInfo, executor: &ExecutorInfo) -> Result<(), Rejection> {
-    if task.executor.as_deref().is_some_and(|own| !is_same(own, executor)) {
+pub(super) fn check_group_task(task: &v1::TaskInfo, executor: &ExecutorInfo) -> Result<(), Rejection> {
+    if task
+        .executor
+        .as_deref()
+        .is_some_and(|task_executor| !is_same(task_executor, executor))
+    {
         let problem = "differs from the group's executor";
         return Err(Rejection::new(
             "executor",

@@ -58,11 +58,11 @@ fn check(
     }
     let offers = open_offers(leader, framework, accept)?;
     let within = |rejection: Rejection| rejection.within("gang");
-    name(leader, framework, gang).map_err(within)?;
-    let framework_role = framework_role(leader, framework, &offers, gang).map_err(within)?;
-    let minimum = minimum(gang).map_err(within)?;
-    let max_wait = max_wait(step, gang).map_err(within)?;
-    let members = members(leader, step, framework, framework_role, gang).map_err(within)?;
+    check_id(leader, framework, gang).map_err(within)?;
+    let framework_role = resolve_role(leader, framework, &offers, gang).map_err(within)?;
+    let minimum = check_minimum(gang).map_err(within)?;
+    let max_wait = check_max_wait(step, gang).map_err(within)?;
+    let members = check_members(leader, step, framework, framework_role, gang).map_err(within)?;
     Ok(GangSubmission {
         id: gang.id.clone(),
         framework,
@@ -107,9 +107,9 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
     Ok(open)
 }
 
-fn name(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> Result<(), Rejection> {
+fn check_id(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> Result<(), Rejection> {
     ids::check_chosen(&gang.id, "id")?;
-    let waiting = leader.gangs.of(framework);
+    let waiting = leader.gangs.waiting_for_framework(framework);
     let mut names = waiting.iter().map(|number| &leader.gangs.waiting[number].id);
     if names.any(|id| *id == gang.id) {
         let problem = format!("is {:?}, which a waiting gang of this framework already has", gang.id);
@@ -127,7 +127,7 @@ fn name(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> 
 }
 
 /// Determines the gang's role: that of its offers, the one it names, or the framework's only role.
-fn framework_role(
+fn resolve_role(
     leader: &LeaderState,
     framework: FrameworkSlot,
     offers: &[OfferNumber],
@@ -162,7 +162,7 @@ fn framework_role(
     }
 }
 
-fn minimum(gang: &accept::Gang) -> Result<usize, Rejection> {
+fn check_minimum(gang: &accept::Gang) -> Result<usize, Rejection> {
     let count = gang.members.len();
     if count == 0 || count > MEMBERS_MAX {
         let problem = format!("contains {count} tasks");
@@ -177,20 +177,20 @@ fn minimum(gang: &accept::Gang) -> Result<usize, Rejection> {
     Ok(minimum)
 }
 
-fn max_wait(step: &Step<'_>, gang: &accept::Gang) -> Result<Duration, Rejection> {
+fn check_max_wait(step: &Step<'_>, gang: &accept::Gang) -> Result<Duration, Rejection> {
     let nanoseconds = gang.max_wait.map_or(0, |wait| wait.nanoseconds);
-    let most = step.config.gang_wait_max;
+    let limit = step.config.gang_wait_max;
     let wait = u64::try_from(nanoseconds).map(Duration::from_nanos);
-    wait.ok().filter(|wait| *wait <= most).ok_or_else(|| {
+    wait.ok().filter(|wait| *wait <= limit).ok_or_else(|| {
         let accepted = format!(
             "nanoseconds, from 0 to {} (the masters' --gang-wait-max)",
-            most.as_nanos()
+            limit.as_nanos()
         );
         Rejection::new("max_wait.nanoseconds", format!("is {nanoseconds}"), accepted)
     })
 }
 
-fn members(
+fn check_members(
     leader: &LeaderState,
     step: &Step<'_>,
     framework: FrameworkSlot,
@@ -198,28 +198,29 @@ fn members(
     gang: &accept::Gang,
 ) -> Result<Vec<(v1::TaskInfo, MemberShape)>, Rejection> {
     let mut seen = BTreeMap::new();
-    let mut list = Vec::new();
+    let mut members = Vec::new();
     for (index, info) in gang.members.iter().enumerate() {
-        let at = |rejection: Rejection| rejection.at(index).within("members");
+        let at_index = |rejection: Rejection| rejection.at(index).within("members");
         if let Some(first) = seen.insert(&info.task_id, index) {
             let problem = format!("is {:?}, a duplicate of `members[{first}]`", info.task_id.value);
-            return Err(at(Rejection::new(
+            return Err(at_index(Rejection::new(
                 "task_id",
                 problem,
                 "an id that is unique within the gang",
             )));
         }
         let mut info = info.clone();
-        authorization::run_as(leader, step, framework, &mut info).map_err(at)?;
-        authorization::secrets::of_task(step, &leader.framework_roles[framework_role].role, &mut info).map_err(at)?;
-        let shape = shape(leader, framework, framework_role, &mut info).map_err(at)?;
-        list.push((info, shape));
+        authorization::run_as(leader, step, framework, &mut info).map_err(at_index)?;
+        authorization::secrets::of_task(step, &leader.framework_roles[framework_role].role, &mut info)
+            .map_err(at_index)?;
+        let shape = member_shape(leader, framework, framework_role, &mut info).map_err(at_index)?;
+        members.push((info, shape));
     }
-    Ok(list)
+    Ok(members)
 }
 
 /// Returns a member's requirements. A port count is moved out of its resources.
-fn shape(
+fn member_shape(
     leader: &LeaderState,
     framework: FrameworkSlot,
     framework_role: FrameworkRoleSlot,
@@ -249,9 +250,10 @@ fn shape(
 
 /// Removes and sums the `ports` resources that are given as a count.
 fn take_ports(info: &mut v1::TaskInfo) -> Result<u64, Rejection> {
-    let is_number = |resource: &v1::Resource| resource.name == "ports" && resource.r#type == value::Type::Scalar as i32;
+    let is_port_count =
+        |resource: &v1::Resource| resource.name == "ports" && resource.r#type == value::Type::Scalar as i32;
     let mut ports = 0;
-    for (index, resource) in info.resources.iter().enumerate().filter(|(_, one)| is_number(one)) {
+    for (index, resource) in info.resources.iter().enumerate().filter(|(_, one)| is_port_count(one)) {
         let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         let amount = Scalar::from_f64(amount).unwrap_or_default().thousandths();
         if amount == 0 || !amount.is_multiple_of(1000) || amount > 65_536_000 {
@@ -261,6 +263,6 @@ fn take_ports(info: &mut v1::TaskInfo) -> Result<u64, Rejection> {
         }
         ports += amount / 1000;
     }
-    info.resources.retain(|resource| !is_number(resource));
+    info.resources.retain(|resource| !is_port_count(resource));
     Ok(ports)
 }

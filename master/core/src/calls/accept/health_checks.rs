@@ -20,19 +20,19 @@ pub(super) fn infer_type(info: &mut v1::TaskInfo) {
     check.r#type = Some(inferred.into());
 }
 
-pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
-    seconds([
+pub(super) fn validate_health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
+    validate_seconds([
         ("delay_seconds", check.delay_seconds),
         ("interval_seconds", check.interval_seconds),
         ("timeout_seconds", check.timeout_seconds),
         ("grace_period_seconds", check.grace_period_seconds),
     ])?;
     match check.r#type() {
-        health_check::Type::Command => command(check.command.as_ref(), "command"),
+        health_check::Type::Command => validate_command(check.command.as_ref(), "command"),
         health_check::Type::Http => {
-            let http = check.http.as_ref().ok_or_else(|| missing("http", "HTTP"))?;
-            port(http.port, "http.port")?;
-            path(http.path.as_deref())?;
+            let http = check.http.as_ref().ok_or_else(|| missing_field("http", "HTTP"))?;
+            validate_port(http.port, "http.port")?;
+            validate_path(http.path.as_deref())?;
             if let Some(scheme) = http
                 .scheme
                 .as_deref()
@@ -53,47 +53,50 @@ pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
             }
         }
         health_check::Type::Tcp => {
-            let tcp = check.tcp.as_ref().ok_or_else(|| missing("tcp", "TCP"))?;
-            port(tcp.port, "tcp.port")
+            let tcp = check.tcp.as_ref().ok_or_else(|| missing_field("tcp", "TCP"))?;
+            validate_port(tcp.port, "tcp.port")
         }
         health_check::Type::Grpc => {
-            let grpc = check.grpc.as_ref().ok_or_else(|| missing("grpc", "GRPC"))?;
-            port(grpc.port, "grpc.port")
+            let grpc = check.grpc.as_ref().ok_or_else(|| missing_field("grpc", "GRPC"))?;
+            validate_port(grpc.port, "grpc.port")
         }
         health_check::Type::Unknown => Err(Rejection::new("type", "is missing or unknown", TYPES)),
     }
 }
 
-pub(super) fn check(check: &v1::CheckInfo) -> Result<(), Rejection> {
-    seconds([
+pub(super) fn validate_check(check: &v1::CheckInfo) -> Result<(), Rejection> {
+    validate_seconds([
         ("delay_seconds", check.delay_seconds),
         ("interval_seconds", check.interval_seconds),
         ("timeout_seconds", check.timeout_seconds),
     ])?;
     match check.r#type() {
         check_info::Type::Command => {
-            let asked = check.command.as_ref().ok_or_else(|| missing("command", "COMMAND"))?;
-            command(Some(&asked.command), "command.command")
+            let settings = check
+                .command
+                .as_ref()
+                .ok_or_else(|| missing_field("command", "COMMAND"))?;
+            validate_command(Some(&settings.command), "command.command")
         }
         check_info::Type::Http => {
-            let http = check.http.as_ref().ok_or_else(|| missing("http", "HTTP"))?;
-            port(http.port, "http.port")?;
-            path(http.path.as_deref())
+            let http = check.http.as_ref().ok_or_else(|| missing_field("http", "HTTP"))?;
+            validate_port(http.port, "http.port")?;
+            validate_path(http.path.as_deref())
         }
         check_info::Type::Tcp => {
-            let tcp = check.tcp.as_ref().ok_or_else(|| missing("tcp", "TCP"))?;
-            port(tcp.port, "tcp.port")
+            let tcp = check.tcp.as_ref().ok_or_else(|| missing_field("tcp", "TCP"))?;
+            validate_port(tcp.port, "tcp.port")
         }
         check_info::Type::Grpc => {
-            let grpc = check.grpc.as_ref().ok_or_else(|| missing("grpc", "GRPC"))?;
-            port(grpc.port, "grpc.port")
+            let grpc = check.grpc.as_ref().ok_or_else(|| missing_field("grpc", "GRPC"))?;
+            validate_port(grpc.port, "grpc.port")
         }
         check_info::Type::Unknown => Err(Rejection::new("type", "is missing or unknown", TYPES)),
     }
 }
 
 /// Returns the rejection for a missing field that the check's type requires.
-fn missing(field: &str, kind: &str) -> Rejection {
+fn missing_field(field: &str, kind: &str) -> Rejection {
     Rejection::new(
         field,
         "is missing",
@@ -101,11 +104,11 @@ fn missing(field: &str, kind: &str) -> Rejection {
     )
 }
 
-fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<(), Rejection> {
-    let command = command.ok_or_else(|| missing(field, "COMMAND"))?;
+fn validate_command(command: Option<&v1::CommandInfo>, field: &str) -> Result<(), Rejection> {
+    let command = command.ok_or_else(|| missing_field(field, "COMMAND"))?;
     super::validate::check_command(command).map_err(|rejection| rejection.within(field))?;
-    let own = [("user", command.user.is_some()), ("uris", !command.uris.is_empty())];
-    match own.iter().find(|(_, set)| *set) {
+    let forbidden = [("user", command.user.is_some()), ("uris", !command.uris.is_empty())];
+    match forbidden.iter().find(|(_, set)| *set) {
         Some((part, _)) => {
             let accepted = "a command without this field: a check runs in the task's container, as the task's user";
             Err(Rejection::new(format!("{field}.{part}"), "is set", accepted))
@@ -114,14 +117,14 @@ fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<(), Rejecti
     }
 }
 
-fn port(port: u32, field: &str) -> Result<(), Rejection> {
+fn validate_port(port: u32, field: &str) -> Result<(), Rejection> {
     match port {
         1..=65_535 => Ok(()),
         _ => Err(Rejection::new(field, format!("is {port}"), "a port from 1 to 65535")),
     }
 }
 
-fn path(path: Option<&str>) -> Result<(), Rejection> {
+fn validate_path(path: Option<&str>) -> Result<(), Rejection> {
     let path = path.unwrap_or_default();
     if path.is_empty() || (path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic())) {
         return Ok(());
@@ -130,7 +133,7 @@ fn path(path: Option<&str>) -> Result<(), Rejection> {
     Err(Rejection::new("http.path", format!("is {path:?}"), accepted))
 }
 
-fn seconds<const N: usize>(fields: [(&str, Option<f64>); N]) -> Result<(), Rejection> {
+fn validate_seconds<const N: usize>(fields: [(&str, Option<f64>); N]) -> Result<(), Rejection> {
     for (field, value) in fields {
         if let Some(value) = value
             && !(0.0..=1e9).contains(&value)

@@ -38,10 +38,10 @@ impl Launcher {
         let mut batch = link::Launch::default();
         for (index, mut info) in launch.task_infos.into_iter().enumerate() {
             health_checks::infer_type(&mut info);
-            let may_run = authorization::run_as(leader, step, self.framework, &mut info)
+            let authorized = authorization::run_as(leader, step, self.framework, &mut info)
                 .and_then(|()| authorization::secrets::of_task(step, &self.role, &mut info));
-            let fit = match may_run.and_then(|()| self.check(leader, &info)) {
-                Ok(fit) => fit,
+            let validated = match authorized.and_then(|()| self.check(leader, &info)) {
+                Ok(validated) => validated,
                 Err(rejection) => {
                     let field = format!("accept.operations[{operation}].launch.task_infos[{index}]");
                     let message = rejection.within(field).to_string();
@@ -49,19 +49,21 @@ impl Launcher {
                     continue;
                 }
             };
-            let of = |executor: &Option<Box<v1::ExecutorInfo>>| executor.as_ref().map(|own| own.executor_id.clone());
-            if of(&batch.executor) != of(&fit.executor) {
+            let executor_id_of = |executor: &Option<Box<v1::ExecutorInfo>>| {
+                executor.as_ref().map(|requested| requested.executor_id.clone())
+            };
+            if executor_id_of(&batch.executor) != executor_id_of(&validated.executor) {
                 self.send(leader, step, std::mem::take(&mut batch));
             }
-            if let Some(info) = &fit.executor {
-                batch.start_executor = Some(batch.start_executor() || fit.executor_resources.is_some());
-                self.take_executor(leader, info, fit.executor_resources);
+            if let Some(info) = &validated.executor {
+                batch.start_executor = Some(batch.start_executor() || validated.executor_resources.is_some());
+                self.allocate_executor(leader, info, validated.executor_resources);
             }
-            batch.executor = fit.executor;
-            let executor_id = batch.executor.as_ref().map(|own| own.executor_id.clone());
+            batch.executor = validated.executor;
+            let executor_id = batch.executor.as_ref().map(|requested| requested.executor_id.clone());
             batch
                 .tasks
-                .push(self.launch_task(leader, info, fit.resources, executor_id));
+                .push(self.launch_task(leader, info, validated.resources, executor_id));
         }
         self.send(leader, step, batch);
     }
@@ -77,21 +79,22 @@ impl Launcher {
         let mut infos = group.task_group.tasks;
         infos.iter_mut().for_each(health_checks::infer_type);
         let mut executor = group.executor;
-        let may_run = self.may_run_group(leader, step, &mut executor, &mut infos);
-        let (info, own, each) = match may_run.and_then(|()| self.check_group(leader, executor, &infos)) {
-            Ok(checked) => checked,
-            Err(rejection) => {
-                let field = format!("accept.operations[{operation}].launch_group");
-                let message = format!("the task group is invalid: {}", rejection.within(field));
-                for info in &infos {
-                    self.reject(leader, step, info, Reason::TaskGroupInvalid, &message);
+        let authorized = self.authorize_group(leader, step, &mut executor, &mut infos);
+        let (info, requested, task_resources) =
+            match authorized.and_then(|()| self.check_group(leader, executor, &infos)) {
+                Ok(checked) => checked,
+                Err(rejection) => {
+                    let field = format!("accept.operations[{operation}].launch_group");
+                    let message = format!("the task group is invalid: {}", rejection.within(field));
+                    for info in &infos {
+                        self.reject(leader, step, info, Reason::TaskGroupInvalid, &message);
+                    }
+                    return;
                 }
-                return;
-            }
-        };
-        let start_executor = Some(own.is_some());
-        self.take_executor(leader, &info, own);
-        let tasks = infos.into_iter().zip(each);
+            };
+        let start_executor = Some(requested.is_some());
+        self.allocate_executor(leader, &info, requested);
+        let tasks = infos.into_iter().zip(task_resources);
         let tasks = tasks
             .map(|(task, resources)| self.launch_task(leader, task, resources, Some(info.executor_id.clone())))
             .collect();
@@ -106,16 +109,16 @@ impl Launcher {
     }
 
     /// Checks the users and the secrets of a group.
-    fn may_run_group(
+    fn authorize_group(
         &self,
         leader: &LeaderState,
         step: &Step<'_>,
         executor: &mut v1::ExecutorInfo,
         infos: &mut [v1::TaskInfo],
     ) -> Result<(), Rejection> {
-        let of_executor = authorization::run_executor_as(leader, step, self.framework, executor)
+        let authorized = authorization::run_executor_as(leader, step, self.framework, executor)
             .and_then(|()| authorization::secrets::of_executor(step, &self.role, executor));
-        of_executor.map_err(|rejection| rejection.within("executor"))?;
+        authorized.map_err(|rejection| rejection.within("executor"))?;
         for (index, info) in infos.iter_mut().enumerate() {
             let may_run = authorization::run_as(leader, step, self.framework, info)
                 .and_then(|()| authorization::secrets::of_task(step, &self.role, info));
@@ -128,21 +131,21 @@ impl Launcher {
         validate::LaunchTarget {
             agent: &leader.agents[self.agent].id,
             role: &self.role,
-            left: &self.left,
+            remaining: &self.remaining,
         }
     }
 
     /// Validates one task of a LAUNCH.
     fn check(&self, leader: &LeaderState, info: &v1::TaskInfo) -> Result<ValidatedTask, Rejection> {
-        let metadata = size_limits::task(info)?;
+        let metadata = size_limits::check_task(info)?;
         check_new(leader, self.framework, info)?;
         if let Some((backfill, now)) = self.backfill {
             gangs::check_backfill_task(backfill, now, info)?;
         }
-        validate::what_runs(info)?;
-        let resources = validate::task(info, &self.target(leader))?;
-        let Some(own) = &info.executor else {
-            size_limits::on_agent(leader, self.agent, metadata)?;
+        validate::check_command_or_executor(info)?;
+        let resources = validate::check_task(info, &self.target(leader))?;
+        let Some(requested) = &info.executor else {
+            size_limits::check_agent_total(leader, self.agent, metadata)?;
             return Ok(ValidatedTask {
                 resources,
                 executor: None,
@@ -150,29 +153,30 @@ impl Launcher {
             });
         };
         let within = |rejection: Rejection| rejection.within("executor");
-        executor::of_task(own).map_err(within)?;
-        let (executor, new) = self.check_executor(leader, own).map_err(within)?;
-        let of_executor = new
+        executor::check_for_task(requested).map_err(within)?;
+        let (executor, new_resources) = self.check_executor(leader, requested).map_err(within)?;
+        let executor_bytes = new_resources
             .as_ref()
-            .map_or(Ok(0), |_| size_limits::executor(own))
+            .map_or(Ok(0), |_| size_limits::check_executor(requested))
             .map_err(within)?;
-        size_limits::on_agent(leader, self.agent, metadata + of_executor)?;
-        if let Some(new) = &new {
-            let mut both = resources.clone();
-            both += new;
-            if !self.left.contains(&both) {
-                let problem = format!("are {new}, which exceeds the offered resources that remain after the task");
+        size_limits::check_agent_total(leader, self.agent, metadata + executor_bytes)?;
+        if let Some(new_resources) = &new_resources {
+            let mut total = resources.clone();
+            total += new_resources;
+            if !self.remaining.contains(&total) {
+                let problem =
+                    format!("are {new_resources}, which exceeds the offered resources that remain after the task");
                 return Err(Rejection::new(
                     "executor.resources",
                     problem,
-                    format!("at most {} for the task and the executor together", self.left),
+                    format!("at most {} for the task and the executor together", self.remaining),
                 ));
             }
         }
         Ok(ValidatedTask {
             resources,
             executor: Some(Box::new(executor)),
-            executor_resources: new,
+            executor_resources: new_resources,
         })
     }
 
@@ -180,57 +184,62 @@ impl Launcher {
     fn check_group(
         &self,
         leader: &LeaderState,
-        own: v1::ExecutorInfo,
+        requested: v1::ExecutorInfo,
         infos: &[v1::TaskInfo],
     ) -> Result<(v1::ExecutorInfo, Option<Resources>, Vec<Resources>), Rejection> {
         let within = |rejection: Rejection| rejection.within("executor");
-        let of_executor = size_limits::executor(&own).map_err(within)?;
-        executor::of_group(&own).map_err(within)?;
-        let (checked, new) = self.check_executor(leader, &own).map_err(within)?;
-        let mut metadata = if new.is_some() { of_executor } else { 0 };
+        let executor_bytes = size_limits::check_executor(&requested).map_err(within)?;
+        executor::check_for_group(&requested).map_err(within)?;
+        let (checked, new_resources) = self.check_executor(leader, &requested).map_err(within)?;
+        let mut metadata = if new_resources.is_some() { executor_bytes } else { 0 };
         let mut ids = BTreeMap::new();
-        let (mut each, mut sum) = (Vec::new(), new.clone().unwrap_or_default());
+        let (mut task_resources, mut sum) = (Vec::new(), new_resources.clone().unwrap_or_default());
         for (index, info) in infos.iter().enumerate() {
-            let at = |rejection: Rejection| rejection.at(index).within("task_group.tasks");
-            metadata += size_limits::task(info).map_err(at)?;
-            check_new(leader, self.framework, info).map_err(at)?;
+            let at_index = |rejection: Rejection| rejection.at(index).within("task_group.tasks");
+            metadata += size_limits::check_task(info).map_err(at_index)?;
+            check_new(leader, self.framework, info).map_err(at_index)?;
             if let Some(first) = ids.insert(&info.task_id, index) {
                 let problem = format!("is {:?}, a duplicate of `tasks[{first}]`", info.task_id.value);
                 let rejection = Rejection::new("task_id", problem, "an id that is unique within the group");
-                return Err(at(rejection));
+                return Err(at_index(rejection));
             }
-            executor::grouped_task(info, &own).map_err(at)?;
-            let resources = validate::task(info, &self.target(leader)).map_err(at)?;
+            executor::check_group_task(info, &requested).map_err(at_index)?;
+            let resources = validate::check_task(info, &self.target(leader)).map_err(at_index)?;
             sum += &resources;
-            each.push(resources);
+            task_resources.push(resources);
         }
-        size_limits::on_agent(leader, self.agent, metadata).map_err(|rejection| rejection.within("task_group"))?;
-        if !self.left.contains(&sum) {
+        size_limits::check_agent_total(leader, self.agent, metadata)
+            .map_err(|rejection| rejection.within("task_group"))?;
+        if !self.remaining.contains(&sum) {
             let problem = format!("needs {sum} including its executor, which exceeds the remaining offered resources");
-            return Err(Rejection::new("task_group", problem, format!("at most {}", self.left)));
+            return Err(Rejection::new(
+                "task_group",
+                problem,
+                format!("at most {}", self.remaining),
+            ));
         }
-        Ok((checked, new, each))
+        Ok((checked, new_resources, task_resources))
     }
 
     /// Validates an executor. Returns it completed, with its resources if it is not running yet.
     fn check_executor(
         &self,
         leader: &LeaderState,
-        own: &v1::ExecutorInfo,
+        requested: &v1::ExecutorInfo,
     ) -> Result<(v1::ExecutorInfo, Option<Resources>), Rejection> {
         let id = &leader.frameworks[self.framework].id;
-        let resources = executor::check(own, id, &self.role)?;
-        let mut info = own.clone();
+        let resources = executor::check(requested, id, &self.role)?;
+        let mut info = requested.clone();
         info.framework_id = Some(id.clone());
         info.resources = resources.clone().allocate(&self.role).to_wire();
         let key = (id.clone(), info.executor_id.clone());
         match leader.agents[self.agent].executors.get(&key) {
             None => {
-                executor::fits(&resources, &self.left)?;
+                executor::check_fits(&resources, &self.remaining)?;
                 Ok((info, Some(resources)))
             }
             // A running executor takes nothing from the offers.
-            Some(known) if executor::is_same(&known.info, &info) => Ok((known.info.clone(), None)),
+            Some(existing) if executor::is_same(&existing.info, &info) => Ok((existing.info.clone(), None)),
             Some(_) => {
                 let problem = format!(
                     "is {:?}, which already runs on the agent with a different ExecutorInfo",
@@ -242,9 +251,14 @@ impl Launcher {
         }
     }
 
-    fn take_executor(&mut self, leader: &mut LeaderState, info: &v1::ExecutorInfo, new: Option<Resources>) {
-        if let Some(resources) = new {
-            self.left = self.left.checked_sub(&resources).unwrap_or_default();
+    fn allocate_executor(
+        &mut self,
+        leader: &mut LeaderState,
+        info: &v1::ExecutorInfo,
+        new_resources: Option<Resources>,
+    ) {
+        if let Some(resources) = new_resources {
+            self.remaining = self.remaining.checked_sub(&resources).unwrap_or_default();
             let framework = leader.frameworks[self.framework].id.clone();
             executors::launch(leader, self.agent, self.framework_role, framework, info.clone());
         }
@@ -265,7 +279,7 @@ pub(super) fn check_member(
     role: &str,
     info: &v1::TaskInfo,
 ) -> Result<Resources, Rejection> {
-    size_limits::member(info)?;
+    size_limits::check_member(info)?;
     check_new(leader, framework, info)?;
     if info.executor.is_some() {
         return Err(Rejection::new(
@@ -274,23 +288,23 @@ pub(super) fn check_member(
             "a task with a `command`",
         ));
     }
-    validate::what_runs(info)?;
-    let own = validate::allocated(&info.resources, role)?;
+    validate::check_command_or_executor(info)?;
+    let requested = validate::parse_allocated(&info.resources, role)?;
     let target = validate::LaunchTarget {
         agent: &info.agent_id,
         role,
-        left: &own,
+        remaining: &requested,
     };
-    validate::task(info, &target)
+    validate::check_task(info, &target)
 }
 
 fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo) -> Result<(), Rejection> {
     let state = &leader.frameworks[framework];
     // Mesos frameworks may use one id per instance, and reuse it once the task has terminated.
-    let known = state.tasks.contains(&info.task_id)
+    let is_used = state.tasks.contains(&info.task_id)
         || (!state.speaks_mesos() && state.completed.contains(&info.task_id))
         || leader.gangs.gang_of_task(framework, &info.task_id).is_some();
-    if known {
+    if is_used {
         let problem = format!("is {:?}, which the framework has used before", info.task_id.value);
         return Err(Rejection::new(
             "task_id",

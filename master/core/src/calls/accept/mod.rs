@@ -54,7 +54,7 @@ pub(crate) fn accept(
     request: RequestId,
     mut call: Accept,
 ) {
-    if let Err(rejection) = size_limits::of_accept(leader, step, slot, &mut call) {
+    if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
     let redeemed = optimistic::redeem(leader, step, slot, &mut call);
@@ -72,12 +72,12 @@ pub(crate) fn accept(
         }
     };
     step.effects.answer(request, Answer::Accepted);
-    let taken: Vec<Offer> = checked
+    let accepted: Vec<Offer> = checked
         .offers
         .iter()
         .filter_map(|number| offers::take(leader, *number))
         .collect();
-    for (number, offer) in checked.offers.iter().zip(&taken) {
+    for (number, offer) in checked.offers.iter().zip(&accepted) {
         offers::release(leader, offer);
         offer_hoarding::on_answered(leader, step, *number, offer);
     }
@@ -96,19 +96,19 @@ pub(crate) fn accept(
         }
         let until = step.now.plus(checked.filter_duration);
         // The loser of a conflict gets no filter, so that it is offered the remainder immediately.
-        for offer in taken.into_iter().filter(|_| !conflict) {
+        for offer in accepted.into_iter().filter(|_| !conflict) {
             offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
         }
         return;
     }
-    let Some(first) = taken.first() else { return };
-    let left: Resources = taken.iter().map(|offer| &offer.resources).sum();
-    let converts = call.operations.iter().any(operations::is_conversion);
-    let offered = converts.then(|| left.clone());
+    let Some(first) = accepted.first() else { return };
+    let remaining: Resources = accepted.iter().map(|offer| &offer.resources).sum();
+    let has_conversions = call.operations.iter().any(operations::is_conversion);
+    let offered = has_conversions.then(|| remaining.clone());
     let pending_accept = PendingAccept {
         launcher: Launcher {
             backfill: first.backfill.map(|backfill| (backfill, step.now)),
-            ..Launcher::new(leader, slot, first.agent, first.framework_role, left)
+            ..Launcher::new(leader, slot, first.agent, first.framework_role, remaining)
         },
         filter_duration: checked.filter_duration,
         operations: call.operations.into_iter().enumerate().collect(),
@@ -131,7 +131,7 @@ pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_
         if operations::is_conversion(&operation) {
             pending_accept.operations.push_front((index, operation));
             match operations::begin(leader, step, pending_accept) {
-                Some(back) => pending_accept = back,
+                Some(resumed) => pending_accept = resumed,
                 None => return,
             }
         } else if let Some(launch) = operation.launch {
@@ -146,20 +146,20 @@ pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_
         offered,
         ..
     } = *pending_accept;
-    revocable::answered(leader, step, launcher.framework_role, launcher.agent, launcher.launched);
+    revocable::on_answered(leader, step, launcher.framework_role, launcher.agent, launcher.launched);
     // Launching nothing is a decline, so the minimum filter applies.
     let filter_duration = if launcher.launched {
         filter_duration
     } else {
         filter_duration.max(step.config.decline_pause)
     };
-    let left = match &offered {
-        Some(offered) => launcher.left.common(offered),
-        None => launcher.left,
+    let remaining = match &offered {
+        Some(offered) => launcher.remaining.common(offered),
+        None => launcher.remaining,
     };
-    if !left.is_empty() && !filter_duration.is_zero() {
+    if !remaining.is_empty() && !filter_duration.is_zero() {
         let until = step.now.plus(filter_duration);
-        offers::add_filter(leader, (launcher.framework_role, launcher.agent), left, until);
+        offers::add_filter(leader, (launcher.framework_role, launcher.agent), remaining, until);
     }
 }
 
@@ -268,14 +268,14 @@ fn find_offers(
             ));
         }
     }
-    let lent = open
+    let is_backfill = open
         .first()
         .is_some_and(|number| leader.offers[number].backfill.is_some());
-    let launches = |operation: &Operation| operation.launch.is_some();
+    let is_launch = |operation: &Operation| operation.launch.is_some();
     if let Some(index) = call
         .operations
         .iter()
-        .position(|operation| lent && !launches(operation))
+        .position(|operation| is_backfill && !is_launch(operation))
     {
         let problem = "is not LAUNCH, the only operation allowed on a backfill offer";
         return Err(Rejection::new(format!("operations[{index}].type"), problem, "LAUNCH"));

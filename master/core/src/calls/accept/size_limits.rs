@@ -22,7 +22,7 @@ const SECRETS_BYTES_MAX: usize = 32 << 20;
 /// The limit for the copies of `FrameworkInfo` that one ACCEPT sends to its agent.
 const COPIES_BYTES_MAX: usize = 64 << 20;
 
-fn if_large(bytes: usize) -> usize {
+fn large_bytes(bytes: usize) -> usize {
     if bytes > SMALL_METADATA_BYTES_MAX { bytes } else { 0 }
 }
 
@@ -40,28 +40,28 @@ fn metadata(info: &v1::TaskInfo) -> v1::Task {
 }
 
 /// Checks the size of a task, and returns what it adds to the total of its agent.
-pub(super) fn task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
-    match if_large(check_size(info, "a task", DESCRIPTION_BYTES_MAX)?) {
+pub(super) fn check_task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
+    match large_bytes(check_size(info, "a task", DESCRIPTION_BYTES_MAX)?) {
         0 => Ok(0),
-        _ => Ok(if_large(metadata(info).encoded_len())),
+        _ => Ok(large_bytes(metadata(info).encoded_len())),
     }
 }
 
 /// Checks the size of a member of a gang. Its agent is not known yet, so its metadata must be small.
-pub(super) fn member(info: &v1::TaskInfo) -> Result<(), Rejection> {
-    match task(info)? {
+pub(super) fn check_member(info: &v1::TaskInfo) -> Result<(), Rejection> {
+    match check_task(info)? {
         0 => Ok(()),
         _ => check_size(&metadata(info), "a gang member's metadata", SMALL_METADATA_BYTES_MAX).map(drop),
     }
 }
 
 /// Checks the size of an executor, and returns what it adds to the total of its agent if it is new there.
-pub(super) fn executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
+pub(super) fn check_executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
     check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(if_large)
 }
 
 /// Checks that an agent has room for `added` bytes of large metadata.
-pub(super) fn on_agent(leader: &LeaderState, agent: AgentSlot, added: usize) -> Result<(), Rejection> {
+pub(super) fn check_agent_total(leader: &LeaderState, agent: AgentSlot, added: usize) -> Result<(), Rejection> {
     if added == 0 {
         return Ok(());
     }
@@ -85,18 +85,18 @@ pub(super) fn on_agent(leader: &LeaderState, agent: AgentSlot, added: usize) -> 
 }
 
 /// Checks the size of the data that the master adds to an ACCEPT's messages to the agent.
-pub(super) fn of_accept(
+pub(super) fn check_accept(
     leader: &LeaderState,
     step: &Step<'_>,
     framework: FrameworkSlot,
     accept: &mut Accept,
 ) -> Result<(), Rejection> {
-    of_copies(&leader.frameworks[framework].info, accept)?;
-    of_secrets(leader, step, framework, accept)
+    check_framework_info_copies(&leader.frameworks[framework].info, accept)?;
+    check_secrets(leader, step, framework, accept)
 }
 
 /// Every operation, and every change of executor within one, sends a message with the `FrameworkInfo`.
-fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
+fn check_framework_info_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
     let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
     let tasks = launches.flat_map(|launch| &launch.task_infos);
     let messages = accept.operations.len() + tasks.filter(|task| task.executor.is_some()).count();
@@ -113,17 +113,18 @@ fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection>
 }
 
 /// Secrets of other roles do not count; they are denied later.
-fn of_secrets(
+fn check_secrets(
     leader: &LeaderState,
     step: &Step<'_>,
     framework: FrameworkSlot,
     accept: &mut Accept,
 ) -> Result<(), Rejection> {
     let roles = &leader.frameworks[framework].framework_roles;
-    let is_own = |name: &&str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
+    let is_accessible =
+        |name: &&str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
     let mut total = 0;
     let mut add = |secret: &mut v1::Secret| {
-        let name = secrets::name_of(secret).filter(is_own);
+        let name = secrets::name_of(secret).filter(is_accessible);
         let entry = name.and_then(|name| step.registry.state.get(secrets::NAMESPACE, name));
         total += entry.map_or(0, |entry| entry.value.len());
     };
@@ -163,8 +164,8 @@ mod tests {
             operations: vec![v1::offer::Operation::default(); 10_000],
             ..Default::default()
         };
-        assert_eq!(of_copies(&framework(4_000), &accept), Ok(()));
-        let rejection = of_copies(&framework(400_000), &accept).unwrap_err();
+        assert_eq!(check_framework_info_copies(&framework(4_000), &accept), Ok(()));
+        let rejection = check_framework_info_copies(&framework(400_000), &accept).unwrap_err();
         assert_eq!(rejection.field, "accept.operations");
     }
 
@@ -174,8 +175,8 @@ mod tests {
             data: Some(vec![0; 1 << 20]),
             ..Default::default()
         };
-        assert_eq!(member(&info), Ok(()));
+        assert_eq!(check_member(&info), Ok(()));
         info.name = "n".repeat(100_000);
-        assert_eq!(member(&info).unwrap_err().field, "name");
+        assert_eq!(check_member(&info).unwrap_err().field, "name");
     }
 }

@@ -14,14 +14,14 @@ pub(super) struct LaunchTarget<'a> {
     pub(super) agent: &'a v1::AgentId,
     pub(super) role: &'a str,
     /// The remaining offered resources, without an allocation role.
-    pub(super) left: &'a Resources,
+    pub(super) remaining: &'a Resources,
 }
 
 /// Validates a task and returns its resources, without an allocation role.
 ///
 /// # Errors
 /// The field path is relative to the task.
-pub(super) fn task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
+pub(super) fn check_task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
     ids::check_chosen(&info.task_id.value, "task_id.value")?;
     if info.agent_id != *target.agent {
         let problem = format!("is {:?}", info.agent_id.value);
@@ -31,20 +31,20 @@ pub(super) fn task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Res
     if let Some(container) = &info.container {
         check_container(container).map_err(|rejection| rejection.within("container"))?;
     }
-    durations(info)?;
+    check_durations(info)?;
     if let Some(check) = &info.health_check {
-        health_checks::health_check(check).map_err(|rejection| rejection.within("health_check"))?;
+        health_checks::validate_health_check(check).map_err(|rejection| rejection.within("health_check"))?;
     }
     if let Some(check) = &info.check {
-        health_checks::check(check).map_err(|rejection| rejection.within("check"))?;
+        health_checks::validate_check(check).map_err(|rejection| rejection.within("check"))?;
     }
-    let resources = resources_of(info, target)?;
-    limits(&info.limits, &resources)?;
+    let resources = check_resources(info, target)?;
+    check_limits(&info.limits, &resources)?;
     Ok(resources)
 }
 
 /// Checks that a standalone task has either a valid command or an executor.
-pub(super) fn what_runs(info: &v1::TaskInfo) -> Result<(), Rejection> {
+pub(super) fn check_command_or_executor(info: &v1::TaskInfo) -> Result<(), Rejection> {
     match (&info.command, &info.executor) {
         (Some(command), None) => {
             check_program(command, info.container.as_deref()).map_err(|rejection| rejection.within("command"))
@@ -64,11 +64,11 @@ pub(super) fn what_runs(info: &v1::TaskInfo) -> Result<(), Rejection> {
 
 /// Validates a container's main command. It may be empty if there is an image, which has its own.
 pub(super) fn check_program(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Result<(), Rejection> {
-    let image = |container: &v1::ContainerInfo| {
+    let has_image = |container: &v1::ContainerInfo| {
         container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
     };
     let is_empty = command.value.as_deref().unwrap_or_default().is_empty();
-    match is_empty && container.is_some_and(image) {
+    match is_empty && container.is_some_and(has_image) {
         true => check_texts(command),
         false => check_command(command),
     }
@@ -150,17 +150,17 @@ pub(super) fn check_container(container: &v1::ContainerInfo) -> Result<(), Rejec
     }
 }
 
-fn durations(info: &v1::TaskInfo) -> Result<(), Rejection> {
+fn check_durations(info: &v1::TaskInfo) -> Result<(), Rejection> {
     let grace = info
         .kill_policy
         .as_ref()
         .and_then(|policy| policy.grace_period.as_ref());
-    duration(grace, "kill_policy.grace_period.nanoseconds")?;
-    duration(info.max_completion_time.as_ref(), "max_completion_time.nanoseconds")
+    check_duration(grace, "kill_policy.grace_period.nanoseconds")?;
+    check_duration(info.max_completion_time.as_ref(), "max_completion_time.nanoseconds")
 }
 
 /// Checks that a duration is not negative.
-pub(crate) fn duration(duration: Option<&v1::DurationInfo>, field: &str) -> Result<(), Rejection> {
+pub(crate) fn check_duration(duration: Option<&v1::DurationInfo>, field: &str) -> Result<(), Rejection> {
     match duration {
         Some(duration) if duration.nanoseconds < 0 => {
             let problem = format!("is negative ({})", duration.nanoseconds);
@@ -171,14 +171,14 @@ pub(crate) fn duration(duration: Option<&v1::DurationInfo>, field: &str) -> Resu
 }
 
 /// Parses resources, checks that none is allocated to another role, and strips the allocation role.
-pub(super) fn allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resources, Rejection> {
+pub(super) fn parse_allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resources, Rejection> {
     let resources = Resources::from_wire(wire).map_err(|rejection| rejection.within("resources"))?;
     for entry in &resources {
         operations::check_mount(entry).map_err(|rejection| rejection.within("resources"))?;
     }
-    let foreign = |role: &&str| *role != own_role;
+    let is_foreign = |role: &&str| *role != own_role;
     let roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
-    if let Some(role) = roles.into_iter().find(foreign) {
+    if let Some(role) = roles.into_iter().find(is_foreign) {
         let problem = format!("are allocated to the role {role:?}");
         let accepted = format!("resources of the offers, which are allocated to {own_role:?}");
         return Err(Rejection::new("resources", problem, accepted));
@@ -186,8 +186,8 @@ pub(super) fn allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resourc
     Ok(resources.unallocate())
 }
 
-fn resources_of(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
-    let resources = allocated(&info.resources, target.role)?;
+fn check_resources(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
+    let resources = parse_allocated(&info.resources, target.role)?;
     if resources.cpus().is_zero() && resources.mem().is_zero() {
         let problem = "contain neither `cpus` nor `mem`";
         return Err(Rejection::new(
@@ -196,13 +196,21 @@ fn resources_of(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resour
             "a positive amount of at least one of them",
         ));
     }
-    if !target.left.contains(&resources) {
+    if !target.remaining.contains(&resources) {
         let problem = format!("are {resources}, which exceeds the remaining offered resources");
-        return Err(Rejection::new("resources", problem, format!("at most {}", target.left)));
+        return Err(Rejection::new(
+            "resources",
+            problem,
+            format!("at most {}", target.remaining),
+        ));
     }
-    let firm = resources.non_revocable();
-    let both = |name: &str| firm.iter().any(|entry| entry.name() == name);
-    if let Some(mixed) = resources.revocable().iter().find(|entry| both(entry.name())) {
+    let non_revocable = resources.non_revocable();
+    let has_non_revocable = |name: &str| non_revocable.iter().any(|entry| entry.name() == name);
+    if let Some(mixed) = resources
+        .revocable()
+        .iter()
+        .find(|entry| has_non_revocable(entry.name()))
+    {
         let problem = format!("contain both revocable and non-revocable {0}", mixed.name());
         return Err(Rejection::new(
             "resources",
@@ -213,7 +221,7 @@ fn resources_of(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resour
     Ok(resources)
 }
 
-fn limits(limits: &BTreeMap<String, value::Scalar>, resources: &Resources) -> Result<(), Rejection> {
+fn check_limits(limits: &BTreeMap<String, value::Scalar>, resources: &Resources) -> Result<(), Rejection> {
     for (name, limit) in limits {
         let field = format!("limits[{name:?}]");
         if name != "cpus" && name != "mem" {

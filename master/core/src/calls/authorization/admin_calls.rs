@@ -63,36 +63,36 @@ pub(crate) fn call(
         let rejection = Rejection::missing("body");
         return step.effects.answer(request, Answer::Rejected(rejection));
     };
-    if let Err(refusal) = permit(&step.registry.access, caller, call_table::access(body)) {
-        return step.effects.answer(request, refusal.into());
+    if let Err(denial) = permit(&step.registry.access, caller, call_table::access(body)) {
+        return step.effects.answer(request, denial.into());
     }
     match body {
         call::Body::Whoami(_) => {
-            let me = whoami(&step.registry.access, caller);
-            return respond(step, request, answer::Body::Me(me));
+            let identity = whoami(&step.registry.access, caller);
+            return respond(step, request, answer::Body::Me(identity));
         }
         // The transport generates the login code.
         call::Body::Page(page) => return respond(step, request, answer::Body::Page(page.clone())),
-        call::Body::Show(asked) => {
-            let state = show(leader, step, &asked.seen);
+        call::Body::Show(query) => {
+            let state = show(leader, step, &query.seen);
             return respond(step, request, answer::Body::State(state));
         }
-        call::Body::Pass(asked) => {
-            return match scoped_tokens::check(leader, step, caller, asked) {
+        call::Body::Pass(query) => {
+            return match scoped_tokens::check(leader, step, caller, query) {
                 Ok(pass) => respond(step, request, answer::Body::Pass(pass)),
-                Err(refusal) => step.effects.answer(request, refusal),
+                Err(denial) => step.effects.answer(request, denial),
             };
         }
         call::Body::Task(task) => {
             return match task_tokens::check(step, caller, task) {
                 Ok(()) => respond(step, request, answer::Body::Task(task.clone())),
-                Err(refusal) => step.effects.answer(request, refusal),
+                Err(denial) => step.effects.answer(request, denial),
             };
         }
         _ => {}
     }
-    if let Err(why) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
-        return step.effects.answer(request, Answer::Refused(why));
+    if let Err(reason) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
+        return step.effects.answer(request, Answer::Refused(reason));
     }
     if leader.access.admin_queue.in_flight {
         let admin_queue = &mut leader.access.admin_queue;
@@ -116,29 +116,29 @@ pub(crate) fn call(
             let pending = Pending::Access(request, Box::new(answer));
             propose(leader, step, *change, event, pending);
         }
-        Err(refusal) => step.effects.answer(request, refusal),
+        Err(denial) => step.effects.answer(request, denial),
     }
 }
 
 fn respond(step: &mut Step<'_>, request: RequestId, body: answer::Body) {
-    step.effects.answer(request, answered(body));
+    step.effects.answer(request, to_answer(body));
 }
 
 /// Handles a call on a follower. Returns `None` if it needs the leader.
-pub(crate) fn call_anywhere(registry: &Registry, caller: &Caller, call: &wire::Call) -> Option<Answer> {
-    let Some(call::Body::Pass(asked)) = &call.body else {
+pub(crate) fn call_on_follower(registry: &Registry, caller: &Caller, call: &wire::Call) -> Option<Answer> {
+    let Some(call::Body::Pass(query)) = &call.body else {
         return None;
     };
-    let checked = scoped_tokens::check_anywhere(registry, caller, asked)?;
-    Some(checked.map_or_else(|refusal| refusal, |pass| answered(answer::Body::Pass(pass))))
+    let checked = scoped_tokens::check_anywhere(registry, caller, query)?;
+    Some(checked.map_or_else(|denial| denial, |pass| to_answer(answer::Body::Pass(pass))))
 }
 
-fn answered(body: answer::Body) -> Answer {
+fn to_answer(body: answer::Body) -> Answer {
     Answer::Access(Box::new(wire::Answer { body: Some(body) }))
 }
 
 /// Responds once the change is committed.
-pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
+pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
     respond(step, request, body);
     run_deferred(leader, step);
 }
@@ -154,28 +154,28 @@ pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
 
 fn plan_change(leader: &LeaderState, step: &Step<'_>, body: &call::Body) -> Result<Outcome, Answer> {
     match body {
-        call::Body::Switch(switch) => switched(leader, step, switch),
-        other => edited(&step.registry.access, other, step.now.as_millis_i64()).map_err(Answer::Rejected),
+        call::Body::Switch(switch) => switch_mode(leader, step, switch),
+        other => plan_edit(&step.registry.access, other, step.now.as_millis_i64()).map_err(Answer::Rejected),
     }
 }
 
 /// Computes a call's change to the principals.
-fn edited(known: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rejection> {
+fn plan_edit(access: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rejection> {
     let done = || answer::Body::Done(Done {});
     let principal = match body {
-        call::Body::Add(add) => added(known, add, now_ms)?,
-        call::Body::Renew(renew) => renewed(known, renew, now_ms)?,
+        call::Body::Add(add) => new_principal(access, add, now_ms)?,
+        call::Body::Renew(renew) => renew_token(access, renew, now_ms)?,
         call::Body::Change(change) => {
-            let before = find(known, &change.name)?;
-            let principal = changed(before, change)?;
-            if principal.grants == before.grants {
+            let current = find(access, &change.name)?;
+            let principal = change_grants(current, change)?;
+            if principal.grants == current.grants {
                 return Ok(Outcome::Answer(done()));
             }
             principal
         }
-        call::Body::Apply(apply) => return applied(known, apply, now_ms),
+        call::Body::Apply(apply) => return apply_grants(access, apply, now_ms),
         call::Body::Remove(remove) => {
-            find(known, &remove.name)?;
+            find(access, &remove.name)?;
             let set = SetPrincipals {
                 principals: Vec::new(),
                 removed: vec![remove.name.clone()],
@@ -199,31 +199,31 @@ fn edited(known: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rej
     Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), done()))
 }
 
-fn changed(before: &Principal, change: &ChangeGrants) -> Result<Principal, Rejection> {
-    let mut principal = before.clone();
-    if let Some(more) = &change.add {
-        grant_editing::add(&mut principal.grants, &grant_editing::checked(more)?);
+fn change_grants(current: &Principal, change: &ChangeGrants) -> Result<Principal, Rejection> {
+    let mut principal = current.clone();
+    if let Some(added) = &change.add {
+        grant_editing::add(&mut principal.grants, &grant_editing::checked(added)?);
     }
-    if let Some(less) = &change.remove {
-        grant_editing::remove(&mut principal.grants, &grant_editing::checked(less)?)?;
+    if let Some(removed) = &change.remove {
+        grant_editing::remove(&mut principal.grants, &grant_editing::checked(removed)?)?;
     }
     Ok(principal)
 }
 
-fn renewed(known: &Access, renew: &RenewToken, now_ms: i64) -> Result<Principal, Rejection> {
-    let mut principal = find(known, &renew.name)?.clone();
-    let end = now_ms.saturating_add(renew.grace_ms.max(0));
+fn renew_token(access: &Access, renew: &RenewToken, now_ms: i64) -> Result<Principal, Rejection> {
+    let mut principal = find(access, &renew.name)?.clone();
+    let expiry = now_ms.saturating_add(renew.grace_ms.max(0));
     for token in &mut principal.tokens {
-        token.ends_ms = Some(token.ends_ms.map_or(end, |earlier| earlier.min(end)));
+        token.ends_ms = Some(token.ends_ms.map_or(expiry, |earlier| earlier.min(expiry)));
     }
-    principal.tokens.push(issued(known, &renew.token, now_ms)?);
+    principal.tokens.push(issue_token(access, &renew.token, now_ms)?);
     let excess = principal.tokens.len().saturating_sub(TOKENS_MAX);
     principal.tokens.drain(..excess);
     Ok(principal)
 }
 
-fn whoami(known: &Access, caller: &Caller) -> wire::Me {
-    let grants = match Permissions::of(known, caller) {
+fn whoami(access: &Access, caller: &Caller) -> wire::Me {
+    let grants = match Permissions::of(access, caller) {
         Permissions::Of(principal) => principal.grants.clone(),
         Permissions::All => grant_editing::everything(),
         Permissions::Task(_) | Permissions::None => Grants::default(),
@@ -231,7 +231,7 @@ fn whoami(known: &Access, caller: &Caller) -> wire::Me {
     wire::Me {
         name: (!caller.is_unknown()).then(|| caller.name().to_owned()),
         grants,
-        closed: known.is_closed(),
+        closed: access.is_closed(),
         // The transport fills these in: it knows the presented token and the cluster key.
         ends_ms: None,
         pin: None,
@@ -253,21 +253,21 @@ fn show(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> wire::
     }
 }
 
-fn find<'a>(known: &'a Access, name: &str) -> Result<&'a Principal, Rejection> {
-    known.principal(name).ok_or_else(|| {
+fn find<'a>(access: &'a Access, name: &str) -> Result<&'a Principal, Rejection> {
+    access.principal(name).ok_or_else(|| {
         let problem = format!("is {name:?}, which is not a known principal");
         Rejection::new("name", problem, "a name that \"proffer access ls\" lists")
     })
 }
 
-fn added(known: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, Rejection> {
+fn new_principal(access: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, Rejection> {
     grant_editing::check_name(&add.name)?;
-    if known.principal(&add.name).is_some() {
+    if access.principal(&add.name).is_some() {
         let problem = format!("is {:?}, which already exists", add.name);
         let accepted = format!("another name; \"proffer access renew {}\" issues a new token", add.name);
         return Err(Rejection::new("name", problem, accepted));
     }
-    if known.principals().count() >= PRINCIPALS_MAX {
+    if access.principals().count() >= PRINCIPALS_MAX {
         let problem = format!("would exceed the limit of {PRINCIPALS_MAX} principals");
         return Err(Rejection::new(
             "name",
@@ -278,13 +278,13 @@ fn added(known: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, R
     Ok(Principal {
         name: add.name.clone(),
         grants: grant_editing::checked(&add.grants).map_err(|rejection| rejection.within("grants"))?,
-        tokens: vec![issued(known, &add.token, now_ms)?],
+        tokens: vec![issue_token(access, &add.token, now_ms)?],
         created_ms: now_ms,
     })
 }
 
-fn issued(known: &Access, token: &wire::NewToken, now_ms: i64) -> Result<Token, Rejection> {
-    if token.id.is_empty() || token.id.len() > 64 || known.token(&token.id).is_some() {
+fn issue_token(access: &Access, token: &wire::NewToken, now_ms: i64) -> Result<Token, Rejection> {
+    if token.id.is_empty() || token.id.len() > 64 || access.token(&token.id).is_some() {
         let accepted = "1 to 64 random bytes";
         return Err(Rejection::new("token.id", "is empty, too long, or in use", accepted));
     }
@@ -308,50 +308,50 @@ fn issued(known: &Access, token: &wire::NewToken, now_ms: i64) -> Result<Token, 
 }
 
 /// Replaces all principals and grants atomically. Changes nothing if any part is invalid.
-fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, Rejection> {
-    let mut wanted = BTreeMap::new();
+fn apply_grants(access: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, Rejection> {
+    let mut desired = BTreeMap::new();
     for (index, named) in apply.principals.iter().enumerate() {
-        let at = |rejection: Rejection| rejection.at(index).within("principals");
-        grant_editing::check_name(&named.name).map_err(at)?;
-        let grants = grant_editing::checked(&named.grants).map_err(|rejection| at(rejection.within("grants")))?;
-        if wanted.insert(named.name.clone(), grants).is_some() {
+        let at_index = |rejection: Rejection| rejection.at(index).within("principals");
+        grant_editing::check_name(&named.name).map_err(at_index)?;
+        let grants = grant_editing::checked(&named.grants).map_err(|rejection| at_index(rejection.within("grants")))?;
+        if desired.insert(named.name.clone(), grants).is_some() {
             let problem = format!("is a duplicate of {:?}", named.name);
-            return Err(at(Rejection::new("name", problem, "each principal once")));
+            return Err(at_index(Rejection::new("name", problem, "each principal once")));
         }
     }
-    if wanted.len() > PRINCIPALS_MAX {
-        let problem = format!("has {} principals", wanted.len());
+    if desired.len() > PRINCIPALS_MAX {
+        let problem = format!("has {} principals", desired.len());
         return Err(Rejection::new(
             "principals",
             problem,
             format!("at most {PRINCIPALS_MAX}"),
         ));
     }
-    let names: BTreeSet<&String> = known.principals().map(|principal| &principal.name).collect();
-    let gone = names.into_iter().filter(|name| !wanted.contains_key(*name));
+    let names: BTreeSet<&String> = access.principals().map(|principal| &principal.name).collect();
+    let removed_names = names.into_iter().filter(|name| !desired.contains_key(*name));
     let mut changes = Changes {
-        removed: gone.cloned().collect(),
+        removed: removed_names.cloned().collect(),
         ..Changes::default()
     };
     let mut principals = Vec::new();
-    for (name, grants) in wanted {
-        let present = known.principal(&name);
-        if present.is_some_and(|present| present.grants == grants) {
+    for (name, grants) in desired {
+        let existing = access.principal(&name);
+        if existing.is_some_and(|existing| existing.grants == grants) {
             continue;
         }
-        let list = match present {
+        let list = match existing {
             Some(_) => &mut changes.changed,
             None => &mut changes.added,
         };
         list.push(name.clone());
-        let fresh = || Principal {
+        let create = || Principal {
             name,
             created_ms: now_ms,
             ..Principal::default()
         };
         principals.push(Principal {
             grants,
-            ..present.cloned().unwrap_or_else(fresh)
+            ..existing.cloned().unwrap_or_else(create)
         });
     }
     let is_same = changes == Changes::default();
@@ -364,7 +364,7 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
     Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), answer))
 }
 
-fn switched(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Result<Outcome, Answer> {
+fn switch_mode(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Result<Outcome, Answer> {
     let done = answer::Body::Done(Done {});
     if step.registry.access.is_closed() == switch.closed {
         return Ok(Outcome::Answer(done));
@@ -375,12 +375,12 @@ fn switched(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Resul
             Some(address) => format!("{} from {address}", caller.name),
             None => caller.name.clone(),
         };
-        let why = format!(
+        let reason = format!(
             "callers without a credential were seen in the last 24 hours: {}. Give them credentials, or use \
              --force to reject them from now on",
             event_recording::names(unknown.iter().map(named))
         );
-        return Err(Answer::Refused(why));
+        return Err(Answer::Refused(reason));
     }
     let access = wire::Access {
         closed: Some(switch.closed),

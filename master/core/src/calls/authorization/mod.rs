@@ -24,7 +24,7 @@ use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 
-pub(crate) use admin_calls::{call, call_anywhere, committed, run_deferred};
+pub(crate) use admin_calls::{call, call_on_follower, on_committed, run_deferred};
 pub use call_table::{METHODS, executor, method, operator as operator_need, scheduler as scheduler_need};
 pub(crate) use event_streams::RevokedStreams;
 pub(crate) use forwarded_requests::{ask, served_roles};

@@ -50,7 +50,7 @@ pub(crate) enum PendingConversion {
         /// The proposed operations, in call order.
         run: Vec<Operation>,
         /// The offered resources that remain after them.
-        left: Resources,
+        remaining: Resources,
     },
     Operator {
         parked: ParkedNumber,
@@ -90,13 +90,13 @@ pub(crate) fn begin(
         leader.agent_queues.push(slot, Deferred::Continue(continuation));
         return None;
     }
-    let mut left = pending_accept.launcher.left.clone();
+    let mut remaining = pending_accept.launcher.remaining.clone();
     let (mut run, mut conversions) = (Vec::new(), Vec::new());
     let mut volumes = volumes(&leader.agents[slot]);
     while let Some((index, operation)) = pending_accept.next_conversion() {
-        match check(leader, step, &pending_accept, &operation, &run, &left, &volumes) {
+        match check(leader, step, &pending_accept, &operation, &run, &remaining, &volumes) {
             Ok((conversion, rest)) => {
-                left = rest;
+                remaining = rest;
                 note(&mut volumes, &conversion);
                 run.push(operation);
                 conversions.push(conversion);
@@ -135,7 +135,7 @@ pub(crate) fn begin(
         parked,
         pending_accept,
         run,
-        left,
+        remaining,
     };
     let change = resource_layout::change(leader, slot, layout);
     propose(leader, step, change, None, Pending::Convert(slot, Box::new(converting)));
@@ -147,7 +147,7 @@ fn park(leader: &mut LeaderState, pending_accept: &PendingAccept, operations: Ve
     let parked = ParkedResources {
         agent: launcher.agent,
         owner: Some((launcher.framework, launcher.framework_role)),
-        resources: launcher.left.clone(),
+        resources: launcher.remaining.clone(),
         operations,
         waiting: pending_accept.waiting(),
         killed: BTreeSet::new(),
@@ -163,7 +163,7 @@ fn check(
     pending_accept: &PendingAccept,
     operation: &Operation,
     before: &[Operation],
-    left: &Resources,
+    remaining: &Resources,
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<(Conversion, Resources), Rejection> {
     let launcher = &pending_accept.launcher;
@@ -184,12 +184,12 @@ fn check(
         principal: leader.frameworks[launcher.framework].info.principal.as_deref(),
     };
     let conversion = convert::conversion(operation, requester, volumes)?;
-    let Some(rest) = left.checked_sub(&conversion.consumed) else {
+    let Some(rest) = remaining.checked_sub(&conversion.consumed) else {
         let problem = format!(
             "needs {}, which exceeds the remaining offered resources",
             conversion.consumed
         );
-        return Err(Rejection::new("", problem, format!("at most {left}")));
+        return Err(Rejection::new("", problem, format!("at most {remaining}")));
     };
     let rest = rest + &conversion.produced;
     Ok((conversion, rest))
@@ -230,14 +230,14 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
         PendingConversion::Accept {
             parked,
             mut pending_accept,
-            left,
+            remaining,
             ..
         } => {
             let is_there = pending_accept::release(leader, parked, &mut pending_accept);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
             if is_there {
-                pending_accept.launcher.left = left;
+                pending_accept.launcher.remaining = remaining;
                 pending_accept.launcher.launched = true;
                 accept::resume(leader, step, pending_accept);
             }

@@ -137,7 +137,7 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
             .collect(),
         allocated_resources: sums.allocated.to_wire(),
         offered_resources: sums.offered.to_wire(),
-        offer_constraints: framework_allocation.options.stated.clone(),
+        offer_constraints: framework_allocation.options.raw_constraints.clone(),
         takes_requests: framework.takes_requests.then_some(true),
         ..get_frameworks::Framework::default()
     }

@@ -33,7 +33,9 @@ pub(super) fn check(
             return Err(Rejection::new(field, problem, "a role that `framework_info` names"));
         }
     }
-    let compile = |stated| check_constraints(stated).and_then(|()| offer_preferences::compile(stated, &roles));
+    let compile = |raw_constraints| {
+        check_constraints(raw_constraints).and_then(|()| offer_preferences::compile(raw_constraints, &roles))
+    };
     let compiled = constraints.as_ref().map(compile);
     let compiled = compiled
         .transpose()
@@ -41,14 +43,17 @@ pub(super) fn check(
     Ok(SubscriptionOptions {
         suppressed: suppressed.into_iter().collect(),
         constraints: compiled.unwrap_or_default(),
-        stated: constraints,
+        raw_constraints: constraints,
     })
 }
 
 /// Checks the size of offer constraints before they are compiled.
-fn check_constraints(stated: &scheduler::OfferConstraints) -> Result<(), Rejection> {
-    limits::check_size(stated, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
-    let groups = stated.role_constraints.values().flat_map(|of_role| &of_role.groups);
+fn check_constraints(raw_constraints: &scheduler::OfferConstraints) -> Result<(), Rejection> {
+    limits::check_size(raw_constraints, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
+    let groups = raw_constraints
+        .role_constraints
+        .values()
+        .flat_map(|of_role| &of_role.groups);
     let constraints = groups.flat_map(|group| &group.attribute_constraints);
     let lengths = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
         Some(Predicate::TextMatches(matches)) => Some(matches.regex.len()),
@@ -174,8 +179,8 @@ mod tests {
     #[test]
     fn regular_expressions_are_limited_across_roles() {
         assert_eq!(check_constraints(&constraints(256, "a.*")), Ok(()));
-        for stated in [constraints(257, "a.*"), constraints(1, &"a".repeat(9_000))] {
-            let rejection = check(&v1::FrameworkInfo::default(), Vec::new(), Some(stated)).err();
+        for raw_constraints in [constraints(257, "a.*"), constraints(1, &"a".repeat(9_000))] {
+            let rejection = check(&v1::FrameworkInfo::default(), Vec::new(), Some(raw_constraints)).err();
             assert_eq!(rejection.unwrap().field, "offer_constraints.role_constraints");
         }
     }
