@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
 use super::{ConnectError, OptionError, Options, Sink};
-use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::batch::{RecordBatch, SchemaRef};
 use crate::capabilities::ROWS_OPTION;
 use crate::changes;
 
@@ -152,6 +152,7 @@ mod tests {
     use arrow_array::{Int64Array, StringArray, TimestampMillisecondArray};
 
     use super::*;
+    use crate::batch::DataType;
     use crate::batch::{EVENT_TIME, Field, Schema};
 
     #[test]

@@ -70,7 +70,7 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
         let unacknowledged = &mut unacknowledged.borrow_mut()[origin as usize];
         *unacknowledged += bytes;
         if *unacknowledged >= min_batch_bytes {
-            let bytes = std::mem::on_message(unacknowledged);
+            let bytes = std::mem::take(unacknowledged);
             handle
                 .borrow_mut()
                 .activate()
@@ -85,7 +85,7 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
 }
 
 /// Builds the side dataflow on which workers exchange source progress.
-pub(super) fn source_progress(worker: &mut Worker, relations: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
+pub(super) fn source_progress(worker: &mut Worker, dependencies: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
     let (index, peers) = (worker.index(), worker.peers());
     let board_cell: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
     let receiver_cell = Rc::clone(&board_cell);
@@ -106,7 +106,7 @@ pub(super) fn source_progress(worker: &mut Worker, relations: Vec<SourceDependen
     });
     let handle = RefCell::new(handle);
     let send_update = move |update| handle.borrow_mut().activate().session(&capability).give(update);
-    let source_progress = Rc::new(ProgressBoard::new(index, peers, relations, Box::new(send_update)));
+    let source_progress = Rc::new(ProgressBoard::new(index, peers, dependencies, Box::new(send_update)));
     Rc::clone(board_cell.get_or_init(|| source_progress))
 }
 
@@ -212,7 +212,7 @@ fn add_vertex<'scope>(
                 Ok(source) => source,
                 Err(error) => return abort_build(builder, with_causes(&error)),
             };
-            let participant = shared.tracker.borrow_mut().add_vertex(&name);
+            let participant = shared.tracker.borrow_mut().add(&name);
             let meter = shared.meter(&name);
             let source = SourceVertex::new(
                 name,
@@ -342,7 +342,7 @@ fn add_input<'scope>(
             let mut input = builder.new_input(stream, Pipeline);
             Box::new(move |on_message| {
                 input.for_each(|capability, message| {
-                    on_message(*capability.stamp().expect_singleton(), std::mem::on_message(message))
+                    on_message(*capability.stamp().expect_singleton(), std::mem::take(message))
                 });
             })
         }
@@ -352,7 +352,7 @@ fn add_input<'scope>(
             let mut input = builder.new_input(stream, pact);
             Box::new(move |on_message| {
                 input.for_each(|capability, message| {
-                    on_message(*capability.stamp().expect_singleton(), std::mem::on_message(message))
+                    on_message(*capability.stamp().expect_singleton(), std::mem::take(message))
                 });
             })
         }
@@ -401,7 +401,7 @@ fn add_stage<'scope>(
             };
             stage.clock(&mut emitter);
             for (port, read_input) in input_readers.iter_mut().enumerate() {
-                read_input(&mut |time, message| stage.arrive(port, time, message, &mut emitter));
+                read_input(&mut |time, message| stage.receive_batch(port, time, message, &mut emitter));
             }
             open = stage.advance(frontiers, &mut emitter);
             if !open {
@@ -410,7 +410,7 @@ fn add_stage<'scope>(
                 activator.activate_after(BLOCKED_POLL_INTERVAL);
             } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();
-            } else if let Some(delay) = stage.clock_in() {
+            } else if let Some(delay) = stage.timer_delay() {
                 activator.activate_after(delay);
             }
             open

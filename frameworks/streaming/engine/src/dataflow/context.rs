@@ -41,7 +41,7 @@ pub(super) struct WorkerContext {
     pub(super) sources: Rc<RefCell<Vec<Rc<RefCell<SourceVertex>>>>>,
     pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
     /// The first fatal error, which stops the worker.
-    pub(super) fault: Rc<RefCell<Option<String>>>,
+    pub(super) fatal_error: Rc<RefCell<Option<String>>>,
     pub(super) report_event: Rc<dyn Fn(Event)>,
 }
 
@@ -57,13 +57,13 @@ impl WorkerContext {
     }
 
     pub(super) fn fail(&self, name: &str, fault: impl std::fmt::Display) {
-        self.fault
+        self.fatal_error
             .borrow_mut()
             .get_or_insert_with(|| format!("{name}: {fault}"));
     }
 
     /// Reports a transient problem, or with `None` its recovery.
-    pub(super) fn trouble(&self, name: &str, trouble: Option<String>) {
+    pub(super) fn report_problem(&self, name: &str, trouble: Option<String>) {
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
             trouble,
@@ -72,7 +72,7 @@ impl WorkerContext {
     }
 
     /// Reports an error of a source or sink.
-    pub(super) fn error(&self, name: &str, what: &str, error: &ConnectError) {
+    pub(super) fn report_error(&self, name: &str, what: &str, error: &ConnectError) {
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
             trouble: Some(format!("{what}{}", with_causes(error))),
@@ -85,11 +85,11 @@ impl WorkerContext {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadLimit {
     /// Without limit.
-    All,
+    Unlimited,
     /// Up to the current end of the input (drain).
-    Present,
+    Drain,
     /// Nothing more (stop).
-    Nothing,
+    Stop,
 }
 
 /// A sink with its staged, uncommitted output.

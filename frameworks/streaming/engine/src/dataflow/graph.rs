@@ -170,8 +170,8 @@ impl Graph {
     /// The names of the inputs of each vertex, in vertex order.
     pub fn inputs(&self) -> Vec<Vec<String>> {
         let from = |edge: &Edge| self.vertices[edge.from].name.clone();
-        let of = |vertex: &Vertex| vertex.inputs.iter().map(from).collect();
-        self.vertices.iter().map(of).collect()
+        let input_names = |vertex: &Vertex| vertex.inputs.iter().map(from).collect();
+        self.vertices.iter().map(input_names).collect()
     }
 
     /// The names of all vertices.
@@ -181,7 +181,7 @@ impl Graph {
 }
 
 /// Passes a batch through a chain of stateless operators.
-pub(super) fn pass(
+pub(super) fn run_chain(
     operators: &mut [Box<dyn Operator>],
     batch: RecordBatch,
     output: &mut Output,
@@ -190,11 +190,11 @@ pub(super) fn pass(
         output.emit(batch);
         return Ok(());
     };
-    let mut between = Output::default();
-    first.batch(0, batch, &mut between)?;
-    for (port, batch) in between.drain() {
+    let mut intermediate = Output::default();
+    first.batch(0, batch, &mut intermediate)?;
+    for (port, batch) in intermediate.drain() {
         if port == 0 {
-            pass(rest, batch, output)?;
+            run_chain(rest, batch, output)?;
         } else {
             output.emit_to(port, batch);
         }

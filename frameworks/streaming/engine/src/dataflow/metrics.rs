@@ -49,15 +49,15 @@ impl Measures {
 pub(super) struct Meter(Rc<Cell<Measures>>);
 
 impl Meter {
-    pub(super) fn change(&self, change: impl FnOnce(&mut Measures)) {
+    pub(super) fn update(&self, update: impl FnOnce(&mut Measures)) {
         let mut measures = self.0.get();
-        change(&mut measures);
+        update(&mut measures);
         self.0.set(measures);
     }
 
-    /// Adds the time since `begun` to the busy time.
-    pub(super) fn worked(&self, begun: Instant) {
-        self.change(|measures| measures.busy_us += micros(begun.elapsed()));
+    /// Adds the time since `started_at` to the busy time.
+    pub(super) fn record_busy_time(&self, started_at: Instant) {
+        self.update(|measures| measures.busy_us += micros(started_at.elapsed()));
     }
 
     pub(super) fn measures(&self) -> Measures {

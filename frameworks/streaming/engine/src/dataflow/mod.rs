@@ -147,15 +147,15 @@ const PARK_TIMEOUT: Duration = Duration::from_millis(10);
 const METRICS_INTERVAL: Duration = Duration::from_millis(500);
 const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs this worker's share of a job to its end, and passes events to `tell`. Unpark the thread after sending a command
+/// Runs this worker's share of a job to its end, and passes events to `on_event`. Unpark the thread after sending a command
 /// (`Thread::unpark`); otherwise it is noticed within 10 ms.
 pub fn run(
     worker: &mut Worker,
     graph: Graph,
     settings: &Settings,
     restore: Restore,
-    orders: &mpsc::Receiver<Order>,
-    tell: impl Fn(Event) + 'static,
+    commands: &mpsc::Receiver<Order>,
+    on_event: impl Fn(Event) + 'static,
 ) -> End {
     allocator_tuning::raise_trim_threshold();
     let acknowledge = build::acknowledgements(worker, settings.credit_bytes);
@@ -168,53 +168,53 @@ pub fn run(
         tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
         blocked: Rc::default(),
         epoch: Rc::new(Cell::new(restored + 1)),
-        read_limit: Rc::new(Cell::new(ReadLimit::All)),
+        read_limit: Rc::new(Cell::new(ReadLimit::Unlimited)),
         restore: Rc::new(restore),
         timeless: Rc::new(graph.timeless.clone()),
-        source_progress: build::source_progress(worker, source_dependencies::relations(&graph)),
+        source_progress: build::source_progress(worker, source_dependencies::dependencies(&graph)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
         losses: Rc::default(),
         sinks: Rc::default(),
         sources: Rc::default(),
         acknowledge: Rc::clone(&acknowledge.acknowledge),
-        fault: Rc::default(),
-        report_event: Rc::new(tell),
+        fatal_error: Rc::default(),
+        report_event: Rc::new(on_event),
     };
     let built = build::build(worker, graph, settings, &shared);
     // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
     let sources = shared.sources.take();
     let activators = match built {
         Ok(activators) => activators,
-        Err(fault) => {
+        Err(error) => {
             drop_dataflows(worker);
-            return End::Fault(fault);
+            return End::Fault(error);
         }
     };
-    let mut running = ControlLoop {
+    let mut control = ControlLoop {
         settings,
         shared,
         sources,
         committed: restored,
         to_commit: None,
         commit_at: Instant::now(),
-        epoch_ends: Instant::now() + settings.epoch,
-        last: None,
-        measured: Instant::now(),
+        epoch_deadline: Instant::now() + settings.epoch,
+        stop_epoch: None,
+        metrics_reported_at: Instant::now(),
         reported_last: false,
     };
-    let mut known = running.wake_state();
+    let mut last_wake_state = control.wake_state();
     let end = loop {
         worker.step_or_park(Some(PARK_TIMEOUT));
-        if let Some(end) = running.poll(orders) {
+        if let Some(end) = control.poll(commands) {
             break end;
         }
-        let wake_state = running.wake_state();
-        if std::mem::replace(&mut known, wake_state) != wake_state {
+        let wake_state = control.wake_state();
+        if std::mem::replace(&mut last_wake_state, wake_state) != wake_state {
             activators.iter().for_each(|activate| activate());
         }
     };
-    running.measure();
+    control.report_metrics();
     drop(acknowledge);
     drop_dataflows(worker);
     end
@@ -235,10 +235,10 @@ struct ControlLoop<'a> {
     /// The epoch up to which sinks must commit their staged output.
     to_commit: Option<u64>,
     commit_at: Instant,
-    epoch_ends: Instant,
+    epoch_deadline: Instant,
     /// The epoch after which the worker stops.
-    last: Option<u64>,
-    measured: Instant,
+    stop_epoch: Option<u64>,
+    metrics_reported_at: Instant,
     reported_last: bool,
 }
 
@@ -254,12 +254,12 @@ impl ControlLoop<'_> {
         (epoch.get(), read_limit.get(), source_progress.changes())
     }
 
-    fn poll(&mut self, orders: &mpsc::Receiver<Order>) -> Option<End> {
-        if let Some(fault) = self.shared.fault.borrow_mut().take() {
-            return Some(End::Fault(fault));
+    fn poll(&mut self, commands: &mpsc::Receiver<Order>) -> Option<End> {
+        if let Some(error) = self.shared.fatal_error.borrow_mut().take() {
+            return Some(End::Fault(error));
         }
         loop {
-            match orders.try_recv() {
+            match commands.try_recv() {
                 Ok(Order::Committed(epoch)) => {
                     self.committed = self.committed.max(epoch);
                     let sources = self.sources.iter();
@@ -268,11 +268,11 @@ impl ControlLoop<'_> {
                 }
                 Ok(Order::EndThrough(epoch)) => self.end_through(epoch),
                 Ok(Order::StopBehind(epoch)) => {
-                    self.last = Some(epoch);
-                    self.shared.read_limit.set(ReadLimit::Nothing);
+                    self.stop_epoch = Some(epoch);
+                    self.shared.read_limit.set(ReadLimit::Stop);
                     self.end_through(epoch);
                 }
-                Ok(Order::Drain) if self.last.is_none() => self.shared.read_limit.set(ReadLimit::Present),
+                Ok(Order::Drain) if self.stop_epoch.is_none() => self.shared.read_limit.set(ReadLimit::Drain),
                 Ok(Order::Drain) => {}
                 // Without a coordinator, no further work could be committed.
                 Ok(Order::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
@@ -285,27 +285,27 @@ impl ControlLoop<'_> {
             (self.shared.report_event)(Event::Snapshot(written));
         }
         self.commit();
-        if self.measured.elapsed() >= METRICS_INTERVAL {
-            self.measure();
+        if self.metrics_reported_at.elapsed() >= METRICS_INTERVAL {
+            self.report_metrics();
             self.check_expiry();
         }
         if self.to_commit.is_none() {
             if self.reported_last && self.committed == LAST {
                 return Some(End::Finished);
             }
-            if self.last.is_some_and(|last| self.committed >= last) {
+            if self.stop_epoch.is_some_and(|stop_epoch| self.committed >= stop_epoch) {
                 return Some(End::Stopped);
             }
         }
-        self.tick();
+        self.end_epoch_if_due();
         None
     }
 
-    fn tick(&mut self) {
+    fn end_epoch_if_due(&mut self) {
         let epoch = self.shared.epoch.get();
-        let may = epoch.saturating_sub(self.committed) <= self.settings.epochs_in_flight_max;
-        let is_over = Instant::now() >= self.epoch_ends || self.shared.end_epoch_early.get();
-        if may && self.last.is_none() && is_over {
+        let may_advance = epoch.saturating_sub(self.committed) <= self.settings.epochs_in_flight_max;
+        let is_over = Instant::now() >= self.epoch_deadline || self.shared.end_epoch_early.get();
+        if may_advance && self.stop_epoch.is_none() && is_over {
             self.end_through(epoch);
         }
     }
@@ -314,7 +314,7 @@ impl ControlLoop<'_> {
         if self.shared.epoch.get() <= epoch {
             self.shared.epoch.set(epoch.saturating_add(1));
             self.shared.end_epoch_early.set(false);
-            self.epoch_ends = Instant::now() + self.settings.epoch;
+            self.epoch_deadline = Instant::now() + self.settings.epoch;
         }
     }
 
@@ -323,26 +323,26 @@ impl ControlLoop<'_> {
         if Instant::now() < self.commit_at {
             return;
         }
-        let mut again = None;
+        let mut retry_delay = None;
         for sink in self.shared.sinks.borrow().iter() {
             let sink = &mut *sink.borrow_mut();
             match sink.commit(epoch) {
                 Ok(()) if sink.is_failing => {
                     sink.is_failing = false;
-                    self.shared.trouble(&sink.name, None);
+                    self.shared.report_problem(&sink.name, None);
                 }
                 Ok(()) => {}
-                Err(ConnectError::Busy) => again = again.or(Some(Duration::ZERO)),
+                Err(ConnectError::Busy) => retry_delay = retry_delay.or(Some(Duration::ZERO)),
                 Err(error) => {
-                    again = Some(COMMIT_RETRY_INTERVAL);
+                    retry_delay = Some(COMMIT_RETRY_INTERVAL);
                     sink.is_failing = true;
-                    self.shared.error(&sink.name, "failed to commit: ", &error);
+                    self.shared.report_error(&sink.name, "failed to commit: ", &error);
                 }
             }
         }
-        match again {
+        match retry_delay {
             None => self.to_commit = None,
-            Some(after) => self.commit_at = Instant::now() + after,
+            Some(delay) => self.commit_at = Instant::now() + delay,
         }
     }
 
@@ -355,8 +355,8 @@ impl ControlLoop<'_> {
         }
     }
 
-    fn measure(&mut self) {
-        self.measured = Instant::now();
+    fn report_metrics(&mut self) {
+        self.metrics_reported_at = Instant::now();
         if let Some(losses) = self.shared.losses.borrow_mut().take_changed() {
             (self.shared.report_event)(Event::Losses(losses));
         }

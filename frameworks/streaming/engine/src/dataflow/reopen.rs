@@ -74,7 +74,11 @@ impl Retries {
                 let open = vertices
                     .find(|vertex| vertex.name == name)
                     .and_then(|vertex| opener(vertex.body));
-                opened = open.ok_or_else(|| ConnectError::gone("the job's graph has changed"))?(context);
+                opened = open.ok_or_else(|| {
+                    ConnectError::gone(
+                        "failed to reopen a connector: the rebuilt job graph no longer contains its vertex",
+                    )
+                })?(context);
             }
             if backoff > BACKOFF_MIN {
                 (retries.report)(&name, None);

@@ -26,7 +26,7 @@ pub(super) struct SinkOperator {
     pending: Rc<RefCell<PendingCommits>>,
     shared: WorkerContext,
     /// Batches that the sink has not accepted yet, in order.
-    waiting: VecDeque<RecordBatch>,
+    backlog: VecDeque<RecordBatch>,
     /// The result of `prepare` for the epoch that has just ended.
     prepared: Option<Option<Vec<u8>>>,
     is_failing: bool,
@@ -43,43 +43,43 @@ impl SinkOperator {
         SinkOperator {
             pending,
             shared,
-            waiting: VecDeque::new(),
+            backlog: VecDeque::new(),
             prepared: None,
             is_failing: false,
         }
     }
 
     /// Classifies the result of a sink call. A retriable error is reported, and yields `None`.
-    fn done<T>(&mut self, done: Result<T, ConnectError>) -> Result<Option<T>, OperatorError> {
-        let (done, trouble) = match done {
-            Ok(done) => (Some(done), None),
+    fn check_result<T>(&mut self, result: Result<T, ConnectError>) -> Result<Option<T>, OperatorError> {
+        let (result, problem) = match result {
+            Ok(result) => (Some(result), None),
             Err(ConnectError::Busy) => return Ok(None),
             Err(error @ ConnectError::Again { .. }) => (None, Some(with_causes(&error))),
             Err(error @ (ConnectError::Lost { .. } | ConnectError::Hopeless { .. })) => {
                 return Err(OperatorError(with_causes(&error)));
             }
         };
-        if self.is_failing != trouble.is_some() {
-            self.is_failing = trouble.is_some();
-            self.shared.trouble(&self.pending.borrow().name, trouble);
+        if self.is_failing != problem.is_some() {
+            self.is_failing = problem.is_some();
+            self.shared.report_problem(&self.pending.borrow().name, problem);
         }
-        Ok(done)
+        Ok(result)
     }
 }
 
 impl Operator for SinkOperator {
     fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
-        self.waiting.push_back(batch);
+        self.backlog.push_back(batch);
         self.is_ready().map(drop)
     }
 
     fn is_ready(&mut self) -> Result<bool, OperatorError> {
-        while let Some(batch) = self.waiting.front() {
+        while let Some(batch) = self.backlog.front() {
             let written = self.pending.borrow_mut().sink.write(batch);
-            if self.done(written)?.is_none() {
+            if self.check_result(written)?.is_none() {
                 return Ok(false);
             }
-            self.waiting.pop_front();
+            self.backlog.pop_front();
         }
         Ok(true)
     }
@@ -90,7 +90,7 @@ impl Operator for SinkOperator {
         }
         if self.prepared.is_none() {
             let prepared = self.pending.borrow_mut().sink.prepare(epoch);
-            self.prepared = self.done(prepared)?;
+            self.prepared = self.check_result(prepared)?;
         }
         Ok(self.prepared.is_some())
     }
@@ -159,20 +159,20 @@ fn retry(
     shared: &WorkerContext,
     mut attempt: impl FnMut() -> Result<(), ConnectError>,
 ) -> Result<(), String> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut is_failing = false;
     loop {
         match attempt() {
             Ok(()) => {
                 if is_failing {
-                    shared.trouble(name, None);
+                    shared.report_problem(name, None);
                 }
                 return Ok(());
             }
-            Err(ConnectError::Busy) if begun.elapsed() < RESTORE_TIMEOUT => {}
-            Err(error @ ConnectError::Again { .. }) if begun.elapsed() < RESTORE_TIMEOUT => {
+            Err(ConnectError::Busy) if started_at.elapsed() < RESTORE_TIMEOUT => {}
+            Err(error @ ConnectError::Again { .. }) if started_at.elapsed() < RESTORE_TIMEOUT => {
                 is_failing = true;
-                shared.trouble(name, Some(with_causes(&error)));
+                shared.report_problem(name, Some(with_causes(&error)));
             }
             Err(error) => return Err(with_causes(&error)),
         }
@@ -183,8 +183,8 @@ fn retry(
 impl PendingCommits {
     /// Commits the output that was staged up to `epoch`.
     pub(super) fn commit(&mut self, epoch: u64) -> Result<(), ConnectError> {
-        while let Some((staged, handle)) = self.handles.first() {
-            if *staged > epoch {
+        while let Some((staged_epoch, handle)) = self.handles.first() {
+            if *staged_epoch > epoch {
                 break;
             }
             self.sink.commit(handle)?;

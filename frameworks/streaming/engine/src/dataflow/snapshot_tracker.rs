@@ -14,11 +14,11 @@ const DELTAS_MAX: u32 = 100;
 struct Participant {
     name: String,
     /// The last epoch that it has delivered.
-    through: u64,
+    through_epoch: u64,
     base_bytes: usize,
-    changed_bytes: usize,
-    changes: u32,
-    begun: bool,
+    delta_bytes: usize,
+    delta_count: u32,
+    has_base: bool,
 }
 
 /// Tracks the snapshot progress of all participants on this worker.
@@ -48,11 +48,11 @@ impl SnapshotTracker {
     pub(super) fn add(&mut self, name: &str) -> usize {
         self.participants.push(Participant {
             name: name.to_owned(),
-            through: self.restored,
+            through_epoch: self.restored,
             base_bytes: 0,
-            changed_bytes: 0,
-            changes: 0,
-            begun: false,
+            delta_bytes: 0,
+            delta_count: 0,
+            has_base: false,
         });
         self.participants.len() - 1
     }
@@ -60,28 +60,28 @@ impl SnapshotTracker {
     /// Starts a participant's next part, and decides whether it is a base or a delta.
     pub(super) fn writer(&self, participant: usize, epoch: u64) -> Writer {
         let participant = &self.participants[participant];
-        let base = !participant.begun
-            || participant.changes >= DELTAS_MAX
-            || participant.changed_bytes * 2 > participant.base_bytes;
+        let base = !participant.has_base
+            || participant.delta_count >= DELTAS_MAX
+            || participant.delta_bytes * 2 > participant.base_bytes;
         Writer::new(base, epoch, self.owned.clone())
     }
 
-    /// Accepts a participant's part for the writer's epoch. Its state then stays unchanged up to the epoch `through`.
-    pub(super) fn deliver(&mut self, participant: usize, through: u64, writer: Writer) {
+    /// Accepts a participant's part for the writer's epoch. Its state then stays unchanged up to the epoch `through_epoch`.
+    pub(super) fn deliver(&mut self, participant: usize, through_epoch: u64, writer: Writer) {
         let participant = &mut self.participants[participant];
-        participant.through = through;
+        participant.through_epoch = through_epoch;
         let epoch = writer.epoch();
         let base = writer.is_base();
         if !base && writer.is_empty() {
             return;
         }
         let (bytes, groups) = writer.finish();
-        participant.begun = true;
+        participant.has_base = true;
         if base {
-            (participant.base_bytes, participant.changed_bytes, participant.changes) = (bytes.len(), 0, 0);
+            (participant.base_bytes, participant.delta_bytes, participant.delta_count) = (bytes.len(), 0, 0);
         } else {
-            participant.changed_bytes += bytes.len();
-            participant.changes += 1;
+            participant.delta_bytes += bytes.len();
+            participant.delta_count += 1;
         }
         let part = WrittenPart {
             participant: participant.name.clone(),
@@ -100,7 +100,7 @@ impl SnapshotTracker {
         let newest = self
             .participants
             .iter()
-            .map(|participant| participant.through)
+            .map(|participant| participant.through_epoch)
             .min()
             .unwrap_or(LAST);
         if newest <= self.reported {

@@ -12,10 +12,10 @@ use timely::dataflow::operators::Capability;
 
 use super::context::{ReadLimit, WorkerContext};
 use super::dropped_rows::Loss;
-use super::graph::{EventTimes, pass};
+use super::graph::{EventTimes, run_chain};
 use super::metrics::{Meter, micros};
 use super::source_dependencies::SourceDependencies;
-use super::source_progress::{Activity, Coverage, SourceProgress};
+use super::source_progress::{Activity, SourceProgress, TimeCoverage};
 use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
 use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, Watermark};
@@ -30,13 +30,14 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a source may read before it yields to other operators.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The bounds of the polling backoff of an idle source.
-const IDLE: Duration = Duration::from_millis(1);
-const IDLE_MAX: Duration = Duration::from_millis(20);
+const IDLE_BACKOFF_MIN: Duration = Duration::from_millis(1);
+const IDLE_BACKOFF_MAX: Duration = Duration::from_millis(20);
 /// How long a source waits for lookup tables before it reports that.
 const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
 
 fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
-    let text = |of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(of)));
+    let text =
+        |value_of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(value_of)));
     RecordBatch::try_new(
         rejected_schema(),
         vec![
@@ -65,23 +66,23 @@ pub(super) struct SourceVertex {
     splits: Vec<SplitReader>,
     next: usize,
     /// The names of all discovered splits, including those of other workers.
-    known: HashSet<String>,
-    complete: bool,
+    known_splits: HashSet<String>,
+    is_discovery_complete: bool,
     /// True after the first successful discovery.
-    found: bool,
+    has_discovered: bool,
     discover_at: Instant,
     epoch: u64,
     number: usize,
-    relations: SourceDependencies,
+    dependencies: SourceDependencies,
     /// Since when it has waited for lookup tables; `None` once it has started.
-    waits_since: Option<Instant>,
+    waiting_since: Option<Instant>,
     /// The epoch in which it caught up with the data that existed at the start of the job.
     present: Option<u64>,
     /// The time of its last rows or its last error.
     last_active: Instant,
     watermark: EventTime,
-    held_back_since: Option<Instant>,
-    idle: Duration,
+    backpressured_since: Option<Instant>,
+    idle_backoff: Duration,
     is_failing: bool,
     /// The last reported message about missing input.
     missing: Option<String>,
@@ -116,36 +117,43 @@ impl SourceVertex {
             for block in &part?.common {
                 let mut reader = Reader(block);
                 while !reader.is_empty() {
-                    let (name, place) = SplitCheckpoint::get(&mut reader)
+                    let (name, checkpoint) = SplitCheckpoint::decode(&mut reader)
                         .ok_or("failed to restore the source: its positions are truncated")?;
-                    restored.insert(name, place);
+                    restored.insert(name, checkpoint);
                 }
             }
         }
-        let was_present = !restored.is_empty() && restored.values().all(|place| place.extent != ReadExtent::Some);
+        let was_caught_up = !restored.is_empty()
+            && restored
+                .values()
+                .all(|checkpoint| checkpoint.extent != ReadExtent::Partial);
         let all = restored.clone();
         restored.retain(|name, _| owner(name, shared.peers) == shared.index);
-        let begun = restored.iter().filter(|(_, place)| place.extent != ReadExtent::Ended);
-        source.begun(&begun.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
+        let unfinished = restored
+            .iter()
+            .filter(|(_, checkpoint)| checkpoint.extent != ReadExtent::Ended);
+        source.begun(&unfinished.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
         let read = all
             .iter()
-            .map(|(name, place)| (name.as_str(), place.position.as_slice()));
+            .map(|(name, checkpoint)| (name.as_str(), checkpoint.position.as_slice()));
         source.read_before(&read.collect::<Vec<_>>());
         let watermark = if shared.timeless.contains(&name) {
             END
         } else {
             BEGINNING
         };
-        let (number, relations) = shared
+        let (number, dependencies) = shared
             .source_progress
             .find(&name)
             .ok_or("the source is not in the job graph")?;
-        let mut event_time = event_times.map(|times| Watermark::new(times, relations.triggers.clone()));
+        let mut event_time = event_times.map(|times| Watermark::new(times, dependencies.triggers.clone()));
         if let Some(watermark) = &mut event_time {
-            restored.values().for_each(|place| watermark.restore(place.latest));
+            restored
+                .values()
+                .for_each(|checkpoint| watermark.restore(checkpoint.latest));
         }
         let finished = shared.restore.is_finished();
-        let waits = !finished && !relations.tables.is_empty();
+        let must_wait = !finished && !dependencies.tables.is_empty();
         Ok(SourceVertex {
             name,
             source,
@@ -157,19 +165,19 @@ impl SourceVertex {
             restored,
             splits: Vec::new(),
             next: 0,
-            known: HashSet::new(),
-            complete: finished,
-            found: finished,
+            known_splits: HashSet::new(),
+            is_discovery_complete: finished,
+            has_discovered: finished,
             discover_at: Instant::now(),
             epoch: shared.epoch.get(),
             number,
-            relations,
-            waits_since: waits.then(Instant::now),
-            present: was_present.then(|| shared.restore.epoch()),
+            dependencies,
+            waiting_since: must_wait.then(Instant::now),
+            present: was_caught_up.then(|| shared.restore.epoch()),
             last_active: Instant::now(),
             watermark,
-            held_back_since: None,
-            idle: IDLE,
+            backpressured_since: None,
+            idle_backoff: IDLE_BACKOFF_MIN,
             is_failing: false,
             missing: None,
             stall: None,
@@ -184,72 +192,82 @@ impl SourceVertex {
         let Some(capabilities) = capability else {
             return PollResult { next: None };
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.advance_epoch();
         self.downgrade(capabilities);
         match self.shared.read_limit.get() {
-            ReadLimit::All => {}
-            ReadLimit::Present => self.drain(),
-            ReadLimit::Nothing => return PollResult { next: Some(IDLE_MAX) },
+            ReadLimit::Unlimited => {}
+            ReadLimit::Drain => self.drain(),
+            ReadLimit::Stop => {
+                return PollResult {
+                    next: Some(IDLE_BACKOFF_MAX),
+                };
+            }
         }
-        self.discover_splits(begun);
-        if self.waits_since.is_some_and(|since| !self.may_begin(since)) {
-            self.open(begun);
-            return PollResult { next: Some(IDLE_MAX) };
+        self.discover_splits(started_at);
+        if self.waiting_since.is_some_and(|since| !self.are_tables_loaded(since)) {
+            self.open_splits(started_at);
+            return PollResult {
+                next: Some(IDLE_BACKOFF_MAX),
+            };
         }
-        let (mut some, mut empty_reads) = (false, 0);
+        let (mut has_records, mut empty_reads) = (false, 0);
         let mut output = Output::default();
         let more = loop {
-            let place = match empty_reads < self.splits.len() && self.may_read(begun) {
-                true => self.pick(begun),
+            let index = match empty_reads < self.splits.len() && self.may_read(started_at) {
+                true => self.next_readable_split(started_at),
                 false => None,
             };
-            let Some(place) = place else { break false };
-            let read = self.read(place, &mut output);
-            some |= read != ReadOutcome::Nothing;
+            let Some(index) = index else { break false };
+            let read = self.read(index, &mut output);
+            has_records |= read != ReadOutcome::Nothing;
             empty_reads = if read == ReadOutcome::More { 0 } else { empty_reads + 1 };
             for (port, batch) in output.drain() {
-                self.meter.change(|measures| {
+                self.meter.update(|measures| {
                     measures.rows_out += if port == 0 { batch.num_rows() as u64 } else { 0 };
                 });
                 emit(capabilities, port, batch);
             }
             self.advance_watermark();
             self.downgrade(capabilities);
-            if begun.elapsed() >= TIME_SLICE {
+            if started_at.elapsed() >= TIME_SLICE {
                 break empty_reads < self.splits.len();
             }
         };
         let activity = self.advance_watermark();
         self.downgrade(capabilities);
         self.publish_progress(activity);
-        self.report_stall(begun);
-        self.meter.worked(begun);
-        if self.complete && self.splits.iter().all(SplitReader::is_finished) {
+        self.report_stall(started_at);
+        self.meter.record_busy_time(started_at);
+        if self.is_discovery_complete && self.splits.iter().all(SplitReader::is_finished) {
             self.finish();
             *capability = None;
             return PollResult { next: None };
         }
-        self.idle = if some { IDLE } else { (self.idle * 2).min(IDLE_MAX) };
+        self.idle_backoff = if has_records {
+            IDLE_BACKOFF_MIN
+        } else {
+            (self.idle_backoff * 2).min(IDLE_BACKOFF_MAX)
+        };
         PollResult {
             next: Some(if more && self.shared.may_read() {
                 Duration::ZERO
             } else {
-                self.idle
+                self.idle_backoff
             }),
         }
     }
 
     /// Returns true once the lookup tables are loaded, and new rows would be processed after theirs.
-    fn may_begin(&mut self, since: Instant) -> bool {
+    fn are_tables_loaded(&mut self, since: Instant) -> bool {
         let source_progress = &self.shared.source_progress;
-        let tables = self.relations.tables.iter();
+        let tables = self.dependencies.tables.iter();
         let missing = tables.clone().find(|table| source_progress.present(**table).is_none());
         if let Some(&table) = missing {
             if since.elapsed() >= WAIT_REPORT_DELAY && !std::mem::replace(&mut self.is_failing, true) {
                 let table = source_progress.name(table);
-                let trouble = format!("waiting for lookup table {table} to finish its initial load");
-                self.shared.trouble(&self.name, Some(trouble));
+                let problem = format!("waiting for lookup table {table} to finish its initial load");
+                self.shared.report_problem(&self.name, Some(problem));
             }
             return false;
         }
@@ -258,40 +276,40 @@ impl SourceVertex {
             self.shared.end_epoch_early.set(true);
             return false;
         }
-        self.waits_since = None;
+        self.waiting_since = None;
         self.last_active = Instant::now();
         self.report_recovery();
         true
     }
 
     /// Opens the known splits without reading, so that records that arrive meanwhile are not skipped.
-    fn open(&mut self, now: Instant) {
-        for place in 0..self.splits.len() {
-            let split = &mut self.splits[place];
+    fn open_splits(&mut self, now: Instant) {
+        for index in 0..self.splits.len() {
+            let split = &mut self.splits[index];
             if split.split.is_none()
                 && split.is_readable(now)
                 && let Some(error) = split.open(&mut *self.source, self.draining).err()
             {
                 split.schedule_retry(&ReadResult::default());
-                self.trouble(&error);
+                self.handle_error(&error);
             }
         }
     }
 
     /// Reports recovery after a success, unless another problem remains.
     fn report_recovery(&mut self) {
-        let is_well = || self.splits.iter().all(|split| split.retry_at.is_none());
-        if self.is_failing && self.waits_since.is_none() && self.missing.is_none() && is_well() {
+        let all_healthy = || self.splits.iter().all(|split| split.retry_at.is_none());
+        if self.is_failing && self.waiting_since.is_none() && self.missing.is_none() && all_healthy() {
             self.is_failing = false;
-            self.shared.trouble(&self.name, None);
+            self.shared.report_problem(&self.name, None);
         }
     }
 
     /// Publishes this source's progress to other workers and sources.
     fn publish_progress(&mut self, activity: Activity) {
-        if self.relations.is_awaited && self.present.is_none() {
-            let is_there = self.found && (self.complete || !self.known.is_empty());
-            if is_there && self.splits.iter().all(|split| split.caught_up || split.is_finished()) {
+        if self.dependencies.is_awaited && self.present.is_none() {
+            let has_splits = self.has_discovered && (self.is_discovery_complete || !self.known_splits.is_empty());
+            if has_splits && self.splits.iter().all(|split| split.caught_up || split.is_finished()) {
                 self.present = Some(self.epoch);
             }
         }
@@ -303,23 +321,23 @@ impl SourceVertex {
             coverage: self
                 .event_time
                 .as_ref()
-                .map_or(Coverage::NONE, |watermark| watermark.coverage),
+                .map_or(TimeCoverage::NONE, |watermark| watermark.coverage),
         };
         self.shared.source_progress.publish(self.number, standing);
     }
 
     fn may_read(&mut self, now: Instant) -> bool {
-        let may = self.shared.may_read();
-        match (may, self.held_back_since) {
-            (false, None) => self.held_back_since = Some(now),
+        let allowed = self.shared.may_read();
+        match (allowed, self.backpressured_since) {
+            (false, None) => self.backpressured_since = Some(now),
             (true, Some(since)) => {
-                self.held_back_since = None;
+                self.backpressured_since = None;
                 self.meter
-                    .change(|measures| measures.held_back_us += micros(since.elapsed()));
+                    .update(|measures| measures.held_back_us += micros(since.elapsed()));
             }
             _ => {}
         }
-        may
+        allowed
     }
 
     fn advance_epoch(&mut self) {
@@ -341,10 +359,10 @@ impl SourceVertex {
     }
 
     fn finish(&mut self) {
-        self.publish_progress(Activity::Rests);
+        self.publish_progress(Activity::Idle);
         self.set_stall(None);
         self.snapshot(self.epoch, LAST);
-        self.meter.change(|measures| measures.watermark_ms = None);
+        self.meter.update(|measures| measures.watermark_ms = None);
     }
 
     fn snapshot(&mut self, epoch: u64, through: u64) {
@@ -358,25 +376,27 @@ impl SourceVertex {
         let base = writer.is_base();
         // A position can move without rows, for example to the start offset of a split.
         for split in &mut self.splits {
-            split.moved |= split.place().position != split.put;
+            split.is_dirty |= split.checkpoint().position != split.stored_position;
         }
-        let moved: Vec<_> = self.splits.iter_mut().filter(|split| base || split.moved).collect();
-        if moved.is_empty() && !base {
+        let is_dirty: Vec<_> = self.splits.iter_mut().filter(|split| base || split.is_dirty).collect();
+        if is_dirty.is_empty() && !base {
             return;
         }
         let epoch = writer.epoch();
         writer.common(|bytes| {
-            for split in moved {
-                let place = split.place();
-                place.put(&split.name, bytes);
-                split.put.clone_from(&place.position);
-                if std::mem::take(&mut split.moved) {
-                    split.written.push_back((epoch, place.position));
+            for split in is_dirty {
+                let checkpoint = split.checkpoint();
+                checkpoint.encode(&split.name, bytes);
+                split.stored_position.clone_from(&checkpoint.position);
+                if std::mem::take(&mut split.is_dirty) {
+                    split.written.push_back((epoch, checkpoint.position));
                 }
             }
             // Keep the checkpoints of missing splits, which may reappear.
             if base {
-                self.restored.iter().for_each(|(name, place)| place.put(name, bytes));
+                self.restored
+                    .iter()
+                    .for_each(|(name, checkpoint)| checkpoint.encode(name, bytes));
             }
         });
     }
@@ -392,36 +412,36 @@ impl SourceVertex {
     }
 
     fn discover_splits(&mut self, now: Instant) {
-        if self.complete || now < self.discover_at {
+        if self.is_discovery_complete || now < self.discover_at {
             return;
         }
         if self.draining && !self.source.prepare_last_look() {
-            self.discover_at = now + IDLE_MAX;
+            self.discover_at = now + IDLE_BACKOFF_MAX;
             return;
         }
         self.discover_at = now + DISCOVERY_INTERVAL;
-        let horizon = self.shared.source_progress.horizon(self.number);
+        let global_progress = self.shared.source_progress.global_progress(self.number);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
             Err(error) => {
                 self.discover_at = now + RETRY_BACKOFF * 5;
-                return self.trouble(&error);
+                return self.handle_error(&error);
             }
         };
-        self.found = true;
+        self.has_discovered = true;
         let missing = self.source.missing();
         if missing != self.missing {
-            self.shared.trouble(&self.name, missing.clone());
+            self.shared.report_problem(&self.name, missing.clone());
             self.missing = missing;
         }
         self.report_recovery();
         // Splits that appear during a drain are ignored.
-        self.complete = discovered.complete || self.draining;
+        self.is_discovery_complete = discovered.complete || self.draining;
         for name in discovered.splits {
-            if self.known.contains(&name) {
+            if self.known_splits.contains(&name) {
                 continue;
             }
-            self.known.insert(name.clone());
+            self.known_splits.insert(name.clone());
             if owner(&name, self.shared.peers) == self.shared.index {
                 let restored = self.restored.remove(&name);
                 self.splits.push(SplitReader::new(name, restored));
@@ -431,7 +451,7 @@ impl SourceVertex {
         if let Some(watermark) = &mut self.event_time {
             // If files arrive continuously, no listing is newer than all discoveries, so accept one made just now.
             if self.source.listed_at().is_some_and(|listed_at| listed_at >= now) {
-                watermark.horizon = horizon;
+                watermark.global_progress = global_progress;
             }
             for split in self.splits.iter_mut().filter(|split| !split.is_finished()) {
                 split.outlook = self.source.outlook(&split.name);
@@ -440,69 +460,69 @@ impl SourceVertex {
     }
 
     /// Picks the next readable split, round-robin.
-    fn pick(&mut self, now: Instant) -> Option<usize> {
+    fn next_readable_split(&mut self, now: Instant) -> Option<usize> {
         let count = self.splits.len();
-        let place = (0..count)
+        let index = (0..count)
             .map(|offset| (self.next + offset) % count)
-            .find(|&place| self.splits[place].is_readable(now))?;
-        self.next = place + 1;
-        Some(place)
+            .find(|&index| self.splits[index].is_readable(now))?;
+        self.next = index + 1;
+        Some(index)
     }
 
-    fn read(&mut self, place: usize, output: &mut Output) -> ReadOutcome {
-        let mut intake = ReadResult::default();
+    fn read(&mut self, index: usize, output: &mut Output) -> ReadOutcome {
+        let mut result = ReadResult::default();
         let mut is_waiting = false;
-        match self.splits[place].read(&mut *self.source, self.draining, &mut intake) {
+        match self.splits[index].read(&mut *self.source, self.draining, &mut result) {
             Ok(progress) => {
-                let split = &mut self.splits[place];
-                split.record_progress(progress, &intake);
+                let split = &mut self.splits[index];
+                split.record_progress(progress, &result);
                 is_waiting = progress == Progress::Waiting;
                 split.drained = self.draining && is_waiting;
                 self.report_recovery();
             }
             Err(error) => {
-                self.splits[place].schedule_retry(&intake);
-                self.trouble(&error);
+                self.splits[index].schedule_retry(&result);
+                self.handle_error(&error);
             }
         }
-        match self.take(place, intake, output) {
+        match self.process(index, result, output) {
             false => ReadOutcome::Nothing,
             true if is_waiting => ReadOutcome::All,
             true => ReadOutcome::More,
         }
     }
 
-    fn take(&mut self, place: usize, intake: ReadResult, output: &mut Output) -> bool {
-        let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
-        if some {
+    fn process(&mut self, index: usize, result: ReadResult, output: &mut Output) -> bool {
+        let has_records = !result.batches.is_empty() || !result.rejected.is_empty();
+        if has_records {
             self.last_active = Instant::now();
         }
-        let rows: usize = intake.batches.iter().map(RecordBatch::num_rows).sum();
-        self.meter.change(|measures| {
+        let rows: usize = result.batches.iter().map(RecordBatch::num_rows).sum();
+        self.meter.update(|measures| {
             measures.rows_in += rows as u64;
-            measures.bytes_in += intake.bytes;
-            measures.rejected += intake.rejected.len() as u64;
+            measures.bytes_in += result.bytes;
+            measures.rejected += result.rejected.len() as u64;
         });
-        if !intake.rejected.is_empty() {
+        if !result.rejected.is_empty() {
             let mut losses = self.shared.losses.borrow_mut();
-            for Rejected { reason, place, .. } in &intake.rejected {
+            for Rejected { reason, place, .. } in &result.rejected {
                 losses.add(&self.name, reason, 1, || place.clone());
             }
-            output.emit_to(1, rejected_batch(&self.name, &intake.rejected, now_ms()));
+            output.emit_to(1, rejected_batch(&self.name, &result.rejected, now_ms()));
         }
-        let mut headed = Output::default();
-        for batch in intake.batches {
-            if let Err(fault) = pass(&mut self.head, batch, &mut headed) {
-                self.shared.fail(&self.name, fault);
+        let mut head_output = Output::default();
+        for batch in result.batches {
+            if let Err(error) = run_chain(&mut self.head, batch, &mut head_output) {
+                self.shared.fail(&self.name, error);
             }
         }
-        for (port, batch) in headed.drain() {
+        for (port, batch) in head_output.drain() {
             if port > 0 {
                 output.emit_to(port, batch);
                 continue;
             }
             if let Some(watermark) = &mut self.event_time {
-                watermark.observe(&mut self.splits[place], &batch);
+                watermark.observe(&mut self.splits[index], &batch);
                 let column = batch.column(watermark.column());
                 if column.null_count() > 0 {
                     let first = || (0..column.len()).find(|row| column.is_null(*row)).unwrap_or(0);
@@ -514,33 +534,33 @@ impl SourceVertex {
                         .add(&self.name, Loss::TIMELESS, rows, text);
                 }
             }
-            if let Err(fault) = pass(&mut self.tail, batch, output) {
-                self.shared.fail(&self.name, fault);
+            if let Err(error) = run_chain(&mut self.tail, batch, output) {
+                self.shared.fail(&self.name, error);
             }
         }
         if let Some(watermark) = &mut self.event_time {
-            watermark.observe_end(&mut self.splits[place]);
+            watermark.observe_end(&mut self.splits[index]);
         }
-        some
+        has_records
     }
 
-    fn trouble(&mut self, error: &ConnectError) {
+    fn handle_error(&mut self, error: &ConnectError) {
         if matches!(error, ConnectError::Hopeless { .. }) {
             return self.shared.fail(&self.name, with_causes(error));
         }
         self.is_failing = true;
         self.last_active = Instant::now();
-        self.shared.error(&self.name, "", error);
+        self.shared.report_error(&self.name, "", error);
     }
 
     fn advance_watermark(&mut self) -> Activity {
         let Some(watermark) = &mut self.event_time else {
-            return Activity::Reads;
+            return Activity::Reading;
         };
         let source_progress = &self.shared.source_progress;
         let is_listed = |listed_at| listed_at > source_progress.discovered_at(self.number);
-        if self.found && (self.complete || self.source.listed_at().is_none_or(is_listed)) {
-            watermark.horizon = source_progress.horizon(self.number);
+        if self.has_discovered && (self.is_discovery_complete || self.source.listed_at().is_none_or(is_listed)) {
+            watermark.global_progress = source_progress.global_progress(self.number);
         }
         let activity = watermark.advance(&self.splits, self.last_active);
         self.watermark = self.watermark.max(watermark.current);
@@ -561,7 +581,7 @@ impl SourceVertex {
     fn set_stall(&mut self, stall: Option<String>) {
         if stall != self.stall {
             self.shared
-                .trouble(&format!("{STALL_PREFIX}{}", self.name), stall.clone());
+                .report_problem(&format!("{STALL_PREFIX}{}", self.name), stall.clone());
             self.stall = stall;
         }
     }
@@ -576,7 +596,7 @@ impl SourceVertex {
                 .iter_mut()
                 .for_each(|capability| capability.downgrade(&time));
             let watermark = (time.watermark > BEGINNING && time.watermark < END - 1).then_some(time.watermark);
-            self.meter.change(|measures| measures.watermark_ms = watermark);
+            self.meter.update(|measures| measures.watermark_ms = watermark);
         }
     }
 }
@@ -595,11 +615,11 @@ enum ReadOutcome {
 /// prefix.
 pub(super) fn owner(split: &str, peers: usize) -> usize {
     let end = split.rfind(|c: char| c.is_ascii_digit()).map_or(0, |last| last + 1);
-    let begin = split[..end].rfind(|c: char| !c.is_ascii_digit()).map_or(0, |before| {
+    let start = split[..end].rfind(|c: char| !c.is_ascii_digit()).map_or(0, |before| {
         before + split[before..].chars().next().map_or(1, char::len_utf8)
     });
-    let number: u64 = split[begin..end].parse().unwrap_or(0);
-    let hash = key::hash_bytes(&split.as_bytes()[..begin]) >> 1;
+    let number: u64 = split[start..end].parse().unwrap_or(0);
+    let hash = key::hash_bytes(&split.as_bytes()[..start]) >> 1;
     ((hash.wrapping_add(number)) % peers as u64) as usize
 }
 

@@ -20,14 +20,14 @@ pub(super) struct SourceDependencies {
     pub(super) triggers: Vec<Trigger>,
 }
 
-pub(super) fn relations(graph: &Graph) -> Vec<SourceDependencies> {
-    let numbers: Vec<usize> = (0..graph.vertices.len())
+pub(super) fn dependencies(graph: &Graph) -> Vec<SourceDependencies> {
+    let source_vertices: Vec<usize> = (0..graph.vertices.len())
         .filter(|&vertex| matches!(graph.vertices[vertex].body, Body::Source { .. }))
         .collect();
     let sources_of = |vertex: usize| -> BTreeSet<usize> {
-        let sources = streams(graph, vertex).into_iter();
+        let sources = upstream_sources(graph, vertex).into_iter();
         sources
-            .filter_map(|source| numbers.binary_search(&source).ok())
+            .filter_map(|source| source_vertices.binary_search(&source).ok())
             .collect()
     };
     let name = |&vertex: &usize| {
@@ -38,8 +38,8 @@ pub(super) fn relations(graph: &Graph) -> Vec<SourceDependencies> {
             ..SourceDependencies::default()
         }
     };
-    let mut relations: Vec<SourceDependencies> = numbers.iter().map(name).collect();
-    let has_times = |source: &usize| match &graph.vertices[numbers[*source]].body {
+    let mut dependencies: Vec<SourceDependencies> = source_vertices.iter().map(name).collect();
+    let has_event_time = |source: &usize| match &graph.vertices[source_vertices[*source]].body {
         Body::Source { event_times, .. } => event_times.is_some(),
         _ => false,
     };
@@ -47,38 +47,38 @@ pub(super) fn relations(graph: &Graph) -> Vec<SourceDependencies> {
         if let ([stream, table], true) = (&vertex.inputs[..], graph.look_ups.contains(&vertex.name)) {
             for table in sources_of(table.from) {
                 for stream in sources_of(stream.from) {
-                    wait(&mut relations, stream, table);
+                    add_dependency(&mut dependencies, stream, table);
                 }
             }
         }
         if matches!(&vertex.body, Body::Operator { operators } if operators.iter().any(|operator| operator.is_stateful()))
         {
-            let timed: BTreeSet<usize> = sources_of(number).into_iter().filter(has_times).collect();
-            for &source in &timed {
-                let others = timed.iter().filter(|other| **other != source);
-                relations[source].co_inputs.extend(others);
+            let timed_sources: BTreeSet<usize> = sources_of(number).into_iter().filter(has_event_time).collect();
+            for &source in &timed_sources {
+                let others = timed_sources.iter().filter(|other| **other != source);
+                dependencies[source].co_inputs.extend(others);
             }
         }
     }
-    relations
+    dependencies
 }
 
 /// Makes a stream wait for a table, unless that would create a cycle.
-fn wait(relations: &mut [SourceDependencies], stream: usize, table: usize) {
+fn add_dependency(dependencies: &mut [SourceDependencies], stream: usize, table: usize) {
     let mut waits_for = BTreeSet::from([table]);
     let mut next = vec![table];
     while let Some(source) = next.pop() {
-        let further = relations[source].tables.iter().copied();
-        next.extend(further.filter(|source| waits_for.insert(*source)));
+        let tables = dependencies[source].tables.iter().copied();
+        next.extend(tables.filter(|source| waits_for.insert(*source)));
     }
     if !waits_for.contains(&stream) {
-        relations[stream].tables.insert(table);
-        relations[table].is_awaited = true;
+        dependencies[stream].tables.insert(table);
+        dependencies[table].is_awaited = true;
     }
 }
 
 /// The sources upstream of a vertex, without lookup tables.
-fn streams(graph: &Graph, vertex: usize) -> BTreeSet<usize> {
+fn upstream_sources(graph: &Graph, vertex: usize) -> BTreeSet<usize> {
     let (mut seen, mut next) = (BTreeSet::from([vertex]), vec![vertex]);
     while let Some(vertex) = next.pop() {
         let vertex = &graph.vertices[vertex];
@@ -99,8 +99,8 @@ mod tests {
     use crate::dataflow::{Edge, EventTimes, Vertex};
     use crate::operators::stateless::Union;
 
-    fn source(graph: &mut Graph, name: &str, timed: bool) -> usize {
-        let event_times = timed.then_some(EventTimes {
+    fn source(graph: &mut Graph, name: &str, timed_sources: bool) -> usize {
+        let event_times = timed_sources.then_some(EventTimes {
             column: 0,
             delay_ms: 0,
             idle: None,
@@ -132,9 +132,9 @@ mod tests {
     }
 
     fn tables(graph: &Graph) -> Vec<Vec<usize>> {
-        let relations = relations(graph).into_iter();
-        relations
-            .map(|relations| relations.tables.into_iter().collect())
+        let dependencies = dependencies(graph).into_iter();
+        dependencies
+            .map(|dependencies| dependencies.tables.into_iter().collect())
             .collect()
     }
 
@@ -146,7 +146,11 @@ mod tests {
         let shops = source(&mut graph, "shops", false);
         look_up(&mut graph, "with shops", first, shops);
         assert_eq!(tables(&graph), [vec![1, 2], vec![], vec![]]);
-        assert!(relations(&graph).iter().all(|relations| relations.co_inputs.is_empty()));
+        assert!(
+            dependencies(&graph)
+                .iter()
+                .all(|dependencies| dependencies.co_inputs.is_empty())
+        );
     }
 
     #[test]

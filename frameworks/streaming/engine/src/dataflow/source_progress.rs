@@ -1,8 +1,8 @@
 //! Source progress: each worker's state and watermark for each source, shared among all workers.
 //!
-//! A worker that reads nothing from a source must not hold back event time, so it follows the other workers'
-//! watermarks. If no worker reads, event time advances to the highest watermark of any split. A source follows other
-//! sources (its co-inputs) only after it has been idle for `idle_ms`.
+//! A worker that reads nothing from a source must not hold back event time, so it *follows* the other workers: it
+//! adopts their watermarks. If no worker reads, event time advances to the highest watermark of any split. A source
+//! follows its *co-inputs*, the other sources of the same stateful operator, only after it has been idle for `idle_ms`.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -21,11 +21,11 @@ const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Activity {
     /// It is reading, or may have unread input.
-    Reads,
+    Reading,
     /// It has nothing to read.
-    Pauses,
+    Paused,
     /// It has exceeded its idle timeout, so other sources need not wait for it.
-    Rests,
+    Idle,
 }
 
 /// The progress of a source on one worker.
@@ -37,12 +37,12 @@ pub(super) struct SourceProgress {
     pub(super) present: Option<u64>,
     /// The number of discovered splits that it owns.
     pub(super) splits: usize,
-    pub(super) coverage: Coverage,
+    pub(super) coverage: TimeCoverage,
 }
 
 /// The event-time range that a source's splits have produced on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Coverage {
+pub(super) struct TimeCoverage {
     /// The earliest start time of any split.
     pub(super) earliest: EventTime,
     /// The highest watermark of any split.
@@ -53,8 +53,8 @@ pub(super) struct Coverage {
     pub(super) landed: EventTime,
 }
 
-impl Coverage {
-    pub(super) const NONE: Coverage = Coverage {
+impl TimeCoverage {
+    pub(super) const NONE: TimeCoverage = TimeCoverage {
         earliest: END,
         reached: BEGINNING,
         landed_start: BEGINNING,
@@ -64,18 +64,18 @@ impl Coverage {
 
 /// The combined progress of a source on all workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Horizon {
+pub(super) struct GlobalProgress {
     /// The watermark that a worker without input may adopt.
-    pub(super) followed: EventTime,
-    /// The maximum of [`Coverage::landed_start`].
+    pub(super) adoptable: EventTime,
+    /// The maximum of [`TimeCoverage::landed_start`].
     pub(super) landed_start: EventTime,
-    /// The maximum of [`Coverage::landed`].
+    /// The maximum of [`TimeCoverage::landed`].
     pub(super) landed: EventTime,
 }
 
-impl Horizon {
-    pub(super) const NONE: Horizon = Horizon {
-        followed: BEGINNING,
+impl GlobalProgress {
+    pub(super) const NONE: GlobalProgress = GlobalProgress {
+        adoptable: BEGINNING,
         landed_start: BEGINNING,
         landed: BEGINNING,
     };
@@ -91,11 +91,11 @@ pub(super) struct Lag {
 impl SourceProgress {
     /// The assumed progress of a worker that has not reported yet.
     const UNKNOWN: SourceProgress = SourceProgress {
-        activity: Activity::Reads,
+        activity: Activity::Reading,
         watermark: BEGINNING,
         present: None,
         splits: 0,
-        coverage: Coverage::NONE,
+        coverage: TimeCoverage::NONE,
     };
 }
 
@@ -115,18 +115,18 @@ pub(super) struct ProgressBoard {
     index: usize,
     peers: usize,
     sources: RefCell<Vec<SourceState>>,
-    post: SendUpdate,
+    send: SendUpdate,
     changes: Cell<u64>,
 }
 
 struct SourceState {
-    relations: SourceDependencies,
+    dependencies: SourceDependencies,
     /// Indexed by worker.
     source_progress: Vec<SourceProgress>,
     /// The last update sent to each worker.
     sent: Vec<SourceProgress>,
     sent_at: Vec<Instant>,
-    horizon: Horizon,
+    global_progress: GlobalProgress,
     /// When this worker last learned that some worker has a new split.
     discovered_at: Instant,
 }
@@ -135,7 +135,7 @@ impl SourceState {
     /// The lowest watermark among the reading workers, and the first worker that has it.
     fn slowest(&self) -> Option<(EventTime, usize)> {
         let workers = self.source_progress.iter().enumerate();
-        let reading = workers.filter(|(_, standing)| standing.activity == Activity::Reads);
+        let reading = workers.filter(|(_, standing)| standing.activity == Activity::Reading);
         reading.map(|(worker, standing)| (standing.watermark, worker)).min()
     }
 
@@ -149,7 +149,7 @@ impl SourceState {
     fn is_idle(&self) -> bool {
         self.source_progress
             .iter()
-            .all(|standing| standing.activity == Activity::Rests)
+            .all(|standing| standing.activity == Activity::Idle)
     }
 }
 
@@ -157,22 +157,22 @@ impl ProgressBoard {
     pub(super) fn new(
         index: usize,
         peers: usize,
-        relations: Vec<SourceDependencies>,
-        post: SendUpdate,
+        dependencies: Vec<SourceDependencies>,
+        send: SendUpdate,
     ) -> ProgressBoard {
-        let known = |relations| SourceState {
-            relations,
+        let state = |dependencies| SourceState {
+            dependencies,
             source_progress: vec![SourceProgress::UNKNOWN; peers],
             sent: vec![SourceProgress::UNKNOWN; peers],
             sent_at: vec![Instant::now(); peers],
-            horizon: Horizon::NONE,
+            global_progress: GlobalProgress::NONE,
             discovered_at: Instant::now(),
         };
         ProgressBoard {
             index,
             peers,
-            sources: RefCell::new(relations.into_iter().map(known).collect()),
-            post,
+            sources: RefCell::new(dependencies.into_iter().map(state).collect()),
+            send,
             changes: Cell::new(0),
         }
     }
@@ -180,12 +180,12 @@ impl ProgressBoard {
     /// The index and dependencies of a source.
     pub(super) fn find(&self, name: &str) -> Option<(usize, SourceDependencies)> {
         let sources = self.sources.borrow();
-        let number = sources.iter().position(|known| known.relations.name == name)?;
-        Some((number, sources[number].relations.clone()))
+        let number = sources.iter().position(|state| state.dependencies.name == name)?;
+        Some((number, sources[number].dependencies.clone()))
     }
 
     pub(super) fn name(&self, source: usize) -> String {
-        self.sources.borrow()[source].relations.name.clone()
+        self.sources.borrow()[source].dependencies.name.clone()
     }
 
     /// A counter that increases whenever sources should be woken.
@@ -194,8 +194,8 @@ impl ProgressBoard {
     }
 
     /// The progress of a source on all workers.
-    pub(super) fn horizon(&self, source: usize) -> Horizon {
-        self.sources.borrow()[source].horizon
+    pub(super) fn global_progress(&self, source: usize) -> GlobalProgress {
+        self.sources.borrow()[source].global_progress
     }
 
     /// Records that this worker has found a new split.
@@ -212,9 +212,9 @@ impl ProgressBoard {
     /// that is worker 0.
     pub(super) fn lag(&self, source: usize) -> Option<Lag> {
         let sources = self.sources.borrow();
-        let known = &sources[source];
-        let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
-        let source_progress = met.chain([known]).flat_map(|known| &known.source_progress);
+        let state = &sources[source];
+        let co_inputs = state.dependencies.co_inputs.iter().map(|other| &sources[*other]);
+        let source_progress = co_inputs.chain([state]).flat_map(|state| &state.source_progress);
         let lag = Lag {
             earliest: source_progress
                 .clone()
@@ -222,7 +222,7 @@ impl ProgressBoard {
                 .min()?,
             ahead: source_progress.map(|standing| standing.coverage.reached).max()?,
         };
-        (known.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
+        (state.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
     }
 
     /// The epoch in which the last worker finished the initial load of a source; `None` while one is still loading.
@@ -243,16 +243,23 @@ impl ProgressBoard {
         let now = Instant::now();
         for worker in (0..self.peers).filter(|worker| *worker != self.index) {
             let sent = sources[source].sent[worker];
-            let urgent = |of: SourceProgress| (of.activity, of.present, of.splits, of.coverage.landed_start);
-            let every = match follows(sources, source, worker) {
+            let urgent_fields = |progress: SourceProgress| {
+                (
+                    progress.activity,
+                    progress.present,
+                    progress.splits,
+                    progress.coverage.landed_start,
+                )
+            };
+            let interval = match follows(sources, source, worker) {
                 true => FOLLOWER_UPDATE_INTERVAL,
                 false => BROADCAST_INTERVAL,
             };
-            let is_time = now >= sources[source].sent_at[worker] + every;
-            if urgent(sent) != urgent(standing) || (is_time && sent != standing) {
-                let known = &mut sources[source];
-                (known.sent[worker], known.sent_at[worker]) = (standing, now);
-                (self.post)(ProgressUpdate {
+            let is_due = now >= sources[source].sent_at[worker] + interval;
+            if urgent_fields(sent) != urgent_fields(standing) || (is_due && sent != standing) {
+                let state = &mut sources[source];
+                (state.sent[worker], state.sent_at[worker]) = (standing, now);
+                (self.send)(ProgressUpdate {
                     to: worker,
                     from: self.index,
                     source,
@@ -263,44 +270,46 @@ impl ProgressBoard {
     }
 
     /// Applies an update from another worker.
-    pub(super) fn receive(&self, note: ProgressUpdate) {
+    pub(super) fn receive(&self, update: ProgressUpdate) {
         let sources = &mut *self.sources.borrow_mut();
-        if note.source < sources.len() && note.from < self.peers {
-            self.update(sources, note.source, note.from, note.standing);
+        if update.source < sources.len() && update.from < self.peers {
+            self.update(sources, update.source, update.from, update.standing);
         }
     }
 
     fn update(&self, sources: &mut [SourceState], source: usize, worker: usize, standing: SourceProgress) {
-        let known = &mut sources[source].source_progress[worker];
-        let before = std::mem::replace(known, standing);
-        if before.present != standing.present {
+        let state = &mut sources[source].source_progress[worker];
+        let previous = std::mem::replace(state, standing);
+        if previous.present != standing.present {
             self.changes.set(self.changes.get() + 1);
         }
         let SourceState {
-            horizon, discovered_at, ..
+            global_progress,
+            discovered_at,
+            ..
         } = &mut sources[source];
-        horizon.landed_start = horizon.landed_start.max(standing.coverage.landed_start);
-        horizon.landed = horizon.landed.max(standing.coverage.landed);
-        if before.splits != standing.splits && worker != self.index {
+        global_progress.landed_start = global_progress.landed_start.max(standing.coverage.landed_start);
+        global_progress.landed = global_progress.landed.max(standing.coverage.landed);
+        if previous.splits != standing.splits && worker != self.index {
             *discovered_at = Instant::now();
         }
-        if before.activity == Activity::Reads && standing.activity != Activity::Reads {
+        if previous.activity == Activity::Reading && standing.activity != Activity::Reading {
             // First apply the watermark that it reached while it was still reading.
-            sources[source].source_progress[worker].activity = Activity::Reads;
-            self.follow(sources);
+            sources[source].source_progress[worker].activity = Activity::Reading;
+            self.update_adoptable(sources);
             sources[source].source_progress[worker].activity = standing.activity;
         }
-        self.follow(sources);
+        self.update_adoptable(sources);
     }
 
-    fn follow(&self, sources: &mut [SourceState]) {
+    fn update_adoptable(&self, sources: &mut [SourceState]) {
         for source in 0..sources.len() {
-            if sources[source].source_progress[self.index].activity == Activity::Reads {
+            if sources[source].source_progress[self.index].activity == Activity::Reading {
                 continue;
             }
-            let limit = limit(sources, source);
-            if limit > sources[source].horizon.followed {
-                sources[source].horizon.followed = limit;
+            let adoptable_watermark = adoptable_watermark(sources, source);
+            if adoptable_watermark > sources[source].global_progress.adoptable {
+                sources[source].global_progress.adoptable = adoptable_watermark;
                 self.changes.set(self.changes.get() + 1);
             }
         }
@@ -309,17 +318,22 @@ impl ProgressBoard {
 
 /// Returns true if `worker` follows other workers' watermarks for a source.
 fn follows(sources: &[SourceState], source: usize, worker: usize) -> bool {
-    let pauses = |source: usize| sources[source].source_progress[worker].activity != Activity::Reads;
-    pauses(source) || sources[source].relations.co_inputs.iter().any(|other| pauses(*other))
+    let is_paused = |source: usize| sources[source].source_progress[worker].activity != Activity::Reading;
+    is_paused(source)
+        || sources[source]
+            .dependencies
+            .co_inputs
+            .iter()
+            .any(|other| is_paused(*other))
 }
 
 /// The watermark that a worker without input may adopt: that of the source or, if the source is idle, of its active
 /// co-inputs.
-fn limit(sources: &[SourceState], source: usize) -> EventTime {
-    let known = &sources[source];
-    let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
-    let active = met.filter(|other| known.is_idle() && !other.is_idle());
-    known
+fn adoptable_watermark(sources: &[SourceState], source: usize) -> EventTime {
+    let state = &sources[source];
+    let co_inputs = state.dependencies.co_inputs.iter().map(|other| &sources[*other]);
+    let active = co_inputs.filter(|other| state.is_idle() && !other.is_idle());
+    state
         .watermark()
         .max(active.map(SourceState::watermark).min().unwrap_or(BEGINNING))
 }
@@ -336,16 +350,16 @@ mod tests {
     impl Workers {
         fn new(peers: usize, co_inputs: &[&[usize]]) -> Workers {
             let notes = Rc::new(RefCell::new(Vec::new()));
-            let relations = co_inputs.iter().map(|co_inputs| SourceDependencies {
+            let dependencies = co_inputs.iter().map(|co_inputs| SourceDependencies {
                 co_inputs: co_inputs.iter().copied().collect(),
                 is_awaited: true,
                 ..SourceDependencies::default()
             });
-            let relations: Vec<_> = relations.collect();
+            let dependencies: Vec<_> = dependencies.collect();
             let worker = |index| {
                 let notes = Rc::clone(&notes);
-                let post = Box::new(move |note| notes.borrow_mut().push(note));
-                ProgressBoard::new(index, peers, relations.clone(), post)
+                let send = Box::new(move |update| notes.borrow_mut().push(update));
+                ProgressBoard::new(index, peers, dependencies.clone(), send)
             };
             Workers((0..peers).map(worker).collect(), notes)
         }
@@ -360,8 +374,8 @@ mod tests {
                 ..SourceProgress::UNKNOWN
             };
             self.0[worker].publish(source, standing);
-            for note in self.1.take() {
-                self.0[note.to].receive(note);
+            for update in self.1.take() {
+                self.0[update.to].receive(update);
             }
         }
     }
@@ -369,39 +383,39 @@ mod tests {
     #[test]
     fn who_reads_nothing_follows_the_least_of_the_others_and_stays_where_nobody_reads() {
         let workers = Workers::new(3, &[&[]]);
-        let followed = || workers.0[2].horizon(0).followed;
-        workers.publish(2, 0, Activity::Pauses, BEGINNING);
-        workers.publish(0, 0, Activity::Reads, 100);
-        assert_eq!(followed(), BEGINNING, "worker 1 has said nothing");
-        workers.publish(1, 0, Activity::Reads, 50);
-        assert_eq!(followed(), 50);
-        workers.publish(1, 0, Activity::Pauses, 60);
-        assert_eq!(followed(), 100);
-        workers.publish(0, 0, Activity::Pauses, 120);
-        assert_eq!(followed(), 120);
-        workers.publish(1, 0, Activity::Reads, 110);
-        workers.publish(1, 0, Activity::Reads, 130);
-        assert_eq!(followed(), 130);
-        workers.publish(2, 0, Activity::Reads, 130);
-        workers.publish(1, 0, Activity::Reads, 170);
-        assert_eq!(followed(), 130, "it reads by itself");
+        let adoptable = || workers.0[2].global_progress(0).adoptable;
+        workers.publish(2, 0, Activity::Paused, BEGINNING);
+        workers.publish(0, 0, Activity::Reading, 100);
+        assert_eq!(adoptable(), BEGINNING, "worker 1 has said nothing");
+        workers.publish(1, 0, Activity::Reading, 50);
+        assert_eq!(adoptable(), 50);
+        workers.publish(1, 0, Activity::Paused, 60);
+        assert_eq!(adoptable(), 100);
+        workers.publish(0, 0, Activity::Paused, 120);
+        assert_eq!(adoptable(), 120);
+        workers.publish(1, 0, Activity::Reading, 110);
+        workers.publish(1, 0, Activity::Reading, 130);
+        assert_eq!(adoptable(), 130);
+        workers.publish(2, 0, Activity::Reading, 130);
+        workers.publish(1, 0, Activity::Reading, 170);
+        assert_eq!(adoptable(), 130, "it reads by itself");
     }
 
     #[test]
     fn a_source_that_rests_everywhere_follows_those_that_it_meets() {
         let workers = Workers::new(2, &[&[1], &[0], &[]]);
-        let followed = || workers.0[0].horizon(0).followed;
+        let adoptable = || workers.0[0].global_progress(0).adoptable;
         for worker in 0..2 {
-            workers.publish(worker, 1, Activity::Reads, 70);
-            workers.publish(worker, 2, Activity::Reads, 90);
+            workers.publish(worker, 1, Activity::Reading, 70);
+            workers.publish(worker, 2, Activity::Reading, 90);
         }
-        workers.publish(0, 0, Activity::Rests, 10);
-        workers.publish(1, 0, Activity::Pauses, 10);
-        workers.publish(0, 1, Activity::Reads, 71);
-        workers.publish(1, 1, Activity::Reads, 72);
-        assert_eq!(followed(), 10);
-        workers.publish(1, 0, Activity::Rests, 10);
-        assert_eq!(followed(), 71);
+        workers.publish(0, 0, Activity::Idle, 10);
+        workers.publish(1, 0, Activity::Paused, 10);
+        workers.publish(0, 1, Activity::Reading, 71);
+        workers.publish(1, 1, Activity::Reading, 72);
+        assert_eq!(adoptable(), 10);
+        workers.publish(1, 0, Activity::Idle, 10);
+        assert_eq!(adoptable(), 71);
     }
 
     #[test]
@@ -418,7 +432,7 @@ mod tests {
                 .1
                 .take()
                 .into_iter()
-                .for_each(|note| workers.0[note.to].receive(note));
+                .for_each(|update| workers.0[update.to].receive(update));
         }
         assert_eq!(
             workers.0.iter().map(|worker| worker.present(0)).collect::<Vec<_>>(),

@@ -21,33 +21,33 @@ pub(super) struct SplitCheckpoint {
 /// How much of a split has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
-    Some,
+    Partial,
     /// All of it, and it has ended.
     Ended,
     /// Everything that it contained at the start of the job.
-    Present,
+    CaughtUp,
 }
 
 impl SplitCheckpoint {
-    pub(super) fn put(&self, name: &str, bytes: &mut Vec<u8>) {
+    pub(super) fn encode(&self, name: &str, bytes: &mut Vec<u8>) {
         put_bytes(bytes, name.as_bytes());
         put_bytes(bytes, &self.position);
         bytes.extend_from_slice(&self.latest.to_le_bytes());
         bytes.push(match self.extent {
-            ReadExtent::Some => 0,
+            ReadExtent::Partial => 0,
             ReadExtent::Ended => 1,
-            ReadExtent::Present => 2,
+            ReadExtent::CaughtUp => 2,
         });
     }
 
-    pub(super) fn get(reader: &mut Reader<'_>) -> Option<(String, SplitCheckpoint)> {
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Option<(String, SplitCheckpoint)> {
         let name = std::str::from_utf8(reader.bytes()?).ok()?.to_owned();
         let position = reader.bytes()?.to_vec();
         let latest = reader.i64()?;
         let extent = match reader.u8()? {
             1 => ReadExtent::Ended,
-            2 => ReadExtent::Present,
-            _ => ReadExtent::Some,
+            2 => ReadExtent::CaughtUp,
+            _ => ReadExtent::Partial,
         };
         Some((
             name,
@@ -69,7 +69,7 @@ pub(super) struct SplitReader {
     /// The earliest event time in its first batch, if this attempt read that batch.
     pub(super) start: Option<EventTime>,
     /// True once it was read to its end with at least one row.
-    pub(super) has_landed: bool,
+    pub(super) was_read_to_end: bool,
     pub(super) outlook: Outlook,
     pub(super) ended: bool,
     /// True if the job is draining, and the split has reached its end for the drain.
@@ -81,47 +81,47 @@ pub(super) struct SplitReader {
     pub(super) retry_at: Option<Instant>,
     retry_backoff: Duration,
     /// True if it has changed since the last snapshot.
-    pub(super) moved: bool,
+    pub(super) is_dirty: bool,
     /// The position at which to open it.
     pub(super) position: Option<Vec<u8>>,
     /// The position in the last snapshot.
-    pub(super) put: Vec<u8>,
+    pub(super) stored_position: Vec<u8>,
     /// The positions in uncommitted snapshots, with their epochs.
     pub(super) written: VecDeque<(u64, Vec<u8>)>,
 }
 
 impl SplitReader {
     pub(super) fn new(name: String, restored: Option<SplitCheckpoint>) -> SplitReader {
-        let place = restored.as_ref();
+        let checkpoint = restored.as_ref();
         SplitReader {
             name,
             split: None,
-            latest: place.map_or(BEGINNING, |place| place.latest),
-            ended: place.is_some_and(|place| place.extent == ReadExtent::Ended),
+            latest: checkpoint.map_or(BEGINNING, |checkpoint| checkpoint.latest),
+            ended: checkpoint.is_some_and(|checkpoint| checkpoint.extent == ReadExtent::Ended),
             start: None,
-            has_landed: false,
+            was_read_to_end: false,
             outlook: Outlook::Open,
             drained: false,
-            caught_up: place.is_some_and(|place| place.extent != ReadExtent::Some),
+            caught_up: checkpoint.is_some_and(|checkpoint| checkpoint.extent != ReadExtent::Partial),
             idle_since: None,
             retry_at: None,
             retry_backoff: RETRY_BACKOFF,
-            moved: false,
-            put: Vec::new(),
-            position: restored.map(|place| place.position),
+            is_dirty: false,
+            stored_position: Vec::new(),
+            position: restored.map(|checkpoint| checkpoint.position),
             written: VecDeque::new(),
         }
     }
 
-    pub(super) fn place(&self) -> SplitCheckpoint {
+    pub(super) fn checkpoint(&self) -> SplitCheckpoint {
         let opened = self.split.as_ref().map(|split| split.position());
         SplitCheckpoint {
             position: opened.or_else(|| self.position.clone()).unwrap_or_default(),
             latest: self.latest,
             extent: match (self.ended, self.caught_up) {
                 (true, _) => ReadExtent::Ended,
-                (false, true) => ReadExtent::Present,
-                (false, false) => ReadExtent::Some,
+                (false, true) => ReadExtent::CaughtUp,
+                (false, false) => ReadExtent::Partial,
             },
         }
     }
@@ -151,38 +151,38 @@ impl SplitReader {
         &mut self,
         source: &mut dyn Source,
         draining: bool,
-        intake: &mut ReadResult,
+        result: &mut ReadResult,
     ) -> Result<Progress, ConnectError> {
-        self.open(source, draining)?.read(ROWS_MAX, intake)
+        self.open(source, draining)?.read(ROWS_MAX, result)
     }
 
-    pub(super) fn record_progress(&mut self, progress: Progress, intake: &ReadResult) {
-        let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
+    pub(super) fn record_progress(&mut self, progress: Progress, result: &ReadResult) {
+        let has_records = !result.batches.is_empty() || !result.rejected.is_empty();
         self.retry_backoff = RETRY_BACKOFF;
-        self.moved |= some;
+        self.is_dirty |= has_records;
         self.retry_at = None;
         let split = self.split.as_deref();
         let is_at_end = progress == Progress::Waiting && split.is_some_and(Split::is_at_end);
         if !self.caught_up && (is_at_end || split.is_some_and(Split::has_caught_up)) {
-            (self.caught_up, self.moved) = (true, true);
+            (self.caught_up, self.is_dirty) = (true, true);
         }
         match progress {
             Progress::Waiting if !is_at_end => self.idle_since = None,
             Progress::More => self.idle_since = None,
-            Progress::Waiting if some => self.idle_since = Some(Instant::now()),
+            Progress::Waiting if has_records => self.idle_since = Some(Instant::now()),
             Progress::Waiting => {
                 self.idle_since.get_or_insert_with(Instant::now);
             }
             Progress::End => {
                 self.ended = true;
-                self.moved = true;
+                self.is_dirty = true;
             }
         }
     }
 
     /// Schedules a retry after a failed read, which may have returned rows too.
-    pub(super) fn schedule_retry(&mut self, intake: &ReadResult) {
-        self.moved |= !intake.batches.is_empty() || !intake.rejected.is_empty();
+    pub(super) fn schedule_retry(&mut self, result: &ReadResult) {
+        self.is_dirty |= !result.batches.is_empty() || !result.rejected.is_empty();
         self.retry_at = Some(Instant::now() + self.retry_backoff);
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
         // A failing split is not idle: it may have unread records.
@@ -197,31 +197,34 @@ mod tests {
     #[test]
     fn places_of_snapshots_without_extents_are_read() {
         let old = |ended: u8| [&b"\x01\0\0\0a\x02\0\0\0xy"[..], &7_i64.to_le_bytes(), &[ended]].concat();
-        for (ended, extent) in [(0, ReadExtent::Some), (1, ReadExtent::Ended)] {
-            let place = SplitCheckpoint {
+        for (ended, extent) in [(0, ReadExtent::Partial), (1, ReadExtent::Ended)] {
+            let checkpoint = SplitCheckpoint {
                 position: b"xy".to_vec(),
                 latest: 7,
                 extent,
             };
             let old = old(ended);
-            let (name, read) = SplitCheckpoint::get(&mut Reader(&old)).unwrap();
-            assert_eq!((&*name, &read), ("a", &place));
+            let (name, read) = SplitCheckpoint::decode(&mut Reader(&old)).unwrap();
+            assert_eq!((&*name, &read), ("a", &checkpoint));
             let mut bytes = Vec::new();
-            place.put("a", &mut bytes);
+            checkpoint.encode("a", &mut bytes);
             assert_eq!(bytes, old);
         }
     }
 
     #[test]
     fn a_place_is_read_as_it_was_written() {
-        let place = SplitCheckpoint {
+        let checkpoint = SplitCheckpoint {
             position: vec![1, 2],
             latest: -5,
-            extent: ReadExtent::Present,
+            extent: ReadExtent::CaughtUp,
         };
         let mut bytes = Vec::new();
-        place.put("a", &mut bytes);
-        assert_eq!(SplitCheckpoint::get(&mut Reader(&bytes)), Some(("a".to_owned(), place)));
-        assert_eq!(SplitCheckpoint::get(&mut Reader(&bytes[..bytes.len() - 1])), None);
+        checkpoint.encode("a", &mut bytes);
+        assert_eq!(
+            SplitCheckpoint::decode(&mut Reader(&bytes)),
+            Some(("a".to_owned(), checkpoint))
+        );
+        assert_eq!(SplitCheckpoint::decode(&mut Reader(&bytes[..bytes.len() - 1])), None);
     }
 }

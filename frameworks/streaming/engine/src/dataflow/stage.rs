@@ -19,10 +19,10 @@ use timely::progress::frontier::MutableAntichain;
 use super::batch_message::BatchMessage;
 use super::context::WorkerContext;
 use super::dropped_rows::Loss;
-use super::graph::pass;
+use super::graph::run_chain;
 use super::metrics::Meter;
 use super::source::now_ms;
-use super::timestamp::{Time, least};
+use super::timestamp::{Time, min_frontier};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
 use crate::key;
 use crate::operators::{Operator, OperatorError, Output, Warning};
@@ -58,8 +58,8 @@ pub(super) struct Stage {
     bounded: Vec<usize>,
     /// True while the operator is blocked on external I/O.
     is_blocked: bool,
-    clock_at: Option<i64>,
-    clock_asked: Option<i64>,
+    next_timer: Option<i64>,
+    scheduled_timer: Option<i64>,
     output: Output,
 }
 
@@ -77,7 +77,7 @@ impl Stage {
         });
         let participant = operator.is_stateful().then(|| shared.tracker.borrow_mut().add(&name));
         for part in shared.restore.parts(&name) {
-            operator.restore(&part?).map_err(|fault| fault.to_string())?;
+            operator.restore(&part?).map_err(|error| error.to_string())?;
         }
         Ok(Stage {
             meter: shared.meter(&name),
@@ -94,8 +94,8 @@ impl Stage {
             in_order,
             stash: BTreeMap::new(),
             is_blocked: false,
-            clock_at: Some(0),
-            clock_asked: None,
+            next_timer: Some(0),
+            scheduled_timer: None,
             output: Output::default(),
         })
     }
@@ -123,8 +123,8 @@ impl Stage {
     }
 
     fn record_readiness(&mut self, ready: Result<bool, OperatorError>) -> bool {
-        let ready = ready.unwrap_or_else(|fault| {
-            self.shared.fail(&self.name, fault);
+        let ready = ready.unwrap_or_else(|error| {
+            self.shared.fail(&self.name, error);
             false
         });
         let blocked = self.shared.blocked.get() - usize::from(self.is_blocked);
@@ -134,9 +134,15 @@ impl Stage {
     }
 
     /// Processes or stashes an incoming batch.
-    pub(super) fn arrive(&mut self, port: usize, time: Time, mut message: BatchMessage, send: &mut Emitter<'_>) {
+    pub(super) fn receive_batch(
+        &mut self,
+        port: usize,
+        time: Time,
+        mut message: BatchMessage,
+        emitter: &mut Emitter<'_>,
+    ) {
         if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
-            return self.postpone(port, time, message);
+            return self.stash_batch(port, time, message);
         }
         if message.weight > 0 {
             (self.shared.acknowledge)(message.origin, message.weight);
@@ -146,37 +152,37 @@ impl Stage {
         let rows = self.pairs_left.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
         if rows < batch.num_rows() {
             let rest = batch.slice(rows, batch.num_rows() - rows);
-            self.postpone(port, time, BatchMessage::new(rest));
+            self.stash_batch(port, time, BatchMessage::new(rest));
             batch = batch.slice(0, rows);
         }
         self.pairs_left = self.pairs_left.saturating_sub(batch.num_rows() * fan_out);
         if self.in_order && time.watermark > self.watermark {
-            self.set_watermark(time.watermark, send);
-            send.downgrade(self.output_frontier());
+            self.set_watermark(time.watermark, emitter);
+            emitter.downgrade(self.output_frontier());
         }
-        self.work(send, |stage, output| {
+        self.run_operator(emitter, |stage, output| {
             stage
                 .meter
-                .change(|measures| measures.rows_in += batch.num_rows() as u64);
+                .update(|measures| measures.rows_in += batch.num_rows() as u64);
             stage.operator.batch(port, batch, output)
         });
     }
 
     /// Advances the watermark and the epoch as far as the frontiers allow. Returns false once all input has ended.
-    pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Emitter<'_>) -> bool {
-        let frontier = least(frontiers);
+    pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) -> bool {
+        let frontier = min_frontier(frontiers);
         self.pairs_left = PAIRS_PER_ACTIVATION;
-        self.resume(send);
+        self.process_stash(emitter);
         loop {
-            self.end_inputs(frontiers, send);
-            self.follow(frontier.watermark, send);
-            send.downgrade(self.output_frontier());
+            self.end_inputs(frontiers, emitter);
+            self.advance_watermark(frontier.watermark, emitter);
+            emitter.downgrade(self.output_frontier());
             if frontier.epoch <= self.epoch || self.has_backlog() {
                 return true;
             }
             let next = self.stash.keys().next().copied().unwrap_or(LAST).min(frontier.epoch);
             let through = if next == LAST { LAST } else { next - 1 };
-            self.work(send, |stage, output| stage.operator.end_epoch(output));
+            self.run_operator(emitter, |stage, output| stage.operator.end_epoch(output));
             if self.is_ending() {
                 return true;
             }
@@ -189,43 +195,52 @@ impl Stage {
                 return false;
             }
             self.epoch = next;
-            send.downgrade(self.output_frontier());
-            self.resume(send);
+            emitter.downgrade(self.output_frontier());
+            self.process_stash(emitter);
         }
     }
 
     /// Stashes a batch for its epoch, or for the next activation.
-    fn postpone(&mut self, port: usize, time: Time, mut message: BatchMessage) {
+    fn stash_batch(&mut self, port: usize, time: Time, mut message: BatchMessage) {
         // A stashed batch uses credit, even a local one. Otherwise sources would keep reading, and the stash would
         // grow.
         if message.weight == 0 {
-            message.weigh(self.shared.index as u32);
+            message.set_origin(self.shared.index as u32);
             self.shared.credit.sent(message.weight);
         }
-        let waiting = StashedBatch {
+        let stashed_batch = StashedBatch {
             port,
             watermark: time.watermark,
             message,
         };
-        self.stash.entry(time.epoch.max(self.epoch)).or_default().push(waiting);
+        self.stash
+            .entry(time.epoch.max(self.epoch))
+            .or_default()
+            .push(stashed_batch);
     }
 
     /// Processes the stashed batches of the current epoch.
-    fn resume(&mut self, send: &mut Emitter<'_>) {
-        for waiting in self.stash.remove(&self.epoch).unwrap_or_default() {
+    fn process_stash(&mut self, emitter: &mut Emitter<'_>) {
+        for stashed_batch in self.stash.remove(&self.epoch).unwrap_or_default() {
             let time = Time {
                 epoch: self.epoch,
-                watermark: waiting.watermark,
+                watermark: stashed_batch.watermark,
             };
-            self.arrive(waiting.port, time, waiting.message, send);
+            self.receive_batch(stashed_batch.port, time, stashed_batch.message, emitter);
         }
     }
 
     /// Notifies the operator, once, of each bounded input that is fully processed.
-    fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Emitter<'_>) {
+    fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) {
         for port in std::mem::take(&mut self.bounded) {
-            match frontiers[port].is_empty() && self.stash.values().flatten().all(|waiting| waiting.port != port) {
-                true => self.work(send, |stage, output| stage.operator.end_input(port, output)),
+            match frontiers[port].is_empty()
+                && self
+                    .stash
+                    .values()
+                    .flatten()
+                    .all(|stashed_batch| stashed_batch.port != port)
+            {
+                true => self.run_operator(emitter, |stage, output| stage.operator.end_input(port, output)),
                 false => self.bounded.push(port),
             }
         }
@@ -242,57 +257,62 @@ impl Stage {
         }
     }
 
-    fn follow(&mut self, frontier: EventTime, send: &mut Emitter<'_>) {
-        let stashed = self.stash.values().flatten().map(|waiting| waiting.watermark).min();
+    fn advance_watermark(&mut self, frontier: EventTime, emitter: &mut Emitter<'_>) {
+        let stashed = self
+            .stash
+            .values()
+            .flatten()
+            .map(|stashed_batch| stashed_batch.watermark)
+            .min();
         let watermark = frontier.min(stashed.unwrap_or(END));
         if watermark > self.watermark && self.bounded.is_empty() {
-            self.set_watermark(watermark, send);
+            self.set_watermark(watermark, emitter);
         }
     }
 
-    fn set_watermark(&mut self, watermark: EventTime, send: &mut Emitter<'_>) {
+    fn set_watermark(&mut self, watermark: EventTime, emitter: &mut Emitter<'_>) {
         self.watermark = watermark;
-        self.work(send, |stage, output| stage.operator.watermark(watermark, output));
-        let told = (watermark > BEGINNING && watermark < END - 1).then_some(watermark);
-        self.meter.change(|measures| measures.watermark_ms = told);
+        self.run_operator(emitter, |stage, output| stage.operator.watermark(watermark, output));
+        let reported = (watermark > BEGINNING && watermark < END - 1).then_some(watermark);
+        self.meter.update(|measures| measures.watermark_ms = reported);
     }
 
     /// Calls the operator's `clock` if it is due.
-    pub(super) fn clock(&mut self, send: &mut Emitter<'_>) {
+    pub(super) fn clock(&mut self, emitter: &mut Emitter<'_>) {
         let now = now_ms();
-        if self.clock_at.is_some_and(|at| now >= at) || self.operator.clock_timer().is_some() {
+        if self.next_timer.is_some_and(|at| now >= at) || self.operator.clock_timer().is_some() {
             let mut next = None;
-            self.work(send, |stage, output| {
+            self.run_operator(emitter, |stage, output| {
                 next = stage.operator.clock(now, output)?;
                 Ok(())
             });
-            self.clock_at = next;
+            self.next_timer = next;
         }
     }
 
     /// The delay until the operator's next timer, unless an activation is already scheduled for it.
-    pub(super) fn clock_in(&mut self) -> Option<Duration> {
+    pub(super) fn timer_delay(&mut self) -> Option<Duration> {
         let timer = self.operator.clock_timer().filter(|at| *at < i64::MAX);
-        let at = self.clock_at.into_iter().chain(timer).min()?;
-        if self.clock_asked.replace(at) == Some(at) {
+        let at = self.next_timer.into_iter().chain(timer).min()?;
+        if self.scheduled_timer.replace(at) == Some(at) {
             return None;
         }
-        let left = at.saturating_sub(now_ms()).max(1);
-        Some(Duration::from_millis(left.unsigned_abs()))
+        let remaining_ms = at.saturating_sub(now_ms()).max(1);
+        Some(Duration::from_millis(remaining_ms.unsigned_abs()))
     }
 
     fn snapshot(&mut self, through: u64) {
         let Some(participant) = self.participant else { return };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut tracker = self.shared.tracker.borrow_mut();
         let mut writer = tracker.writer(participant, self.epoch);
         match self.operator.snapshot(&mut writer) {
             Ok(()) => tracker.deliver(participant, through, writer),
-            Err(fault) => self.shared.fail(&self.name, fault),
+            Err(error) => self.shared.fail(&self.name, error),
         }
         let state_bytes = self.operator.state_bytes() as u64;
-        self.meter.change(|measures| measures.state_bytes = state_bytes);
-        self.meter.worked(begun);
+        self.meter.update(|measures| measures.state_bytes = state_bytes);
+        self.meter.record_busy_time(started_at);
     }
 
     /// Describes the first late row of a batch.
@@ -305,20 +325,20 @@ impl Stage {
         }
     }
 
-    fn work(
+    fn run_operator(
         &mut self,
-        send: &mut Emitter<'_>,
-        work: impl FnOnce(&mut Stage, &mut Output) -> Result<(), OperatorError>,
+        emitter: &mut Emitter<'_>,
+        run_operator: impl FnOnce(&mut Stage, &mut Output) -> Result<(), OperatorError>,
     ) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut output = std::mem::take(&mut self.output);
-        let mut done = work(self, &mut output);
-        let mut passed = Output::default();
+        let mut result = run_operator(self, &mut output);
+        let mut chain_output = Output::default();
         for (port, batch) in output.drain() {
             if port > 0 || self.rest.is_empty() {
-                passed.emit_to(port, batch);
-            } else if let Err(fault) = pass(&mut self.rest, batch, &mut passed) {
-                done = Err(fault);
+                chain_output.emit_to(port, batch);
+            } else if let Err(error) = run_chain(&mut self.rest, batch, &mut chain_output) {
+                result = Err(error);
             }
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
@@ -328,10 +348,10 @@ impl Stage {
             });
         }
         self.output = output;
-        for (port, batch) in passed.drain() {
+        for (port, batch) in chain_output.drain() {
             let is_late = port > 0 && self.operator.tells_late();
             let rows = batch.num_rows() as u64;
-            self.meter.change(|measures| match is_late {
+            self.meter.update(|measures| match is_late {
                 false => measures.rows_out += rows,
                 true => measures.late += rows,
             });
@@ -339,12 +359,12 @@ impl Stage {
                 let mut losses = self.shared.losses.borrow_mut();
                 losses.add(&self.name, Loss::LATE, rows, || self.describe_late(&batch));
             }
-            send.emit(port, batch);
+            emitter.emit(port, batch);
         }
-        if let Err(fault) = done {
-            self.shared.fail(&self.name, fault);
+        if let Err(error) = result {
+            self.shared.fail(&self.name, error);
         }
-        self.meter.worked(begun);
+        self.meter.record_busy_time(started_at);
     }
 }
 

@@ -70,7 +70,7 @@ impl Refines<()> for Time {
 
 /// The lowest epoch and the lowest watermark in the input frontiers. If all are empty, these are `u64::MAX` and
 /// [`END`].
-pub(super) fn least(frontiers: &[MutableAntichain<Time>]) -> Time {
+pub(super) fn min_frontier(frontiers: &[MutableAntichain<Time>]) -> Time {
     let times = frontiers
         .iter()
         .flat_map(|frontier| frontier.frontier().iter().copied().collect::<Vec<_>>());
@@ -79,9 +79,9 @@ pub(super) fn least(frontiers: &[MutableAntichain<Time>]) -> Time {
             epoch: u64::MAX,
             watermark: END,
         },
-        |least, time| Time {
-            epoch: least.epoch.min(time.epoch),
-            watermark: least.watermark.min(time.watermark),
+        |min_frontier, time| Time {
+            epoch: min_frontier.epoch.min(time.epoch),
+            watermark: min_frontier.watermark.min(time.watermark),
         },
     )
 }

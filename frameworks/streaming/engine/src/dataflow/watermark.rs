@@ -13,7 +13,7 @@ use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch};
 
 use super::graph::EventTimes;
-use super::source_progress::{Activity, Coverage, Horizon, Lag};
+use super::source_progress::{Activity, GlobalProgress, Lag, TimeCoverage};
 use super::split::SplitReader;
 use crate::batch::{BEGINNING, EventTime};
 use crate::connect::{Outlook, Source};
@@ -55,9 +55,9 @@ pub(super) struct Watermark {
     times: EventTimes,
     triggers: Vec<Trigger>,
     pub(super) current: EventTime,
-    pub(super) coverage: Coverage,
+    pub(super) coverage: TimeCoverage,
     /// The progress of all workers that this one may adopt.
-    pub(super) horizon: Horizon,
+    pub(super) global_progress: GlobalProgress,
     /// The stuck watermark, and since when results have waited for it.
     stalled: Option<(EventTime, Instant)>,
 }
@@ -68,8 +68,8 @@ impl Watermark {
             times,
             triggers,
             current: BEGINNING,
-            coverage: Coverage::NONE,
-            horizon: Horizon::NONE,
+            coverage: TimeCoverage::NONE,
+            global_progress: GlobalProgress::NONE,
             stalled: None,
         }
     }
@@ -82,7 +82,7 @@ impl Watermark {
     pub(super) fn restore(&mut self, latest: EventTime) {
         if latest > BEGINNING {
             self.coverage.earliest = self.coverage.earliest.min(latest);
-            self.coverage.reached = self.coverage.reached.max(self.of(latest));
+            self.coverage.reached = self.coverage.reached.max(self.watermark_for(latest));
         }
     }
 
@@ -102,26 +102,26 @@ impl Watermark {
             _ => times.iter().flatten().max(),
         };
         split.latest = split.latest.max(latest.unwrap_or(BEGINNING));
-        self.coverage.reached = self.coverage.reached.max(self.of(split.latest));
+        self.coverage.reached = self.coverage.reached.max(self.watermark_for(split.latest));
     }
 
     /// Records the initial content of a split, when it is first read to its end.
     pub(super) fn observe_end(&mut self, split: &mut SplitReader) {
         if let Some(start) = split.start
             && (split.ended || split.idle_since.is_some())
-            && !std::mem::replace(&mut split.has_landed, true)
+            && !std::mem::replace(&mut split.was_read_to_end, true)
         {
             self.coverage.landed_start = self.coverage.landed_start.max(start);
-            self.coverage.landed = self.coverage.landed.max(self.of(split.latest));
+            self.coverage.landed = self.coverage.landed.max(self.watermark_for(split.latest));
         }
     }
 
     /// Advances the watermark. `active_at` is when the source last had rows or an error.
     pub(super) fn advance(&mut self, splits: &[SplitReader], active_at: Instant) -> Activity {
         let (activity, limit) = match self.slowest(splits) {
-            Some((limit, _)) => (Activity::Reads, limit),
-            None if self.is_idle(active_at) => (Activity::Rests, self.horizon.followed),
-            None => (Activity::Pauses, self.horizon.followed),
+            Some((limit, _)) => (Activity::Reading, limit),
+            None if self.is_idle(active_at) => (Activity::Idle, self.global_progress.adoptable),
+            None => (Activity::Paused, self.global_progress.adoptable),
         };
         self.current = self.current.max(limit);
         activity
@@ -146,13 +146,13 @@ impl Watermark {
             self.stalled = None;
             return None;
         }
-        let same = self.stalled.filter(|(watermark, _)| *watermark == self.current);
-        let (_, since) = *self.stalled.insert(same.unwrap_or((self.current, now)));
+        let unchanged = self.stalled.filter(|(watermark, _)| *watermark == self.current);
+        let (_, since) = *self.stalled.insert(unchanged.unwrap_or((self.current, now)));
         (now.duration_since(since) >= STALL_AFTER).then(|| self.describe(slowest, source))
     }
 
     fn describe(&self, slowest: Option<&SplitReader>, source: &dyn Source) -> String {
-        let holder = slowest.map_or_else(|| "the source".to_owned(), |split| source.describe(&split.name));
+        let culprit = slowest.map_or_else(|| "the source".to_owned(), |split| source.describe(&split.name));
         let (at, rows) = match jiff::Timestamp::from_millisecond(self.current) {
             Ok(watermark) => (format!(" at {watermark}"), "newer rows"),
             Err(_) => (String::new(), "rows"),
@@ -161,10 +161,10 @@ impl Watermark {
             None => "set the source option idle_ms",
             Some(_) => "lower the source option idle_ms",
         };
-        format!("stalled{at}: {holder} has no {rows}, while other input is ahead; {remedy} to stop waiting for it")
+        format!("stalled{at}: {culprit} has no {rows}, while other input is ahead; {remedy} to stop waiting for it")
     }
 
-    fn of(&self, latest: EventTime) -> EventTime {
+    fn watermark_for(&self, latest: EventTime) -> EventTime {
         latest.saturating_sub(self.times.delay_ms)
     }
 
@@ -183,17 +183,17 @@ impl Watermark {
         if split.is_finished() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
             return None;
         }
-        let own = self.of(split.latest);
-        let next = self.horizon.landed_start;
+        let own_watermark = self.watermark_for(split.latest);
+        let next = self.global_progress.landed_start;
         match split.outlook {
-            _ if split.idle_since.is_none() => Some(own),
+            _ if split.idle_since.is_none() => Some(own_watermark),
             Outlook::Rotated => None,
             // Only the initial content of other files counts. A file that grows is a log, and this split may be a
             // slower log beside it.
-            Outlook::Landed if next >= own && next > split.start.unwrap_or(BEGINNING) => {
-                Some(own.max(self.horizon.landed))
+            Outlook::Landed if next >= own_watermark && next > split.start.unwrap_or(BEGINNING) => {
+                Some(own_watermark.max(self.global_progress.landed))
             }
-            Outlook::Landed | Outlook::Open => Some(own),
+            Outlook::Landed | Outlook::Open => Some(own_watermark),
         }
     }
 }
@@ -248,7 +248,7 @@ mod tests {
             (Outlook::Rotated, 0, None),
         ] {
             let mut watermark = watermark(None);
-            (watermark.horizon.landed_start, watermark.horizon.landed) = (next, 5 * MINUTE);
+            (watermark.global_progress.landed_start, watermark.global_progress.landed) = (next, 5 * MINUTE);
             let mut split = quiet(0, 50_000, outlook);
             assert_eq!(watermark.limit(&split), expected, "{outlook:?} {next}");
             split.idle_since = None;

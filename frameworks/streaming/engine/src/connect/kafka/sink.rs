@@ -145,21 +145,21 @@ impl KeyEncoder {
     }
 
     fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
-        let classify_error = |error| ConnectError::lost("failed to encode Kafka record keys", error);
+        let encode_error = |error| ConnectError::lost("failed to encode Kafka record keys", error);
         Ok(match self {
             KeyEncoder::None => vec![None; batch.num_rows()],
             KeyEncoder::Text(column) => {
                 let mut keys = Arc::clone(batch.column(*column));
                 if *keys.data_type() != DataType::Binary {
-                    let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(classify_error)?;
-                    keys = arrow_cast::cast(&texts, &DataType::Binary).map_err(classify_error)?;
+                    let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(encode_error)?;
+                    keys = arrow_cast::cast(&texts, &DataType::Binary).map_err(encode_error)?;
                 }
                 let keys = keys.as_binary::<i32>().iter();
                 keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
             }
             KeyEncoder::Object(columns, encoder) => {
                 let mut records = Records::default();
-                encoder.encode(&batch.project(columns).map_err(classify_error)?, &mut records);
+                encoder.encode(&batch.project(columns).map_err(encode_error)?, &mut records);
                 split(&records).map(Some).collect()
             }
         })

@@ -37,7 +37,7 @@ impl Reader {
         }
         let partitions: Vec<_> = silent.iter().filter_map(|split| parse_split(split)).collect();
         let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
-        let mut classify_error = BTreeSet::new();
+        let mut failed_topics = BTreeSet::new();
         for ((topic, partition), end) in ends {
             let state = &mut *self.shared.state();
             let Some(queue) = state.queues.get_mut(&format!("{topic}/{partition}")) else {
@@ -48,12 +48,12 @@ impl Reader {
                 (Ok(_), _) => queue.error = None,
                 (Err(error), _) => {
                     queue.error = Some(error.to_string());
-                    classify_error.insert(topic);
+                    failed_topics.insert(topic);
                 }
             }
         }
-        if !classify_error.is_empty() {
-            self.refresh_metadata(&classify_error).await;
+        if !failed_topics.is_empty() {
+            self.refresh_metadata(&failed_topics).await;
         }
         self.probe_at = Instant::now() + PROBE_INTERVAL / 2;
     }
