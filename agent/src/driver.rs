@@ -322,7 +322,7 @@ impl Driver {
             Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {}
             Effect::Watch(container) => self.watch(container),
             Effect::Terminate(container) => {
-                let image = self.launcher.images.of(&container);
+                let image = self.launcher.images.get(&container);
                 let signal = image.and_then(|image| image.stop_signal()).unwrap_or(SIGTERM);
                 if let Err(error) = containerizer.signal(&container, signal) {
                     tracing::warn!(container_id = %container, %error, "failed to signal the task");

@@ -97,11 +97,11 @@ impl Api {
         let Some(ConnectInfo(caller)) = caller else {
             return Ok(Credentials { token, container: None });
         };
-        let tree = self.containerizer.tree();
-        if requires_authentication && caller.is_outside(tree, &self.networks) {
+        let hierarchy = self.containerizer.hierarchy();
+        if requires_authentication && caller.is_outside(hierarchy, &self.networks) {
             return Err(CallError::OutsideContainer);
         }
-        let container = caller.container(tree, &self.networks);
+        let container = caller.container(hierarchy, &self.networks);
         Ok(Credentials { token, container })
     }
 

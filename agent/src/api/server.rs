@@ -104,7 +104,7 @@ async fn guard(
     // Load balancers and systemd have no credential. Containers get only `/health`.
     let is_public = path == "/health"
         || matches!(path, "/livez" | "/readyz")
-            && !caller.may_be_in_container(api.launcher.containerizer.tree(), &api.launcher.networks);
+            && !caller.may_be_in_container(api.launcher.containerizer.hierarchy(), &api.launcher.networks);
     if is_public || executor_api::serves_path(path) {
         return next.run(request).await;
     }

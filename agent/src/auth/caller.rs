@@ -61,8 +61,8 @@ impl Caller {
     }
 
     /// Returns true if it is, or may be, in one of the agent's containers.
-    pub(crate) fn may_be_in_container(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        *self.locate(tree, networks) != CallerOrigin::Outside
+    pub(crate) fn may_be_in_container(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
+        *self.locate(hierarchy, networks) != CallerOrigin::Outside
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -70,28 +70,28 @@ impl Caller {
     }
 
     /// Returns true if it is on this machine, in a container or not.
-    pub(crate) fn is_on_this_host(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.may_be_in_container(tree, networks)
+    pub(crate) fn is_on_this_host(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
+        self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.may_be_in_container(hierarchy, networks)
     }
 
     /// Returns true if it is certainly outside the agent's containers.
-    pub(crate) fn is_outside(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        *self.locate(tree, networks) == CallerOrigin::Outside
+    pub(crate) fn is_outside(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
+        *self.locate(hierarchy, networks) == CallerOrigin::Outside
     }
 
     /// Returns the caller's container, if that is certain.
-    pub(crate) fn container(&self, tree: Option<&Hierarchy>, networks: &Networks) -> Option<ContainerId> {
-        match self.locate(tree, networks) {
+    pub(crate) fn container(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> Option<ContainerId> {
+        match self.locate(hierarchy, networks) {
             CallerOrigin::Container(id) => Some(id.clone()),
             _ => None,
         }
     }
 
     /// Queries the kernel once per connection.
-    fn locate(&self, tree: Option<&Hierarchy>, networks: &Networks) -> &CallerOrigin {
+    fn locate(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> &CallerOrigin {
         self.origin.get_or_init(|| {
-            if let (Some(cgroup), Some(tree)) = (&self.cgroup, tree) {
-                return classify_cgroup(&tree.mounted(cgroup), tree.root());
+            if let (Some(cgroup), Some(hierarchy)) = (&self.cgroup, hierarchy) {
+                return classify_cgroup(&hierarchy.mounted(cgroup), hierarchy.root());
             }
             let Some((caller, local)) = self.addresses else {
                 return CallerOrigin::Unknown;
@@ -99,7 +99,7 @@ impl Caller {
             match networks.origin(caller.ip()) {
                 Origin::Container(id) => CallerOrigin::Container(ContainerId(id)),
                 Origin::Somebody => CallerOrigin::Unknown,
-                Origin::Elsewhere if is_local(caller) => locate(caller, local, tree),
+                Origin::Elsewhere if is_local(caller) => locate(caller, local, hierarchy),
                 Origin::Elsewhere => CallerOrigin::Outside,
             }
         })
@@ -112,19 +112,21 @@ fn is_local(address: SocketAddr) -> bool {
 }
 
 /// Returns true if the `caller` end of a local connection was certainly created outside the agent's containers.
-pub(crate) fn is_outside(caller: SocketAddr, local: SocketAddr, tree: Option<&Hierarchy>) -> bool {
-    locate(caller, local, tree) == CallerOrigin::Outside
+pub(crate) fn is_outside(caller: SocketAddr, local: SocketAddr, hierarchy: Option<&Hierarchy>) -> bool {
+    locate(caller, local, hierarchy) == CallerOrigin::Outside
 }
 
 /// Looks up where the `caller` end of a local connection was created.
-fn locate(caller: SocketAddr, local: SocketAddr, tree: Option<&Hierarchy>) -> CallerOrigin {
-    let Some(tree) = tree else { return CallerOrigin::Unknown };
+fn locate(caller: SocketAddr, local: SocketAddr, hierarchy: Option<&Hierarchy>) -> CallerOrigin {
+    let Some(hierarchy) = hierarchy else {
+        return CallerOrigin::Unknown;
+    };
     let found = proffer_network::socket_cgroup(caller, local).and_then(|id| {
-        let cgroup = proffer_shim::cgroup::open(tree.directory(), id)?;
+        let cgroup = proffer_shim::cgroup::open(hierarchy.directory(), id)?;
         std::fs::read_link(format!("/proc/self/fd/{}", cgroup.as_raw_fd()))
     });
     match found {
-        Ok(path) => classify_cgroup(&path, tree.root()),
+        Ok(path) => classify_cgroup(&path, hierarchy.root()),
         Err(error) => {
             tracing::debug!(%caller, %error, "failed to find a local caller's cgroup");
             CallerOrigin::Unknown

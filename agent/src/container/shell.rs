@@ -30,9 +30,11 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         if environment.iter().all(|(name, _)| is_shell_name(name)) {
             return Ok(vec![SHELL.into(), "-c".into(), value]);
         }
-        let own = command.environment.iter().flat_map(|own| &own.variables);
-        let foreign = own.map(|own| own.name.as_str()).find(|name| !is_shell_name(name));
-        return bash_argv(foreign, value, Path::new(SHELL), Path::new(BASH));
+        let declared = command.environment.iter().flat_map(|declared| &declared.variables);
+        let non_shell_name = declared
+            .map(|declared| declared.name.as_str())
+            .find(|name| !is_shell_name(name));
+        return bash_argv(non_shell_name, value, Path::new(SHELL), Path::new(BASH));
     }
     if value.is_empty() {
         return Ok(command.arguments.clone());
@@ -43,10 +45,10 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
 }
 
 /// Runs the command with bash. If `/bin/sh` is not bash, `xpg_echo` makes `echo` behave as in dash.
-fn bash_argv(foreign: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
+fn bash_argv(non_shell_name: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
-    let is_there = bash.exists();
-    if let (Some(name), false) = (foreign, is_there) {
+    let has_bash = bash.exists();
+    if let (Some(name), false) = (non_shell_name, has_bash) {
         return Err(format!(
             "command.environment: `{}` does not pass through {}, and this host has no {}; use only letters, \
              digits and `_` in the name, or set `shell` to false (`argv` of a service)",
@@ -55,7 +57,7 @@ fn bash_argv(foreign: Option<&str>, value: String, shell: &Path, bash: &Path) ->
             bash.display()
         ));
     }
-    if !is_there || shell.canonicalize().is_ok_and(|path| path.ends_with("bash")) {
+    if !has_bash || shell.canonicalize().is_ok_and(|path| path.ends_with("bash")) {
         return Ok(vec![text(shell), "-c".into(), value]);
     }
     let arguments = ["-O", "xpg_echo", "-c"].map(String::from);
@@ -105,7 +107,7 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         std::fs::write(path("dash"), "").unwrap();
         std::os::unix::fs::symlink("dash", path("sh")).unwrap();
-        let argv = |foreign| bash_argv(foreign, "x".into(), &path("sh"), &path("bash"));
+        let argv = |non_shell_name| bash_argv(non_shell_name, "x".into(), &path("sh"), &path("bash"));
         let refused = argv(Some("a.b")).unwrap_err();
         assert!(refused.contains("`a.b` does not pass through"), "{refused}");
         assert!(argv(None).unwrap()[0].ends_with("/sh"), "it is not the command's");

@@ -40,8 +40,10 @@ pub fn check(core: &Core) -> Result<(), InsufficientResources> {
     let tasks = tasks.map(|task| &task.info.resources);
     let executors = core.executors.values().map(|executor| &executor.info.resources);
     let mut held = Resources::default();
-    tasks.chain(executors).for_each(|resources| held += &plain(resources));
-    let total = plain(&core.settings.agent.resources);
+    tasks
+        .chain(executors)
+        .for_each(|resources| held += &normalize(resources));
+    let total = normalize(&core.settings.agent.resources);
     match total.contains(&held) {
         true => Ok(()),
         false => Err(InsufficientResources { held, total }),
@@ -53,13 +55,15 @@ pub fn raise_disk(core: &mut Core) {
     let tasks = core.tasks.values().filter(|task| task.is_alive());
     let tasks = tasks.map(|task| &task.info.resources);
     let executors = core.executors.values().map(|executor| &executor.info.resources);
-    let own = tasks.chain(executors).flatten();
+    let sandbox_disk = tasks.chain(executors).flatten();
     // Volumes are counted below, including unused ones.
-    let own = own.filter(|resource| resource.name == "disk" && resource.disk.is_none());
-    let own: f64 = own.filter_map(|resource| Some(resource.scalar.as_ref()?.value)).sum();
-    let volumes = core.volumes.iter().flat_map(|known| &known.volumes);
+    let sandbox_disk = sandbox_disk.filter(|resource| resource.name == "disk" && resource.disk.is_none());
+    let sandbox_disk: f64 = sandbox_disk
+        .filter_map(|resource| Some(resource.scalar.as_ref()?.value))
+        .sum();
+    let volumes = core.volumes.iter().flat_map(|state| &state.volumes);
     let volumes: f64 = volumes.map(|volume| volume.bytes as f64 / f64::from(1 << 20)).sum();
-    let held = (own + volumes).ceil();
+    let held = (sandbox_disk + volumes).ceil();
     let mut offered = core.settings.agent.resources.iter_mut();
     let offered = offered.find(|resource| resource.name == "disk");
     if let Some(disk) = offered.and_then(|resource| resource.scalar.as_mut())
@@ -76,7 +80,7 @@ pub fn raise_disk(core: &mut Core) {
 
 /// Drops revocable resources, reservations and allocations, and turns volumes into plain disk. Invalid resources were
 /// rejected earlier.
-fn plain(resources: &[v1::Resource]) -> Resources {
+fn normalize(resources: &[v1::Resource]) -> Resources {
     let resources = Resources::from_wire(resources).unwrap_or_default();
     resources.non_revocable().unallocate().to_plain_disk().to_unreserved()
 }

@@ -26,8 +26,8 @@ pub(super) fn launched(
         (Ok(pid), None) => {
             task.phase = Phase::Running { pid };
             effects.push(Effect::Watch(container.clone()));
-            checks::begin(core, now, name, effects);
-            status_updates::push(core, now, name, StatusDraft::of(v1::TaskState::TaskRunning), effects);
+            checks::start(core, now, name, effects);
+            status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
         }
         (Ok(pid), Some(cause)) => {
             task.phase = Phase::Ending(Ending {
@@ -54,7 +54,7 @@ pub(super) fn launched(
 pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, draft: String, effects: &mut Vec<Effect>) {
     let is_waiting = |task: &super::Task| task.phase == Phase::Launching { cancelled: None };
     if core.tasks.get(name).is_some_and(is_waiting) {
-        let mut draft = StatusDraft::of(v1::TaskState::TaskStarting).with_message(draft);
+        let mut draft = StatusDraft::new(v1::TaskState::TaskStarting).with_message(draft);
         draft.source = v1::task_status::Source::Agent;
         status_updates::push(core, now, name, draft, effects);
     }
@@ -128,14 +128,14 @@ pub(super) fn cancelled_status(cause: Cause) -> StatusDraft {
         Cause::Killed => Reason::TaskKilledDuringLaunch,
         _ => reason.unwrap_or(Reason::TaskKilledDuringLaunch),
     };
-    StatusDraft::of(state)
+    StatusDraft::new(state)
         .by_agent(reason)
         .with_message(format!("{message} before it ran"))
 }
 
 pub(super) fn killed_status(cause: Cause, exit: &Exit) -> StatusDraft {
     let (state, reason, message) = cause_status(cause);
-    let mut draft = StatusDraft::of(state).with_message(format!("{message}; {}", describe(exit)));
+    let mut draft = StatusDraft::new(state).with_message(format!("{message}; {}", describe(exit)));
     draft.reason = reason;
     draft
 }
@@ -146,21 +146,21 @@ pub(super) fn failure_status(failure: LaunchFailure) -> StatusDraft {
         FailureKind::Unauthorized => (v1::TaskState::TaskError, Reason::TaskUnauthorized),
         FailureKind::Invalid => (v1::TaskState::TaskError, Reason::TaskInvalid),
     };
-    StatusDraft::of(state).by_agent(reason).with_message(failure.message)
+    StatusDraft::new(state).by_agent(reason).with_message(failure.message)
 }
 
 pub(super) fn exit_status(exit: &Exit) -> StatusDraft {
     if exit.code == Some(0) {
-        return StatusDraft::of(v1::TaskState::TaskFinished);
+        return StatusDraft::new(v1::TaskState::TaskFinished);
     }
     if let Some(oom) = exit.oom {
         return oom_status(oom, exit);
     }
-    let mut how = describe(exit);
+    let mut description = describe(exit);
     if exit.is_oom_outside {
-        how = format!("{how}; the host ran out of memory, not the task: its own limit was not reached");
+        description = format!("{description}; the host ran out of memory, not the task: its own limit was not reached");
     }
-    let mut draft = StatusDraft::of(v1::TaskState::TaskFailed).with_message(how);
+    let mut draft = StatusDraft::new(v1::TaskState::TaskFailed).with_message(description);
     if exit.lost {
         return draft.by_agent(Reason::ExecutorTerminated);
     }
@@ -176,7 +176,7 @@ fn oom_status(oom: Oom, exit: &Exit) -> StatusDraft {
         mebibytes(oom.used_bytes),
         describe(exit)
     );
-    let mut draft = StatusDraft::of(v1::TaskState::TaskFailed)
+    let mut draft = StatusDraft::new(v1::TaskState::TaskFailed)
         .by_agent(Reason::ContainerLimitationMemory)
         .with_message(message);
     let used = v1::Resource {

@@ -60,7 +60,7 @@ fn launch_task(
     let rejection = match (core.leaving, refused) {
         (true, _) => Some(leaving()),
         (false, Some(message)) => Some(
-            StatusDraft::of(v1::TaskState::TaskError)
+            StatusDraft::new(v1::TaskState::TaskError)
                 .by_agent(v1::task_status::Reason::TaskInvalid)
                 .with_message(message),
         ),
@@ -88,7 +88,7 @@ fn launch_task(
 }
 
 pub(super) fn leaving() -> StatusDraft {
-    StatusDraft::of(v1::TaskState::TaskKilled)
+    StatusDraft::new(v1::TaskState::TaskKilled)
         .by_agent(v1::task_status::Reason::TaskKilledDuringLaunch)
         .with_message("the agent is leaving the cluster")
 }
@@ -117,7 +117,7 @@ pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<Stri
     let container = task.container.as_deref();
     validate_command(command, container)
         .or_else(|| container.and_then(validate_container))
-        .or_else(|| networks::of_task(container, &task.resources).err())
+        .or_else(|| networks::task_request(container, &task.resources).err())
 }
 
 /// Returns the validation error of a command, if any. The command may be empty if the container has an image.

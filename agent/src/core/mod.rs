@@ -326,7 +326,7 @@ impl Core {
             },
             Input::Checked(container, kind, answer) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
-                    checks::done(self, now, &name, kind, &answer, effects);
+                    checks::handle_result(self, now, &name, kind, &answer, effects);
                 }
             }
             Input::VolumesApplied(done) => volumes::done(self, done, effects),

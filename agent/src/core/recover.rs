@@ -117,7 +117,7 @@ pub(super) fn found(
             let unreported = task.is_starting() && ending.is_none();
             checks::resume(core, now, name);
             if unreported {
-                status_updates::push(core, now, name, StatusDraft::of(v1::TaskState::TaskRunning), effects);
+                status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
             }
         }
         Recovered::Exited(exit) => {
@@ -166,7 +166,7 @@ pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> Stat
     if let (Some(ending), false) = (ending, ran) {
         let (state, reason, message) = super::cause_status(ending.cause);
         let reason = reason.unwrap_or(Reason::TaskKilledDuringLaunch);
-        return StatusDraft::of(state)
+        return StatusDraft::new(state)
             .by_agent(reason)
             .with_message(format!("{message} before it ran"));
     }
@@ -181,7 +181,7 @@ pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> Stat
         false => format!("the agent was restarted: {what}"),
     };
     let state = if aware { state } else { v1::TaskState::TaskLost };
-    StatusDraft::of(state)
+    StatusDraft::new(state)
         .by_agent(Reason::AgentRestarted)
         .with_message(message)
 }

@@ -158,7 +158,7 @@ pub(super) fn remove_muted(core: &mut Core, now: Timestamp, name: &TaskName, eff
         Session::None => None,
     };
     if let (Some(session), Some(task)) = (session, core.tasks.get(name)) {
-        let draft = StatusDraft::of(v1::TaskState::TaskKilled)
+        let draft = StatusDraft::new(v1::TaskState::TaskKilled)
             .by_agent(v1::task_status::Reason::FrameworkRemoved)
             .with_message("framework removed");
         let networks = core.networks_of(&task.container);

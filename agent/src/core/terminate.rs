@@ -198,7 +198,7 @@ fn announce(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effe
         .any(|capability| capability.r#type() == Capability::TaskKillingState)
     {
         let (_, reason, message) = cause_status(cause);
-        let mut draft = StatusDraft::of(v1::TaskState::TaskKilling).with_message(message);
+        let mut draft = StatusDraft::new(v1::TaskState::TaskKilling).with_message(message);
         draft.reason = reason;
         status_updates::push(core, now, name, draft, effects);
     }

@@ -161,8 +161,8 @@ impl Launcher {
         self.cancellations.lock().remove(&container);
         self.networks.started(container.as_str());
         launch.permit = None;
-        if let Some(image) = self.images.of(&container) {
-            launch.report(Input::Prepared(container.clone(), image.run.digest.clone()));
+        if let Some(image) = self.images.get(&container) {
+            launch.report(Input::Prepared(container.clone(), image.settings.digest.clone()));
         }
         launch.report(Input::Launched(container, result));
     }
@@ -201,8 +201,12 @@ impl Launcher {
         let launched = self
             .containerizer
             .launch_blocking(spec, || gate.blocking_recv().is_ok());
-        let launched = launched.map_err(|error| match self.images.of(&spec.id) {
-            Some(image) => failed(format!("image {}: {}", image.run.name, image_failure(spec, &error))),
+        let launched = launched.map_err(|error| match self.images.get(&spec.id) {
+            Some(image) => failed(format!(
+                "image {}: {}",
+                image.settings.name,
+                image_failure(spec, &error)
+            )),
             None => failed(format!("failed to {}: {}", error.stage, error.reason)),
         })?;
         faults::LAUNCHED.pass();

@@ -112,7 +112,7 @@ fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
     let names = |name: &str| own.iter().any(|(own, _)| own == name);
     variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !names(name));
     if let Some((_, home)) = variables.iter_mut().find(|(name, _)| name == "HOME") {
-        home.clone_from(&image.run.home);
+        home.clone_from(&image.settings.home);
     }
     let kept = own
         .into_iter()

@@ -298,7 +298,7 @@ async fn what_is_wrong_with_an_image_is_said() -> anyhow::Result<()> {
         (
             program("none", "", None),
             "plain",
-            "image plain: has no command; set command.value",
+            "image plain: neither the image nor the task has a command; set command.value",
         ),
         (
             program("absent", "/opt/run", None),
@@ -313,7 +313,7 @@ async fn what_is_wrong_with_an_image_is_said() -> anyhow::Result<()> {
         (
             program("user", "/bin/id", Some("ann")),
             "plain",
-            "its user \"ann\" is not in its /etc/passwd",
+            "user \"ann\" is not in the image's /etc/passwd",
         ),
     ] {
         let id = task.task_id.value.clone();

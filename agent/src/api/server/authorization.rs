@@ -63,9 +63,9 @@ enum CallTarget {
 impl CallerPermissions {
     /// Authenticates a request by its credential and its origin.
     pub(super) fn authenticate(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
-        let (tree, networks) = (api.launcher.containerizer.tree(), &api.launcher.networks);
+        let (hierarchy, networks) = (api.launcher.containerizer.hierarchy(), &api.launcher.networks);
         let requires_authentication = api.access.requires_authentication();
-        if requires_authentication && !caller.is_encrypted() && !caller.is_on_this_host(tree, networks) {
+        if requires_authentication && !caller.is_encrypted() && !caller.is_on_this_host(hierarchy, networks) {
             return Err(Status::permission_denied(TLS_REQUIRED));
         }
         let authorization = headers.get(header::AUTHORIZATION);
@@ -83,12 +83,14 @@ impl CallerPermissions {
         }
         let has_token = api.secret.check(authorization.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
-            true if requires_authentication && !caller.is_on_this_host(tree, networks) => {
+            true if requires_authentication && !caller.is_on_this_host(hierarchy, networks) => {
                 Err(Status::unauthenticated(REMOTE_AGENT_TOKEN))
             }
             true => Ok(CallerPermissions::Owner),
             false if requires_authentication => Err(Status::unauthenticated(TOKEN_REQUIRED)),
-            false if caller.may_be_in_container(tree, networks) => Err(Status::unauthenticated(CALLER_IN_CONTAINER)),
+            false if caller.may_be_in_container(hierarchy, networks) => {
+                Err(Status::unauthenticated(CALLER_IN_CONTAINER))
+            }
             false => Ok(CallerPermissions::Anonymous(authorization.cloned())),
         }
     }

@@ -257,7 +257,7 @@ impl FileStream {
             }
             // Checked before the read, so that the last write is not missed.
             let container = self.container.as_ref().filter(|_| !self.has_exited);
-            let is_running = container.is_some_and(|id| self.api.launcher.containerizer.holds(id));
+            let is_running = container.is_some_and(|id| self.api.launcher.containerizer.contains_container_or_pod(id));
             let length = self
                 .end
                 .map_or(CHUNK_BYTES, |end| end.saturating_sub(self.offset).min(CHUNK_BYTES));
@@ -309,7 +309,7 @@ impl FileStream {
         };
         let has_exited = async {
             match &self.container {
-                Some(id) if containerizer.knows(id) => drop(containerizer.wait(id).await),
+                Some(id) if containerizer.contains(id) => drop(containerizer.wait(id).await),
                 _ => std::future::pending().await,
             }
         };

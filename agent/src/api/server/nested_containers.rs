@@ -61,7 +61,7 @@ impl Api {
     /// Returns the container ID if it names a task in a pod.
     pub(super) fn pod_task_container(&self, id: &v1::ContainerId) -> Option<ContainerId> {
         let container = ContainerId(id.to_string());
-        let exists = id.parent.is_some() && self.launcher.containerizer.knows(&container);
+        let exists = id.parent.is_some() && self.launcher.containerizer.contains(&container);
         exists.then_some(container)
     }
 

@@ -151,10 +151,8 @@ impl Hierarchy {
         let mut found = Vec::new();
         for name in list(&self.root)? {
             let nested = list(&self.root.join(&name)).unwrap_or_default();
-            let nested = nested
-                .into_iter()
-                .filter(|name_or_pid| !name_or_pid.starts_with(EXEC_PREFIX));
-            found.extend(nested.map(|name_or_pid| ContainerId(format!("{name}.{name_or_pid}"))));
+            let nested = nested.into_iter().filter(|child| !child.starts_with(EXEC_PREFIX));
+            found.extend(nested.map(|child| ContainerId(format!("{name}.{child}"))));
             found.push(ContainerId(name));
         }
         Ok(found)
@@ -255,11 +253,11 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
 
 /// Returns false if the cgroup has foreign processes.
 fn move_to_leaf(cgroup: &Path) -> io::Result<bool> {
-    let name_or_pid = std::process::id().to_string();
+    let own_pid = std::process::id().to_string();
     let processes = std::fs::read_to_string(cgroup.join("cgroup.procs"))?;
     let leaf = if cgroup.ends_with(TASKS_UNIT) {
         cgroup.join("idle")
-    } else if processes.lines().all(|pid| pid == name_or_pid) {
+    } else if processes.lines().all(|pid| pid == own_pid) {
         cgroup.join("proffer-agent")
     } else {
         return Ok(false);

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use rustix::process::{PidfdGetfdFlags, Signal, pidfd_getfd};
 
 use super::container::Container;
-use super::{Containerizer, Error, exec, system};
+use super::{Containerizer, Error, exec, system_error};
 use crate::spec::{ContainerId, WindowSize};
 
 /// A duplicate of a container's input descriptor. Dropping it leaves the input open.
@@ -49,12 +49,12 @@ impl Containerizer {
             offset,
             lease_millis: u32::try_from(lease.as_millis()).unwrap_or(u32::MAX),
         };
-        acknowledge(&container, acknowledgement).map_err(system("acknowledge a container's output"))
+        acknowledge(&container, acknowledgement).map_err(system_error("acknowledge a container's output"))
     }
 }
 
 fn acknowledge(container: &Container, acknowledgement: Acknowledgement) -> io::Result<()> {
-    let Some(pipe) = descriptor(container, Acknowledgement::DESCRIPTOR)? else {
+    let Some(pipe) = duplicate_fd(container, Acknowledgement::DESCRIPTOR)? else {
         return Ok(());
     };
     match rustix::io::write(pipe, &acknowledgement.to_bytes()) {
@@ -64,27 +64,27 @@ fn acknowledge(container: &Container, acknowledgement: Acknowledgement) -> io::R
 }
 
 /// Returns `None` if the container has no standard input, or it was closed.
-pub(super) fn take(container: &Container) -> io::Result<Option<Console>> {
-    Ok(descriptor(container, CONSOLE)?.map(|input| Console {
+pub(super) fn open(container: &Container) -> io::Result<Option<Console>> {
+    Ok(duplicate_fd(container, CONSOLE)?.map(|input| Console {
         terminal: rustix::termios::isatty(input.as_fd()),
         input,
     }))
 }
 
 /// Duplicates a supervisor's descriptor. Returns `None` if the descriptor or the supervisor is gone.
-fn descriptor(container: &Container, number: i32) -> io::Result<Option<OwnedFd>> {
+fn duplicate_fd(container: &Container, number: i32) -> io::Result<Option<OwnedFd>> {
     let Some(supervisor) = container.supervisor() else {
         return Ok(None);
     };
     match pidfd_getfd(supervisor, number, PidfdGetfdFlags::empty()) {
-        Ok(descriptor) => Ok(Some(descriptor)),
+        Ok(fd) => Ok(Some(fd)),
         Err(Errno::BADF | Errno::SRCH) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
 }
 
 /// Makes the supervisor close its copy of the input, so that the container reads EOF once all copies are closed.
-pub(super) fn end(container: &Container) -> io::Result<()> {
+pub(super) fn close_input(container: &Container) -> io::Result<()> {
     let Some(supervisor) = container.supervisor() else {
         return Ok(());
     };

@@ -26,7 +26,7 @@ pub(super) struct Container {
     /// Serializes resource updates.
     pub(super) updating: Mutex<()>,
     /// The stop signal to report if the agent killed the main process in its place. See [`super::stop`].
-    pub(super) killed_for: OnceLock<i32>,
+    pub(super) reported_stop_signal: OnceLock<i32>,
 }
 
 #[derive(Debug)]
@@ -49,13 +49,13 @@ impl Container {
     ) -> io::Result<Option<Self>> {
         let shim = match &reports {
             // It is our child, so its pid cannot be reused until we reap it.
-            Some(_) => open(shim)?,
-            None => hold(shim)?,
+            Some(_) => open_pidfd(shim)?,
+            None => open_verified(shim)?,
         };
         let Some(shim) = shim else { return Ok(None) };
         let processes = Processes {
             shim,
-            task: hold(task)?,
+            task: open_verified(task)?,
             task_pid: task.pid,
             reports,
         };
@@ -64,7 +64,7 @@ impl Container {
             processes: Some(processes),
             exit: OnceCell::new(),
             updating: Mutex::default(),
-            killed_for: OnceLock::new(),
+            reported_stop_signal: OnceLock::new(),
         }))
     }
 
@@ -74,13 +74,13 @@ impl Container {
     }
 
     /// Creates the handle of a container that has already exited.
-    pub(super) fn ended(id: &ContainerId, exit: Exit) -> Self {
+    pub(super) fn exited(id: &ContainerId, exit: Exit) -> Self {
         Container {
             id: id.clone(),
             processes: None,
             exit: OnceCell::new_with(Some(exit)),
             updating: Mutex::default(),
-            killed_for: OnceLock::new(),
+            reported_stop_signal: OnceLock::new(),
         }
     }
 
@@ -99,11 +99,11 @@ impl Container {
     }
 
     /// Returns true if the main process has not exited.
-    pub(super) fn runs(&self) -> bool {
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    pub(super) fn is_running(&self) -> bool {
+        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
         self.task().is_some_and(|task| {
             let mut ready = [PollFd::from_borrowed_fd(task, PollFlags::IN)];
-            rustix::event::poll(&mut ready, Some(&now)) == Ok(0)
+            rustix::event::poll(&mut ready, Some(&no_wait)) == Ok(0)
         })
     }
 
@@ -124,7 +124,7 @@ impl Container {
     }
 
     /// Waits up to `seconds` for the supervisor to exit, and returns true if it did.
-    pub(super) fn supervisor_ended_within(&self, seconds: i64) -> io::Result<bool> {
+    pub(super) fn supervisor_exits_within(&self, seconds: i64) -> io::Result<bool> {
         let Some(processes) = &self.processes else {
             return Ok(true);
         };
@@ -133,16 +133,16 @@ impl Container {
             tv_nsec: 0,
         };
         let mut ready = [PollFd::new(&processes.shim, PollFlags::IN)];
-        let ended = loop {
+        let has_exited = loop {
             match rustix::event::poll(&mut ready, Some(&timeout)) {
                 Err(Errno::INTR) => {}
                 result => break result? > 0,
             }
         };
-        if ended {
+        if has_exited {
             self.reap();
         }
-        Ok(ended)
+        Ok(has_exited)
     }
 
     /// Reaps the supervisor. After an agent restart it is no longer our child, and this does nothing.
@@ -221,12 +221,12 @@ pub(super) async fn read_exit(reports: &File) -> io::Result<Option<record::Exit>
                     .ok()
                     .and_then(record::Exit::parse));
             }
-            Err(_not_yet) => {}
+            Err(_would_block) => {}
         }
     }
 }
 
-pub(super) fn open(process: Process) -> io::Result<Option<OwnedFd>> {
+pub(super) fn open_pidfd(process: Process) -> io::Result<Option<OwnedFd>> {
     let Some(pid) = i32::try_from(process.pid).ok().and_then(Pid::from_raw) else {
         return Ok(None);
     };
@@ -238,8 +238,10 @@ pub(super) fn open(process: Process) -> io::Result<Option<OwnedFd>> {
 }
 
 /// Opens a pidfd, then compares the start time to rule out pid reuse.
-pub(super) fn hold(process: Process) -> io::Result<Option<OwnedFd>> {
-    let Some(pidfd) = open(process)? else { return Ok(None) };
+pub(super) fn open_verified(process: Process) -> io::Result<Option<OwnedFd>> {
+    let Some(pidfd) = open_pidfd(process)? else {
+        return Ok(None);
+    };
     let mut stat = [0; 1024];
     // A single read: `/proc` files report no length, so `fs::read` would use many small reads.
     match File::open(format!("/proc/{}/stat", process.pid)).and_then(|mut file| file.read(&mut stat)) {

@@ -52,14 +52,14 @@ pub struct ExecProcess {
     supervisor: Arc<OwnedFd>,
     main: Option<OwnedFd>,
     main_pid: u32,
-    end: watch::Receiver<Option<Exit>>,
+    exit_receiver: watch::Receiver<Option<Exit>>,
 }
 
 impl ExecProcess {
     /// Waits until the program and its descendants have exited.
     pub async fn wait(&self) -> Exit {
-        let mut end = self.end.clone();
-        match end.wait_for(Option::is_some).await {
+        let mut exit_receiver = self.exit_receiver.clone();
+        match exit_receiver.wait_for(Option::is_some).await {
             Ok(exit) => exit.clone().unwrap_or_default(),
             Err(_closed) => Exit {
                 lost: true,
@@ -74,7 +74,7 @@ impl ExecProcess {
             terminate(&self.supervisor);
             return Ok(());
         }
-        let Some(main) = self.main.as_ref().filter(|_| self.end.borrow().is_none()) else {
+        let Some(main) = self.main.as_ref().filter(|_| self.exit_receiver.borrow().is_none()) else {
             return Ok(());
         };
         if signal == libc::SIGTERM {
@@ -97,7 +97,7 @@ impl ExecProcess {
 
 impl Drop for ExecProcess {
     fn drop(&mut self) {
-        if self.end.borrow().is_none() {
+        if self.exit_receiver.borrow().is_none() {
             terminate(&self.supervisor);
         }
     }
@@ -113,7 +113,7 @@ pub(super) struct ExitWatcher {
 
 impl ExitWatcher {
     /// Waits for the exit, removes the cgroup, and publishes the result.
-    pub(super) async fn follow(self, inner: Weak<Inner>) {
+    pub(super) async fn watch_exit(self, inner: Weak<Inner>) {
         let exit = container::read_exit(&self.reports).await.ok().flatten();
         let exit = exit.map_or_else(
             || Exit {
@@ -129,7 +129,7 @@ impl ExitWatcher {
                 // The next containerizer removes it with the container's cgroup.
                 let Some(inner) = inner.upgrade() else { return Ok(()) };
                 // A killed supervisor leaves its processes behind.
-                inner.kill_left_over(&cgroup)?;
+                inner.kill_remaining(&cgroup)?;
                 remove_cgroup(&inner, &cgroup)
             });
             if let Ok(Err(error)) = removed.await {
@@ -147,34 +147,34 @@ pub(super) fn enter(
     streams: Streams,
 ) -> Result<(ExecProcess, ExitWatcher), LaunchError> {
     launch::check(spec).map_err(|(field, reason)| launch::rejected(spec, field, reason))?;
-    let gone = || launch::rejected(spec, "container_id", "the container is not running".into());
-    let target = inner.container(&spec.id).map_err(|_| gone())?;
+    let not_running = || launch::rejected(spec, "container_id", "the container is not running".into());
+    let target = inner.container(&spec.id).map_err(|_| not_running())?;
     if target.exit.initialized() || target.task().is_none() {
-        return Err(gone());
+        return Err(not_running());
     }
     let mut launch_plan = LaunchPlan::default();
     for isolator in &inner.isolators {
         let restricted = isolator.restrict(spec, &mut launch_plan);
         restricted.map_err(|error| launch::isolation_error(spec, isolator.name(), error))?;
     }
-    let ends = open_streams(&target, spec.user.uid, streams)
+    let stream_pairs = open_streams(&target, spec.user.uid, streams)
         .map_err(|error| launch::failed(spec, "open the standard streams", &error))?;
     let cgroup = create_cgroup(inner, &spec.id)
         .map_err(|error| launch::isolation_error(spec, "cgroups", crate::container::isolators::Error::from(error)))?;
-    let entered = order(inner, spec, &target, &launch_plan, ends, cgroup.as_ref());
-    match entered {
+    let spawned = spawn_program(inner, spec, &target, &launch_plan, stream_pairs, cgroup.as_ref());
+    match spawned {
         Ok((program, reports, exit_sender)) => {
-            let end = ExitWatcher {
+            let exit_receiver = ExitWatcher {
                 reports,
                 supervisor: Arc::clone(&program.supervisor),
                 cgroup,
                 exit_sender,
             };
-            Ok((program, end))
+            Ok((program, exit_receiver))
         }
         Err(error) => {
             if let Some(cgroup) = &cgroup {
-                let _ = inner.kill_left_over(cgroup);
+                let _ = inner.kill_remaining(cgroup);
                 let _ = remove_cgroup(inner, cgroup);
             }
             Err(error)
@@ -182,28 +182,34 @@ pub(super) fn enter(
     }
 }
 
-type Ordered = (ExecProcess, File, watch::Sender<Option<Exit>>);
+type SpawnedProgram = (ExecProcess, File, watch::Sender<Option<Exit>>);
 
-fn order(
+fn spawn_program(
     inner: &Inner,
     spec: &ContainerSpec,
     target: &Container,
     launch_plan: &LaunchPlan,
-    ends: StreamPairs,
+    stream_pairs: StreamPairs,
     cgroup: Option<&ContainerId>,
-) -> Result<Ordered, LaunchError> {
+) -> Result<SpawnedProgram, LaunchError> {
     let failed = |stage: &'static str| move |error: io::Error| launch::failed(spec, stage, &error);
-    let plan = encode(inner, spec, launch_plan, ends.ours.terminal.is_some(), cgroup);
+    let plan = encode(
+        inner,
+        spec,
+        launch_plan,
+        stream_pairs.agent_side.terminal.is_some(),
+        cgroup,
+    );
     let bytes = plan.map_err(failed("write the launch plan"))?;
     let plan = launch::write_plan(&bytes).map_err(failed("write the launch plan"))?;
     let main = target.task().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound));
     let main = main.map_err(failed("find the container"))?;
-    let theirs = ends.theirs.each_ref().map(AsFd::as_fd);
+    let program_side = stream_pairs.program_side.each_ref().map(AsFd::as_fd);
     let mut reports = inner
         .starter
-        .request_exec(&plan, main, theirs)
+        .request_exec(&plan, main, program_side)
         .map_err(failed("send the request to the starter"))?;
-    drop(ends.theirs);
+    drop(stream_pairs.program_side);
     let report = read_both_reports(&mut reports).map_err(failed("read the supervisor's report"))?;
     if report.errno != 0 {
         wait_for_supervisor(&report);
@@ -211,22 +217,22 @@ fn order(
         let stage = match report.stage {
             Stage::Supervisor => "enter the container".into(),
             Stage::Clone => "create the process".into(),
-            stage => launch::stage_text(spec, &bytes, stage),
+            stage => launch::describe_stage(spec, &bytes, stage),
         };
         return Err(launch::failed(spec, &stage, &error));
     }
-    let held = hold(report.shim, report.task).map_err(failed("open a pidfd of the supervisor"))?;
-    let (supervisor, main) = held;
-    let (exit_sender, end) = watch::channel(None);
+    let pidfds = open_pidfds(report.shim, report.task).map_err(failed("open a pidfd of the supervisor"))?;
+    let (supervisor, main) = pidfds;
+    let (exit_sender, exit_receiver) = watch::channel(None);
     let program = ExecProcess {
-        input: ends.ours.input,
-        output: ends.ours.output,
-        errors: ends.ours.errors,
-        terminal: ends.ours.terminal,
+        input: stream_pairs.agent_side.input,
+        output: stream_pairs.agent_side.output,
+        errors: stream_pairs.agent_side.errors,
+        terminal: stream_pairs.agent_side.terminal,
         supervisor: Arc::new(supervisor),
         main,
         main_pid: report.task.pid,
-        end,
+        exit_receiver,
     };
     Ok((program, reports, exit_sender))
 }
@@ -234,13 +240,13 @@ fn order(
 /// Reads two reports: the supervisor's identity, then its result. EOF after the first means that the container has
 /// exited.
 fn read_both_reports(reports: &mut File) -> io::Result<Report> {
-    let made = read_report(reports)?;
-    if made.stage != Stage::Supervisor || made.errno != 0 {
-        return Ok(made);
+    let first_report = read_report(reports)?;
+    if first_report.stage != Stage::Supervisor || first_report.errno != 0 {
+        return Ok(first_report);
     }
     match read_report(reports) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            wait_for_supervisor(&made);
+            wait_for_supervisor(&first_report);
             Err(io::Error::new(error.kind(), "the container exited in the meantime"))
         }
         report => report,
@@ -248,9 +254,9 @@ fn read_both_reports(reports: &mut File) -> io::Result<Report> {
 }
 
 /// Opens both pidfds. The supervisor is our unreaped child, so its pid is stable; the program may have exited.
-fn hold(supervisor: Process, main: Process) -> io::Result<(OwnedFd, Option<OwnedFd>)> {
-    let supervisor = container::open(supervisor)?.ok_or(io::ErrorKind::NotFound)?;
-    Ok((supervisor, container::hold(main)?))
+fn open_pidfds(supervisor: Process, main: Process) -> io::Result<(OwnedFd, Option<OwnedFd>)> {
+    let supervisor = container::open_pidfd(supervisor)?.ok_or(io::ErrorKind::NotFound)?;
+    Ok((supervisor, container::open_verified(main)?))
 }
 
 fn encode(
@@ -313,8 +319,8 @@ fn remove_cgroup(inner: &Inner, cgroup: &ContainerId) -> Result<(), super::Error
 
 /// Both ends of the standard streams.
 struct StreamPairs {
-    ours: AgentStreams,
-    theirs: [OwnedFd; 3],
+    agent_side: AgentStreams,
+    program_side: [OwnedFd; 3],
 }
 
 struct AgentStreams {
@@ -329,29 +335,32 @@ fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<St
         Streams::Terminal(size) => size,
         Streams::Pipes => {
             let pipe = || pipe_with(PipeFlags::CLOEXEC);
-            let ((read, write), (output, say), (errors, complain)) = (pipe()?, pipe()?, pipe()?);
-            let ours = AgentStreams {
+            let ((read, write), (output, stdout_writer), (errors, stderr_writer)) = (pipe()?, pipe()?, pipe()?);
+            let agent_side = AgentStreams {
                 input: Some(write),
                 output: Some(output),
                 errors: Some(errors),
                 terminal: None,
             };
             return Ok(StreamPairs {
-                ours,
-                theirs: [read, say, complain],
+                agent_side,
+                program_side: [read, stdout_writer, stderr_writer],
             });
         }
     };
     let (terminal, program) = open_terminal(target, uid)?;
     resize(&terminal, size)?;
-    let ours = AgentStreams {
+    let agent_side = AgentStreams {
         input: Some(terminal.try_clone()?),
         output: Some(terminal.try_clone()?),
         errors: None,
         terminal: Some(terminal),
     };
-    let theirs = [program.try_clone()?, program.try_clone()?, program];
-    Ok(StreamPairs { ours, theirs })
+    let program_side = [program.try_clone()?, program.try_clone()?, program];
+    Ok(StreamPairs {
+        agent_side,
+        program_side,
+    })
 }
 
 /// Opens a terminal in the container's `/dev/pts` and returns the agent's end and the program's. The path is resolved
@@ -360,12 +369,12 @@ fn open_terminal(target: &Container, uid: u32) -> io::Result<(OwnedFd, OwnedFd)>
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(format!("/proc/{}/root", target.task_pid()), flags, Mode::empty())?;
     // Checked after the open, to rule out pid reuse.
-    if !target.runs() {
+    if !target.is_running() {
         return Err(io::ErrorKind::NotFound.into());
     }
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let terminal = rustix::fs::openat2(&root, "dev/pts/ptmx", flags, Mode::empty(), inside)?;
+    let resolve_flags = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let terminal = rustix::fs::openat2(&root, "dev/pts/ptmx", flags, Mode::empty(), resolve_flags)?;
     let device = rustix::fs::fstat(&terminal)?.st_rdev;
     if (rustix::fs::major(device), rustix::fs::minor(device)) != PTMX {
         return Err(io::Error::other("the container has no /dev/pts/ptmx"));

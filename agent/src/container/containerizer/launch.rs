@@ -19,8 +19,8 @@ use crate::faults;
 use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
 
 /// `CLONE_NEWNS` and `CLONE_NEWUTS` (clone(2)).
-const NEW_MOUNTS: u64 = 0x0002_0000;
-const NEW_HOSTNAME: u64 = 0x0400_0000;
+const CLONE_NEWNS: u64 = 0x0002_0000;
+const CLONE_NEWUTS: u64 = 0x0400_0000;
 
 /// Launches a container. `ready` is called when all is prepared; if it returns false, the program is not started. A failed launch
 /// leaves no records or cgroups behind.
@@ -33,7 +33,7 @@ pub(super) fn launch(
         .and_then(|()| check_isolators(inner, spec))
         .map_err(|(field, reason)| rejected(spec, field, reason))?;
     inner.records.create(&spec.id).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => rejected(spec, "id", "is in use".into()),
+        io::ErrorKind::AlreadyExists => rejected(spec, "id", "the container ID is already in use".into()),
         _ => failed(spec, "create the container's state directory", &error),
     })?;
     let mut plan = LaunchPlan::default();
@@ -65,7 +65,7 @@ fn start(
     if let Some(ids) = spec.ids() {
         let path = inner.users.path(ids);
         let path = path.map_err(|error| failed(spec, "create a user namespace (see --image-uids)", &error))?;
-        launch_plan.holds.push(&Step::HoldUsers(&path));
+        launch_plan.mount_sources.push(&Step::HoldUsers(&path));
     }
     for isolator in &inner.isolators {
         isolator
@@ -84,11 +84,11 @@ fn start(
             is_exec: false,
         });
     }
-    let reached = faults::LAUNCH_BEFORE_ORDER.reach();
-    reached.map_err(|error| failed(spec, "send the request to the starter", &error))?;
+    let failpoint = faults::LAUNCH_BEFORE_ORDER.reach();
+    failpoint.map_err(|error| failed(spec, "send the request to the starter", &error))?;
     let mut pipe = inner
         .starter
-        .order(launch_plan.pid_namespace, &plan)
+        .request_launch(launch_plan.pid_namespace, &plan)
         .map_err(|error| failed(spec, "send the request to the starter", &error))?;
     let report = read_report(&mut pipe).map_err(|error| failed(spec, "read the supervisor's report", &error))?;
     if report.errno != 0 {
@@ -96,7 +96,7 @@ fn start(
         let error = io::Error::from_raw_os_error(report.errno);
         return Err(LaunchError {
             is_exec: matches!(report.stage, Stage::Exec),
-            ..failed(spec, &stage_text(spec, &bytes, report.stage), &error)
+            ..failed(spec, &describe_stage(spec, &bytes, report.stage), &error)
         });
     }
     let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
@@ -113,18 +113,18 @@ fn start(
 
 /// Validates the fields that come from the framework.
 pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
-    let refuse = |field, reason: &str| Err((field, reason.to_owned()));
+    let reject = |field, reason: &str| Err((field, reason.to_owned()));
     if !spec.id.is_valid() {
-        return refuse(
+        return reject(
             "id",
             "expected 1 to 128 characters of [A-Za-z0-9._-], not starting with a dot",
         );
     }
     if spec.argv.first().is_none_or(String::is_empty) {
-        return refuse("argv", "must begin with a program");
+        return reject("argv", "must begin with a program");
     }
     if !spec.sandbox.is_absolute() {
-        return refuse("sandbox", "must be an absolute path");
+        return reject("sandbox", "must be an absolute path");
     }
     for (name, value) in &spec.environment {
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
@@ -135,24 +135,28 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> 
         }
     }
     if spec.argv.iter().any(|argument| argument.contains('\0')) {
-        return refuse("argv", "must not contain a NUL character");
+        return reject("argv", "must not contain a NUL character");
     }
     Ok(())
 }
 
 fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
-    let asked = &spec.confinement;
+    let requested = &spec.confinement;
     let needed = [
-        ("rlimits", "rlimit_info", !asked.rlimits.is_empty()),
-        ("capabilities", "linux_info", asked.effective | asked.bounding != 0),
+        ("rlimits", "rlimit_info", !requested.rlimits.is_empty()),
+        (
+            "capabilities",
+            "linux_info",
+            requested.effective | requested.bounding != 0,
+        ),
     ];
-    let needed = needed
+    let mut needed = needed
         .into_iter()
         .chain([("devices", "devices", !spec.resources.devices.is_empty())])
         .chain(["volumes", "filesystem"].map(|name| (name, "container.volumes", !spec.volumes.is_empty())))
         .chain(["filesystem", "user"].map(|name| (name, "container.mesos.image", spec.image.is_some())));
-    let absent = |name: &str| inner.isolators.iter().all(|isolator| isolator.name() != name);
-    match { needed }.find(|(name, _, asked)| *asked && absent(name)) {
+    let is_disabled = |name: &str| inner.isolators.iter().all(|isolator| isolator.name() != name);
+    match needed.find(|(name, _, requested)| *requested && is_disabled(name)) {
         Some((name, field, _)) => Err((
             field,
             format!("needs the isolator {name}, which this agent does not use"),
@@ -165,10 +169,10 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
     let mut steps = Steps::default();
     join_cgroups(inner, spec, &mut steps)?;
     network::join(spec, &mut steps)?;
-    steps.append(&launch_plan.holds);
+    steps.append(&launch_plan.mount_sources);
     steps.append(&launch_plan.mounts);
-    if launch_plan.clone_flags & NEW_MOUNTS != 0 {
-        network::show(inner, spec, &mut steps)?;
+    if launch_plan.clone_flags & CLONE_NEWNS != 0 {
+        network::mount_files(inner, spec, &mut steps)?;
     }
     steps.append(&launch_plan.volumes);
     steps.append(&launch_plan.rules);
@@ -199,7 +203,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
             ContainerInput::Pipe => plan::INPUT_PIPE,
             ContainerInput::Terminal(_) => plan::INPUT_TERMINAL,
         },
-        clone_flags: launch_plan.clone_flags | spec.hostname.as_ref().map_or(0, |_| NEW_HOSTNAME),
+        clone_flags: launch_plan.clone_flags | spec.hostname.as_ref().map_or(0, |_| CLONE_NEWUTS),
         boot_id: inner.boot_id.as_bytes(),
         state_dir: state_dir.as_os_str().as_encoded_bytes(),
         cgroup: cgroup.as_bytes(),
@@ -276,7 +280,7 @@ pub(super) fn write_plan(plan: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-pub(super) fn stage_text(spec: &ContainerSpec, plan: &[u8], stage: Stage) -> String {
+pub(super) fn describe_stage(spec: &ContainerSpec, plan: &[u8], stage: Stage) -> String {
     match stage {
         Stage::Plan => "read the launch plan".into(),
         Stage::StateDirectory => "open the container's state directory".into(),

@@ -49,7 +49,7 @@ pub use console::Console;
 pub use exec::{ExecProcess, Streams};
 
 /// How long a supervisor may take to exit after its container.
-const SUPERVISOR_SECONDS: i64 = 10;
+const SUPERVISOR_EXIT_TIMEOUT_SECS: i64 = 10;
 
 /// A failed launch. Its cgroups and records have been removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,10 +95,10 @@ pub enum Error {
     /// Some limits could not be changed. The others were applied.
     #[error("{}", .0.iter().map(|error| with_causes(error)).collect::<Vec<_>>().join("; "))]
     Limits(Vec<isolators::Error>),
-    #[error("failed to {attempted}")]
+    #[error("failed to {action}")]
     System {
         /// The operation, as a verb phrase.
-        attempted: String,
+        action: String,
         source: std::io::Error,
     },
 }
@@ -133,27 +133,29 @@ impl Containerizer {
         }
         check_cgroup_root(&config.cgroup_root)?;
         isolators::raise_open_files();
-        let records = Records::open(&config.runtime_dir).map_err(system("open the runtime directory"))?;
+        let records = Records::open(&config.runtime_dir).map_err(system_error("open the runtime directory"))?;
         let records = records.ok_or_else(|| Error::Busy(config.runtime_dir.clone()))?;
-        let shim = shim::place(&config.runtime_dir, &config.fallback_shim_dir).map_err(system("unpack the shim"))?;
+        let shim =
+            shim::install(&config.runtime_dir, &config.fallback_shim_dir).map_err(system_error("unpack the shim"))?;
         let shim =
             shim.ok_or_else(|| Error::NoExecution(config.runtime_dir.clone(), config.fallback_shim_dir.clone()))?;
-        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system("read the boot id"))?;
-        let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").map_err(system("read the mounts"))?;
-        let wanted = |name: &&'static str| config.isolation.iter().any(|isolator| isolator == name);
+        let boot_id =
+            std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
+        let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").map_err(system_error("read the mounts"))?;
+        let is_enabled = |name: &&'static str| config.isolation.iter().any(|isolator| isolator == name);
         let mut mounted = cgroups::parse_mounts(&mountinfo);
         if mounted.v2.is_none() {
             let found = cgroups::mount_unified();
             let found = found.inspect_err(|error| tracing::warn!(%error, "failed to mount cgroup2"));
             mounted.v2 = found.ok();
         }
-        let mut controllers: Vec<&'static str> = ["cpu", "memory", "pids"].into_iter().filter(wanted).collect();
-        controllers.extend(Some("io").filter(|io| wanted(io) && (config.policy.named || mounted.has(io))));
+        let mut controllers: Vec<&'static str> = ["cpu", "memory", "pids"].into_iter().filter(is_enabled).collect();
+        controllers.extend(Some("io").filter(|io| is_enabled(io) && (config.policy.named || mounted.has(io))));
         let cgroups = Cgroups::open(&mounted, &config.cgroup_root, &controllers).map_err(cgroup_error)?;
         let cgroups = Arc::new(cgroups);
         let isolators::OpenedIsolators { isolators, missing } =
             isolators::open(&config, &cgroups).map_err(Error::Isolation)?;
-        let notes = notes(&isolators, &missing);
+        let enforcement_notes = enforcement_notes(&isolators, &missing);
         let boot_id = boot_id.trim().to_owned();
         let shared_mount = isolators.iter().find_map(|isolator| isolator.shared_mount());
         let shared_mount = shared_mount.map(|mount| mount.try_clone_to_owned()).transpose();
@@ -161,9 +163,9 @@ impl Containerizer {
         let settings = starter::StarterSettings {
             program: shim,
             capabilities: isolators.iter().find_map(|isolator| isolator.bounding_set()),
-            shared_mount: shared_mount.map_err(system("duplicate the shared mount's descriptor"))?,
+            shared_mount: shared_mount.map_err(system_error("duplicate the shared mount's descriptor"))?,
         };
-        let starter = Starter::open(settings).map_err(system("spawn the starter process"))?;
+        let starter = Starter::open(settings).map_err(system_error("spawn the starter process"))?;
         let inner = Inner {
             starter,
             users,
@@ -175,7 +177,7 @@ impl Containerizer {
             logs: config.logs,
             pods: Mutex::default(),
         };
-        Ok((Containerizer { inner: Arc::new(inner) }, notes))
+        Ok((Containerizer { inner: Arc::new(inner) }, enforcement_notes))
     }
 
     /// Recovers the `known` containers from the agent's checkpoint, and destroys all others in the agent's directories
@@ -205,49 +207,50 @@ impl Containerizer {
     /// exits.
     pub async fn enter(&self, spec: &ContainerSpec, streams: Streams) -> Result<ExecProcess, LaunchError> {
         let (spec, inner) = (spec.clone(), Arc::clone(&self.inner));
-        let entered = tokio::task::spawn_blocking(move || exec::enter(&inner, &spec, streams)).await;
-        let (program, end) = entered.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
-        tokio::spawn(end.follow(Arc::downgrade(&self.inner)));
+        let spawned = tokio::task::spawn_blocking(move || exec::enter(&inner, &spec, streams)).await;
+        let (program, exit_watcher) =
+            spawned.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
+        tokio::spawn(exit_watcher.watch_exit(Arc::downgrade(&self.inner)));
         Ok(program)
     }
 
     /// Returns the container's standard input, if it was launched with one.
     pub fn console(&self, id: &ContainerId) -> Result<Option<Console>, Error> {
-        console::take(&*self.inner.container(id)?).map_err(system("open a container's standard input"))
+        console::open(&*self.inner.container(id)?).map_err(system_error("open a container's standard input"))
     }
 
     /// Closes the container's standard input, if it is a pipe. Drop any [`Console`] first.
     pub fn close_input(&self, id: &ContainerId) -> Result<(), Error> {
-        console::end(&*self.inner.container(id)?).map_err(system("close a container's standard input"))
+        console::close_input(&*self.inner.container(id)?).map_err(system_error("close a container's standard input"))
     }
 
     /// Waits until all of the container's processes have exited. May be called repeatedly until `forget`.
     pub async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {
         let container = self.inner.container(id)?;
-        let ended = container.exit.get_or_try_init(|| async {
-            let heard = container.wait_for_exit().await;
-            if let Some(exit) = heard.map_err(system("wait for the supervisor"))? {
+        let exited = container.exit.get_or_try_init(|| async {
+            let reported = container.wait_for_exit().await;
+            if let Some(exit) = reported.map_err(system_error("wait for the supervisor"))? {
                 return Ok(Exit::from(exit));
             }
             if let Some(exit) = self
                 .inner
                 .records
                 .exit(id)
-                .map_err(system("read the container's exit file"))?
+                .map_err(system_error("read the container's exit file"))?
             {
                 return Ok(Exit::from(exit));
             }
             tracing::warn!(container_id = %id, "a supervisor was killed, and its container with it");
             let id = id.clone();
-            self.blocking(move |inner| inner.kill_left_over(&id)).await?;
+            self.blocking(move |inner| inner.kill_remaining(&id)).await?;
             Ok(Exit {
                 lost: true,
                 ..Exit::default()
             })
         });
-        let mut exit = ended.await?.clone();
+        let mut exit = exited.await?.clone();
         if exit.signal == Some(libc::SIGKILL) {
-            exit.signal = container.killed_for.get().copied().or(exit.signal);
+            exit.signal = container.reported_stop_signal.get().copied().or(exit.signal);
         }
         Ok(exit)
     }
@@ -255,7 +258,7 @@ impl Containerizer {
     /// Sends the stop signal: to the main process alone if it is process 1 and handles the signal, otherwise to its
     /// process group. Succeeds if the container has exited. Must be called on the runtime.
     pub fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
-        stop::stop(self.inner.container(id)?, signal).map_err(system("signal a container"))
+        stop::stop(self.inner.container(id)?, signal).map_err(system_error("signal a container"))
     }
 
     /// Kills all of the container's processes. Succeeds if the container has exited.
@@ -273,7 +276,7 @@ impl Containerizer {
         if killed {
             Ok(())
         } else {
-            container.terminate().map_err(system("destroy a container"))
+            container.terminate().map_err(system_error("destroy a container"))
         }
     }
 
@@ -289,7 +292,7 @@ impl Containerizer {
     /// The blocking form of [`Self::update`].
     pub fn update_blocking(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let container = self.inner.container(id)?;
-        let _one_at_a_time = container.updating.lock();
+        let _update_guard = container.updating.lock();
         self.inner.set_limits(&container.id, resources)
     }
 
@@ -338,12 +341,12 @@ impl Containerizer {
         };
         // The supervisor reports the container's exit shortly before it exits itself.
         let seconds = if container.exit.initialized() {
-            SUPERVISOR_SECONDS
+            SUPERVISOR_EXIT_TIMEOUT_SECS
         } else {
             0
         };
-        let ended = container.supervisor_ended_within(seconds);
-        if !ended.map_err(system("wait for the supervisor"))? {
+        let exited = container.supervisor_exits_within(seconds);
+        if !exited.map_err(system_error("wait for the supervisor"))? {
             return Err(Error::Running(container.id.clone()));
         }
         self.inner.remove_cgroups(&container.id)?;
@@ -354,25 +357,27 @@ impl Containerizer {
     }
 
     /// Returns true if the container has not been removed.
-    pub fn knows(&self, id: &ContainerId) -> bool {
+    pub fn contains(&self, id: &ContainerId) -> bool {
         self.inner.containers.lock().contains_key(id)
     }
 
     /// Returns true if the container, or any container of this pod, has not been removed.
-    pub fn holds(&self, id: &ContainerId) -> bool {
+    pub fn contains_container_or_pod(&self, id: &ContainerId) -> bool {
         let containers = self.inner.containers.lock();
-        containers.keys().any(|own| own == id || own.pod().as_ref() == Some(id))
+        containers
+            .keys()
+            .any(|item| item == id || item.pod().as_ref() == Some(id))
     }
 
     /// Returns the unified hierarchy, if the host has one.
-    pub fn tree(&self) -> Option<&Hierarchy> {
+    pub fn hierarchy(&self) -> Option<&Hierarchy> {
         let unified = self.inner.cgroups.unified.as_ref()?;
         Some(unified.hierarchy())
     }
 
     /// Returns the CPU time of all containers, including exited ones, if the kernel accounts it.
     pub fn cpu_time(&self) -> Option<Duration> {
-        let text = std::fs::read_to_string(self.tree()?.root().join("cpu.stat")).ok()?;
+        let text = std::fs::read_to_string(self.hierarchy()?.root().join("cpu.stat")).ok()?;
         let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
         microseconds.parse().ok().map(Duration::from_micros)
     }
@@ -396,15 +401,15 @@ impl Containerizer {
 impl Inner {
     /// Runs the isolators in reverse, so that ports and devices do not wait for memory reclaim.
     fn set_limits(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        let (mut change, mut errors) = (UpdateOutcome::Complete, Vec::new());
+        let (mut outcome, mut errors) = (UpdateOutcome::Complete, Vec::new());
         for isolator in self.isolators.iter().rev() {
             match isolator.update(id, resources) {
-                Ok(own) => change = change.and(own),
+                Ok(item) => outcome = outcome.and(item),
                 Err(error) => errors.push(error),
             }
         }
         match errors.is_empty() {
-            true => Ok(change),
+            true => Ok(outcome),
             false => Err(Error::Limits(errors)),
         }
     }
@@ -422,7 +427,7 @@ impl Inner {
     }
 
     /// Kills the processes in the container's cgroups, if those exist.
-    fn kill_left_over(&self, id: &ContainerId) -> Result<(), Error> {
+    fn kill_remaining(&self, id: &ContainerId) -> Result<(), Error> {
         let exists = self
             .cgroups
             .hierarchies()
@@ -444,7 +449,7 @@ impl Inner {
     fn remove_records(&self, id: &ContainerId) -> Result<(), Error> {
         self.records
             .remove(id)
-            .map_err(system("remove a container's state directory"))
+            .map_err(system_error("remove a container's state directory"))
     }
 
     fn remove_cgroups(&self, id: &ContainerId) -> Result<(), Error> {
@@ -474,7 +479,7 @@ impl From<record::Exit> for Exit {
 }
 
 /// Returns the enforcement note of every isolator, including unavailable and disabled ones.
-fn notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote]) -> Vec<EnforcementNote> {
+fn enforcement_notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote]) -> Vec<EnforcementNote> {
     let note = |name: &&'static str| {
         if let Some(isolator) = isolators.iter().find(|isolator| isolator.name() == *name) {
             return isolator.note();
@@ -492,8 +497,8 @@ fn notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote]) -> Vec<En
 /// Validates the cgroup root. It is used as a path, and recovery destroys unknown cgroups under it.
 fn check_cgroup_root(root: &str) -> Result<(), Error> {
     let name = |part: &str| {
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@' | b':');
-        !part.is_empty() && !part.starts_with('.') && part.bytes().all(plain)
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@' | b':');
+        !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed)
     };
     if root.split('/').all(name) {
         Ok(())
@@ -502,9 +507,9 @@ fn check_cgroup_root(root: &str) -> Result<(), Error> {
     }
 }
 
-fn system(attempted: &'static str) -> impl Fn(io::Error) -> Error {
+fn system_error(action: &'static str) -> impl Fn(io::Error) -> Error {
     move |source| Error::System {
-        attempted: attempted.into(),
+        action: action.into(),
         source,
     }
 }

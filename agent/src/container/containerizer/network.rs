@@ -12,19 +12,19 @@ use crate::spec::ContainerSpec;
 /// Joins the network, sets the hostname, and opens the network's files before the mounts change.
 pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     if let Some(network) = &spec.network {
-        steps.push(&Step::JoinNetwork(&text(&network.namespace)?));
+        steps.push(&Step::JoinNetwork(&c_path(&network.namespace)?));
     }
     if let Some(hostname) = &spec.hostname {
         steps.push(&Step::WriteFile {
             path: c"/proc/sys/kernel/hostname",
-            text: &CString::new(hostname.as_str())?,
+            c_path: &CString::new(hostname.as_str())?,
         });
     }
     for (slot, file) in files(spec) {
         steps.push(&Step::HoldBeneath {
             slot,
             root: c"/",
-            path: &text(file)?,
+            path: &c_path(file)?,
             resolve: 0,
         });
     }
@@ -32,12 +32,12 @@ pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
 }
 
 /// Mounts the network's files, and detaches the namespaces of other containers, which a copied mount would keep alive.
-pub(super) fn show(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
+pub(super) fn mount_files(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     for (slot, file) in files(spec) {
         steps.push(&Step::AttachBeneath {
             slot,
             root: c"/",
-            path: &text(&mount_point(file))?,
+            path: &c_path(&mount_point(file))?,
             resolve: 0,
             read_only: true,
             shifted: false,
@@ -45,7 +45,7 @@ pub(super) fn show(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io
     }
     let networks = inner.records.networks();
     if networks.exists() {
-        steps.push(&Step::Detach(&text(&networks)?));
+        steps.push(&Step::Detach(&c_path(&networks)?));
     }
     Ok(())
 }
@@ -61,6 +61,6 @@ fn mount_point(file: &Path) -> PathBuf {
     Path::new("/etc").join(file.file_name().unwrap_or_default())
 }
 
-fn text(path: &Path) -> io::Result<CString> {
+fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_encoded_bytes())?)
 }

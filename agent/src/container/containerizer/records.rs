@@ -23,7 +23,7 @@ use crate::storage::file_lock;
 /// Older agents kept used directories under this prefix. Container IDs never start with a dot.
 const SPARE_PREFIX: &str = ".spare-";
 /// Enough to outlast a live supervisor, which writes each of its two files once, under two names.
-const REMOVALS_MAX: usize = 8;
+const REMOVE_ATTEMPTS_MAX: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Records {
@@ -119,7 +119,7 @@ impl Records {
 
 fn remove(directory: &Path) -> io::Result<()> {
     // A live supervisor may add a file between the listing and the removal.
-    for _ in 0..REMOVALS_MAX {
+    for _ in 0..REMOVE_ATTEMPTS_MAX {
         match fs::remove_dir_all(directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

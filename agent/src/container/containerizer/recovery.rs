@@ -3,22 +3,29 @@
 use std::io;
 
 use super::container::Container;
-use super::{Error, Inner, system};
+use super::{Error, Inner, system_error};
 use crate::spec::{ContainerId, Exit, Recovered};
 
 /// How long a killed orphan may take to exit.
-const ORPHAN_SECONDS: i64 = 10;
+const ORPHAN_EXIT_TIMEOUT_SECS: i64 = 10;
 
 /// Returns the state of each known container, and destroys all others.
 pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(ContainerId, Recovered)>, Error> {
-    let mut found = inner.records.containers().map_err(system("list the containers"))?;
+    let mut found = inner
+        .records
+        .containers()
+        .map_err(system_error("list the containers"))?;
     found.extend(inner.cgroups.containers().map_err(super::cgroup_error)?);
     found.extend(inner.isolators.iter().flat_map(|isolator| isolator.containers()));
     found.sort();
     found.dedup();
-    let holds_known = |pod: &ContainerId| known.iter().any(|id| id.pod().as_ref() == Some(pod));
+    let has_known_child = |pod: &ContainerId| known.iter().any(|id| id.pod().as_ref() == Some(pod));
     // Nested containers go before their pods.
-    for orphan in found.iter().rev().filter(|id| !known.contains(id) && !holds_known(id)) {
+    for orphan in found
+        .iter()
+        .rev()
+        .filter(|id| !known.contains(id) && !has_known_child(id))
+    {
         tracing::warn!(container_id = %orphan, "destroying an orphaned container");
         destroy(inner, orphan)?;
     }
@@ -29,7 +36,7 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
 }
 
 fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
-    let failed = |error| system("read a container's state directory")(error);
+    let failed = |error| system_error("read a container's state directory")(error);
     let recovered = match find(inner, id).map_err(failed)? {
         FoundContainer::Running(container) => {
             let pid = container.task_pid();
@@ -41,9 +48,9 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
     };
     // An unknown container must leave nothing behind. An exited one can have leftover processes if its supervisor was
     // killed and it had no pid namespace.
-    inner.kill_left_over(id)?;
+    inner.kill_remaining(id)?;
     match &recovered {
-        Recovered::Exited(exit) => inner.insert(Container::ended(id, exit.clone())),
+        Recovered::Exited(exit) => inner.insert(Container::exited(id, exit.clone())),
         _ => inner.remove(id)?,
     }
     Ok(recovered)
@@ -60,11 +67,11 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
         return Ok(FoundContainer::Unknown);
     }
     if inner.records.exit(id)?.is_none() {
-        let given_up = inner.records.prevent_start(id)?;
+        let start_prevented = inner.records.prevent_start(id)?;
         let state = inner
             .records
             .state(id)?
-            .filter(|state| !given_up && state.boot_id == inner.boot_id);
+            .filter(|state| !start_prevented && state.boot_id == inner.boot_id);
         let Some(state) = state else {
             return Ok(FoundContainer::Unknown);
         };
@@ -84,14 +91,17 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
 }
 
 fn destroy(inner: &Inner, id: &ContainerId) -> Result<(), Error> {
-    let failed = |error| system("destroy an orphaned container")(error);
+    let failed = |error| system_error("destroy an orphaned container")(error);
     if let FoundContainer::Running(container) = find(inner, id).map_err(failed)? {
         container.terminate().map_err(failed)?;
-        inner.kill_left_over(id)?;
-        if !container.supervisor_ended_within(ORPHAN_SECONDS).map_err(failed)? {
+        inner.kill_remaining(id)?;
+        if !container
+            .supervisor_exits_within(ORPHAN_EXIT_TIMEOUT_SECS)
+            .map_err(failed)?
+        {
             return Err(failed(io::ErrorKind::TimedOut.into()));
         }
     }
-    inner.kill_left_over(id)?;
+    inner.kill_remaining(id)?;
     inner.remove(id)
 }

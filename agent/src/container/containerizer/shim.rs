@@ -12,28 +12,28 @@ const NAME_PREFIX: &str = "shim-";
 const NAME: &str = concat!("shim-", env!("PROFFER_SHIM_HASH"));
 
 const _: () = assert!(
-    reads_our_plans(env!("PROFFER_SHIM_FORMAT").as_bytes(), proffer_shim::plan::FORMAT),
+    matches_plan_format(env!("PROFFER_SHIM_FORMAT").as_bytes(), proffer_shim::plan::FORMAT),
     "the embedded shim and the agent were built from different sources, which changed during the build; build \
      again"
 );
 
 /// Returns true if the hexadecimal `digits` equal `format`.
-const fn reads_our_plans(digits: &[u8], format: u64) -> bool {
-    let (mut at, mut number) = (0, 0);
-    while at < digits.len() {
-        let digit = match digits[at] {
+const fn matches_plan_format(digits: &[u8], format: u64) -> bool {
+    let (mut index, mut number) = (0, 0);
+    while index < digits.len() {
+        let digit = match digits[index] {
             digit @ b'0'..=b'9' => digit - b'0',
             digit => digit - b'a' + 10,
         };
         number = number << 4 | digit as u64;
-        at += 1;
+        index += 1;
     }
     number == format
 }
 
 /// Unpacks the shim into the first directory that allows execution, creating it if necessary. Returns `None` if neither
 /// does.
-pub(super) fn place(runtime_dir: &Path, fallback_shim_dir: &Path) -> io::Result<Option<PathBuf>> {
+pub(super) fn install(runtime_dir: &Path, fallback_shim_dir: &Path) -> io::Result<Option<PathBuf>> {
     for directory in [runtime_dir, fallback_shim_dir] {
         fs::create_dir_all(directory)?;
         if !statvfs(directory)?.f_flag.contains(StatVfsMountFlags::NOEXEC) {
@@ -47,7 +47,7 @@ pub(super) fn place(runtime_dir: &Path, fallback_shim_dir: &Path) -> io::Result<
 /// which does not affect running supervisors.
 fn unpack(runtime_dir: &Path) -> io::Result<PathBuf> {
     let path = runtime_dir.join(NAME);
-    if fs::read(&path).is_ok_and(|present| present == BINARY) {
+    if fs::read(&path).is_ok_and(|existing| existing == BINARY) {
         return Ok(path);
     }
     for entry in fs::read_dir(runtime_dir)?.flatten() {
@@ -84,10 +84,10 @@ mod tests {
         let (run, work) = (root.path().join("run"), root.path().join("work"));
         fs::create_dir(&run).unwrap();
         mount("proffer-test", &run, "tmpfs", MountFlags::NOEXEC, None).unwrap();
-        let placed = (place(&run, &work), place(&run, &run));
+        let placed = (install(&run, &work), install(&run, &run));
         unmount(&run, UnmountFlags::empty()).unwrap();
         assert_eq!(placed.0.unwrap(), Some(work.join(NAME)));
         assert_eq!(placed.1.unwrap(), None);
-        assert_eq!(place(&run, &work).unwrap(), Some(run.join(NAME)));
+        assert_eq!(install(&run, &work).unwrap(), Some(run.join(NAME)));
     }
 }

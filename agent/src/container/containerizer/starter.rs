@@ -34,36 +34,36 @@ pub(super) struct StarterSettings {
 #[derive(Debug)]
 pub(super) struct Starter {
     /// Dropped first, because the starter may still be forking it.
-    waiting: Mutex<Option<StandbySupervisor>>,
+    standby: Mutex<Option<StandbySupervisor>>,
     settings: StarterSettings,
-    running: Mutex<StarterProcess>,
+    process: Mutex<StarterProcess>,
 }
 
 impl Starter {
     pub(super) fn open(settings: StarterSettings) -> io::Result<Self> {
-        let running = Mutex::new(StarterProcess::start(&settings)?);
+        let process = Mutex::new(StarterProcess::start(&settings)?);
         Ok(Starter {
-            waiting: Mutex::default(),
+            standby: Mutex::default(),
             settings,
-            running,
+            process,
         })
     }
 
     /// Forks a standby supervisor for the next container with a pid namespace, unless there is one.
     pub(super) fn prefork(&self) {
-        let mut waiting = self.waiting.lock();
-        if waiting.is_none() {
-            let ordered = self.order_waiting();
-            *waiting = ordered
+        let mut standby = self.standby.lock();
+        if standby.is_none() {
+            let forked = self.fork_standby();
+            *standby = forked
                 .inspect_err(|error| tracing::debug!(%error, "failed to fork a standby supervisor"))
                 .ok();
         }
     }
 
-    fn order_waiting(&self) -> io::Result<StandbySupervisor> {
+    fn fork_standby(&self) -> io::Result<StandbySupervisor> {
         let kind = SocketType::SEQPACKET;
-        let (plans, theirs) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-        let reports = self.send_request(ORDER_WAIT, theirs.as_fd(), &[])?;
+        let (plans, supervisor_end) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
+        let reports = self.send_request(ORDER_WAIT, supervisor_end.as_fd(), &[])?;
         Ok(StandbySupervisor {
             plans: Some(plans),
             reports: Some(reports),
@@ -71,10 +71,18 @@ impl Starter {
     }
 
     /// Requests a container and returns its supervisor's report pipe, which stays open while the supervisor lives.
-    pub(super) fn order(&self, own_pids: bool, plan: &File) -> io::Result<File> {
-        let kind = if own_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
-        let waiting = if own_pids { self.waiting.lock().take() } else { None };
-        match waiting.and_then(|waiting| waiting.give(plan)) {
+    pub(super) fn request_launch(&self, new_pid_namespace: bool, plan: &File) -> io::Result<File> {
+        let kind = if new_pid_namespace {
+            ORDER_OWN_PIDS
+        } else {
+            ORDER_HOST_PIDS
+        };
+        let standby = if new_pid_namespace {
+            self.standby.lock().take()
+        } else {
+            None
+        };
+        match standby.and_then(|standby| standby.send_plan(plan)) {
             Some(reports) => Ok(reports),
             None => self.send_request(kind, plan.as_fd(), &[]),
         }
@@ -91,15 +99,15 @@ impl Starter {
         self.send_request(ORDER_ENTER, plan.as_fd(), &[container, input, output, errors])
     }
 
-    fn send_request(&self, kind: u8, input: BorrowedFd<'_>, more: &[BorrowedFd<'_>]) -> io::Result<File> {
-        let (read_report, say) = pipe_with(PipeFlags::CLOEXEC)?;
-        let files = [&[input, say.as_fd()], more].concat();
-        let mut running = self.running.lock();
-        match send(running.orders.as_fd(), kind, &files) {
+    fn send_request(&self, kind: u8, input: BorrowedFd<'_>, extra_fds: &[BorrowedFd<'_>]) -> io::Result<File> {
+        let (read_report, report_writer) = pipe_with(PipeFlags::CLOEXEC)?;
+        let files = [&[input, report_writer.as_fd()], extra_fds].concat();
+        let mut process = self.process.lock();
+        match send(process.request_socket.as_fd(), kind, &files) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
                 tracing::warn!("the starter process was killed; restarting it");
-                *running = StarterProcess::start(&self.settings)?;
-                send(running.orders.as_fd(), kind, &files)?;
+                *process = StarterProcess::start(&self.settings)?;
+                send(process.request_socket.as_fd(), kind, &files)?;
             }
             result => result?,
         }
@@ -116,7 +124,7 @@ struct StandbySupervisor {
 
 impl StandbySupervisor {
     /// Sends the plan and returns the report pipe, or `None` if the supervisor was killed.
-    fn give(mut self, plan: &File) -> Option<File> {
+    fn send_plan(mut self, plan: &File) -> Option<File> {
         send(self.plans.as_ref()?.as_fd(), ORDER_OWN_PIDS, &[plan.as_fd()]).ok()?;
         let mut reports = self.reports.take()?;
         read_report(&mut reports)
@@ -154,36 +162,42 @@ pub(super) fn wait_for_supervisor(report: &Report) {
 
 #[derive(Debug)]
 struct StarterProcess {
-    orders: OwnedFd,
+    request_socket: OwnedFd,
     /// Dropped after the socket, whose closing makes the process exit.
-    _process: Reaped,
+    _process: ReapOnDrop,
 }
 
 impl StarterProcess {
     fn start(settings: &StarterSettings) -> io::Result<Self> {
         let kind = SocketType::SEQPACKET;
-        let (orders, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
+        let (request_socket, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
         Ok(StarterProcess {
-            orders,
-            _process: Reaped(spawn(settings, &input)?),
+            request_socket,
+            _process: ReapOnDrop(spawn(settings, &input)?),
         })
     }
 }
 
 #[derive(Debug)]
-struct Reaped(Child);
+struct ReapOnDrop(Child);
 
-impl Drop for Reaped {
+impl Drop for ReapOnDrop {
     fn drop(&mut self) {
         let _ = self.0.wait();
     }
 }
 
-fn send(orders: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<(), Errno> {
+fn send(request_socket: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<(), Errno> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(6))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(files));
-    sendmsg(orders, &[IoSlice::new(&[kind])], &mut control, SendFlags::NOSIGNAL).map(drop)
+    sendmsg(
+        request_socket,
+        &[IoSlice::new(&[kind])],
+        &mut control,
+        SendFlags::NOSIGNAL,
+    )
+    .map(drop)
 }
 
 fn spawn(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
@@ -204,7 +218,7 @@ fn spawn_once(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> 
     let shared = settings.shared_mount.as_ref().map(OwnedFd::try_clone).transpose()?;
     let capabilities = settings
         .capabilities
-        .map(|kept| format!("{CAPABILITIES_ARGUMENT}{kept:x}"));
+        .map(|bounding_set| format!("{CAPABILITIES_ARGUMENT}{bounding_set:x}"));
     Command::new(&settings.program)
         .args(capabilities)
         .env_clear()

@@ -39,11 +39,11 @@ pub(super) fn stop(container: Arc<Container>, signal: i32) -> io::Result<()> {
         Delivery::Group => container.signal_group(signal),
         Delivery::MainProcess => pidfd::signal(main, signal),
         Delivery::DefaultAction => {
-            let _ = container.killed_for.set(signal);
+            let _ = container.reported_stop_signal.set(signal);
             pidfd::signal(main, libc::SIGSTOP)?;
             container.signal_group(signal)?;
             tokio::spawn(async move {
-                while container.runs() && has_live_children(container.task_pid()) {
+                while container.is_running() && has_live_children(container.task_pid()) {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 // If this fails, the kill after the grace period still follows.

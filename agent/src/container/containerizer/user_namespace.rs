@@ -18,33 +18,33 @@ use proffer_shim::plan::USERS_ARGUMENT;
 #[derive(Debug)]
 pub(super) struct UserNamespaces {
     shim: PathBuf,
-    made: Mutex<Vec<(Ids, OwnedFd)>>,
+    namespaces: Mutex<Vec<(Ids, OwnedFd)>>,
 }
 
 impl UserNamespaces {
     pub(super) fn new(shim: &Path) -> Self {
         UserNamespaces {
             shim: shim.to_owned(),
-            made: Mutex::default(),
+            namespaces: Mutex::default(),
         }
     }
 
     /// Returns the path through which the shim opens the namespace: one of the agent's descriptors in `/proc`.
     pub(super) fn path(&self, ids: Ids) -> io::Result<CString> {
-        let mut made = self.made.lock();
-        let number = match made.iter().find(|(own, _)| *own == ids) {
+        let mut namespaces = self.namespaces.lock();
+        let number = match namespaces.iter().find(|(cached_ids, _)| *cached_ids == ids) {
             Some((_, namespace)) => namespace.as_raw_fd(),
             None => {
-                let namespace = OwnedFd::from(self.make(ids)?);
+                let namespace = OwnedFd::from(self.create(ids)?);
                 let number = namespace.as_raw_fd();
-                made.push((ids, namespace));
+                namespaces.push((ids, namespace));
                 number
             }
         };
         Ok(CString::new(format!("/proc/{}/fd/{number}", std::process::id()))?)
     }
 
-    fn make(&self, ids: Ids) -> io::Result<File> {
+    fn create(&self, ids: Ids) -> io::Result<File> {
         let mut child = Command::new(&self.shim)
             .arg(USERS_ARGUMENT)
             .env_clear()
@@ -52,19 +52,19 @@ impl UserNamespaces {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
-        let made = map(&mut child, ids);
+        let namespaces = map(&mut child, ids);
         // EOF makes the child exit.
         drop(child.stdin.take());
         child.wait()?;
-        made
+        namespaces
     }
 }
 
 /// user_namespaces(7), "User and group ID mappings".
 fn map(child: &mut std::process::Child, ids: Ids) -> io::Result<File> {
     let mut errno = [0; 4];
-    let said = child.stdout.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-    said.read_exact(&mut errno)?;
+    let stdout = child.stdout.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+    stdout.read_exact(&mut errno)?;
     match i32::from_le_bytes(errno) {
         0 => {}
         errno => return Err(io::Error::from_raw_os_error(errno)),

@@ -17,24 +17,24 @@ const SHELL: &str = "/bin/sh";
 /// # Errors
 /// Neither the task nor the image names a program.
 pub(super) fn argv(command: &v1::CommandInfo, config: &Config) -> Result<Vec<String>, String> {
-    if let Some(argv) = of_task(command) {
+    if let Some(argv) = task_argv(command) {
         return Ok(argv);
     }
-    let (entry, own, arguments) = (&config.entrypoint, &config.command, &command.arguments);
-    let argv: Vec<String> = match (entry.is_empty(), arguments.is_empty()) {
-        (false, false) => entry.iter().chain(arguments).cloned().collect(),
-        (false, true) => entry.iter().chain(own).cloned().collect(),
-        (true, false) => own.iter().take(1).chain(arguments).cloned().collect(),
-        (true, true) => own.clone(),
+    let (entrypoint, image_command, arguments) = (&config.entrypoint, &config.command, &command.arguments);
+    let argv: Vec<String> = match (entrypoint.is_empty(), arguments.is_empty()) {
+        (false, false) => entrypoint.iter().chain(arguments).cloned().collect(),
+        (false, true) => entrypoint.iter().chain(image_command).cloned().collect(),
+        (true, false) => image_command.iter().take(1).chain(arguments).cloned().collect(),
+        (true, true) => image_command.clone(),
     };
     match argv.first().is_some_and(|program| !program.is_empty()) {
         true => Ok(argv),
-        false => Err("has no command; set command.value".into()),
+        false => Err("neither the image nor the task has a command; set command.value".into()),
     }
 }
 
 /// Returns the task's own `argv`, or `None` if the image supplies the program.
-pub(crate) fn of_task(command: &v1::CommandInfo) -> Option<Vec<String>> {
+pub(crate) fn task_argv(command: &v1::CommandInfo) -> Option<Vec<String>> {
     let value = command.value.clone().filter(|value| !value.is_empty())?;
     Some(match command.shell() {
         true => vec![SHELL.into(), "-c".into(), value],
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn the_image_fills_in_what_the_task_leaves_open() {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        let run = |entrypoint: &str, own: &str, (shell, value): (bool, &str), arguments: &str| {
+        let run = |entrypoint: &str, image_command: &str, (shell, value): (bool, &str), arguments: &str| {
             let command = v1::CommandInfo {
                 shell: Some(shell),
                 value: (!value.is_empty()).then(|| value.to_owned()),
@@ -65,13 +65,13 @@ mod tests {
             };
             let config = Config {
                 entrypoint: words(entrypoint),
-                command: words(own),
+                command: words(image_command),
                 ..Config::default()
             };
             argv(&command, &config).map(|argv| argv.join(" "))
         };
         let none = (false, "");
-        for (entrypoint, own, command, arguments, expected) in [
+        for (entrypoint, image_command, command, arguments, expected) in [
             ("", "/a b", none, "", "/a b"),
             ("", "/a b", none, "c d", "/a c d"),
             ("/e", "", none, "", "/e"),
@@ -81,8 +81,12 @@ mod tests {
             ("/e", "b", (true, "echo a; b"), "", "/bin/sh -c echo a; b"),
             ("", "", none, "/x y", "/x y"),
         ] {
-            assert_eq!(run(entrypoint, own, command, arguments).unwrap(), expected);
+            assert_eq!(run(entrypoint, image_command, command, arguments).unwrap(), expected);
         }
-        assert!(run("", "", none, "").unwrap_err().contains("has no command"));
+        assert!(
+            run("", "", none, "")
+                .unwrap_err()
+                .contains("neither the image nor the task has a command")
+        );
     }
 }

@@ -20,8 +20,8 @@ use proffer_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-pub(crate) use self::command::of_task as argv_of_task;
-pub(crate) use self::request::{has_image, of as request};
+pub(crate) use self::command::task_argv as argv_of_task;
+pub(crate) use self::request::{has_image, parse as request};
 use crate::spec::{ContainerId, ImageRoot, User};
 
 /// The maximum number of tasks that wait for images at once, each on its own thread.
@@ -56,32 +56,32 @@ pub(crate) struct ImageSettings {
 /// A container's image settings, and the reference that pins the image.
 #[derive(Debug, Default)]
 pub(crate) struct ContainerImage {
-    pub(crate) run: ImageSettings,
+    pub(crate) settings: ImageSettings,
     image: Option<Arc<Image>>,
 }
 
 impl ContainerImage {
     pub(crate) fn user(&self) -> User {
         User {
-            uid: self.run.uid,
-            gid: self.run.gid,
-            groups: self.run.groups.clone(),
+            uid: self.settings.uid,
+            gid: self.settings.gid,
+            groups: self.settings.groups.clone(),
         }
     }
 
     /// Returns true if the image declares an exposed port.
     pub(crate) fn exposes_ports(&self) -> bool {
-        self.run.config.exposes_ports
+        self.settings.config.exposes_ports
     }
 
     pub(crate) fn argv(&self, command: &v1::CommandInfo) -> Result<Vec<String>, String> {
-        let argv = command::argv(command, &self.run.config);
-        argv.map_err(|problem| format!("image {}: {problem}", self.run.name))
+        let argv = command::argv(command, &self.settings.config);
+        argv.map_err(|problem| format!("image {}: {problem}", self.settings.name))
     }
 
     pub(crate) fn environment(&self) -> impl Iterator<Item = (String, String)> {
         let pairs = self
-            .run
+            .settings
             .config
             .environment
             .iter()
@@ -104,16 +104,16 @@ impl ContainerImage {
         ImageRoot {
             directory,
             layers,
-            working_directory: self.run.config.working_directory(),
+            working_directory: self.settings.config.working_directory(),
             has_places: self.image.as_ref().is_some_and(|image| image.has_places()),
-            ids: self.run.ids,
+            ids: self.settings.ids,
             is_pid_1: !command::is_shell_line(command),
         }
     }
 
     /// Returns the image's `STOPSIGNAL`, if it is valid.
     pub(crate) fn stop_signal(&self) -> Option<i32> {
-        signal::parse(self.run.config.stop_signal.as_ref()?)
+        signal::parse(self.settings.config.stop_signal.as_ref()?)
     }
 }
 
@@ -141,8 +141,8 @@ impl Images {
 
     /// Returns true if the task's image must be pulled.
     pub(crate) fn is_missing(&self, task: &v1::TaskInfo) -> bool {
-        let order = task.container.as_deref().map(request::of);
-        matches!(order, Some(Ok(Some((order, _)))) if self.store.present(&order).is_none())
+        let image_request = task.container.as_deref().map(request::parse);
+        matches!(image_request, Some(Ok(Some((image_request, _)))) if self.store.present(&image_request).is_none())
     }
 
     /// Pulls the task's image if necessary, and pins it for the container. `on_progress` receives progress messages.
@@ -151,33 +151,35 @@ impl Images {
         &self,
         container: &ContainerId,
         task: &v1::TaskInfo,
-        wanted: &dyn Fn() -> bool,
+        requested: &dyn Fn() -> bool,
         on_progress: &mut dyn FnMut(&str),
     ) -> Result<(), String> {
         let Some(info) = task.container.as_deref() else {
             return Ok(());
         };
-        let Some((order, name)) = request::of(info)? else {
+        let Some((image_request, name)) = request::parse(info)? else {
             return Ok(());
         };
-        if self.of(container).is_some() {
+        if self.get(container).is_some() {
             return Ok(());
         }
         let failed = |problem: String| format!("image {name}: {problem}");
-        let pulled = self.store.get(&order, wanted, on_progress).map_err(failed)?;
+        let pulled = self.store.get(&image_request, requested, on_progress).map_err(failed)?;
         let user = task.command.as_ref().and_then(|command| command.user.as_deref());
-        let run = self.run(&name, &pulled.digest, &pulled.image, user).map_err(failed)?;
-        if run.config.has_health_check {
+        let settings = self
+            .resolve_settings(&name, &pulled.digest, &pulled.image, user)
+            .map_err(failed)?;
+        if settings.config.has_health_check {
             on_progress("ignoring the image's health check; define one in the task");
         }
-        if let Some(signal) = &run.config.stop_signal
+        if let Some(signal) = &settings.config.stop_signal
             && signal::parse(signal).is_none()
         {
             tracing::warn!(image = name, signal = ?signal, "unknown STOPSIGNAL; SIGTERM is used");
             on_progress(&format!("unknown STOPSIGNAL {signal:?}; SIGTERM is used"));
         }
         let running = ContainerImage {
-            run,
+            settings,
             image: Some(pulled.image),
         };
         self.running.lock().insert(container.clone(), Arc::new(running));
@@ -186,20 +188,20 @@ impl Images {
 
     /// Checkpoints a container's image settings before its program starts. Does nothing without an image.
     pub(crate) fn checkpoint(&self, container: &ContainerId) -> Result<(), String> {
-        let Some(running) = self.of(container) else {
+        let Some(running) = self.get(container) else {
             return Ok(());
         };
-        let note = serde_json::to_vec(&running.run).map_err(|error| error.to_string())?;
-        let written = std::fs::write(self.note(container), note);
+        let json = serde_json::to_vec(&running.settings).map_err(|error| error.to_string())?;
+        let written = std::fs::write(self.checkpoint_path(container), json);
         written.map_err(|error| {
             format!(
                 "image {}: failed to checkpoint the container's image settings: {error}",
-                running.run.name
+                running.settings.name
             )
         })
     }
 
-    pub(crate) fn of(&self, container: &ContainerId) -> Option<Arc<ContainerImage>> {
+    pub(crate) fn get(&self, container: &ContainerId) -> Option<Arc<ContainerImage>> {
         self.running.lock().get(container).cloned()
     }
 
@@ -207,7 +209,7 @@ impl Images {
     pub(crate) fn provisional(&self) -> Arc<ContainerImage> {
         let ids = self.store.ids();
         let root = ids.map_or(0, |ids| ids.first);
-        let run = ImageSettings {
+        let settings = ImageSettings {
             uid: root,
             gid: root,
             ids,
@@ -218,13 +220,13 @@ impl Images {
             },
             ..ImageSettings::default()
         };
-        Arc::new(ContainerImage { run, image: None })
+        Arc::new(ContainerImage { settings, image: None })
     }
 
     /// Unpins the image of an exited container.
     pub(crate) fn release(&self, container: &ContainerId) {
         if self.running.lock().remove(container).is_some() {
-            let _ = std::fs::remove_file(self.note(container));
+            let _ = std::fs::remove_file(self.checkpoint_path(container));
         }
     }
 
@@ -234,18 +236,18 @@ impl Images {
         for entry in std::fs::read_dir(&self.checkpoint_dir)? {
             let path = entry?.path();
             let container = ContainerId(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
-            let run = std::fs::read(&path)
+            let settings = std::fs::read(&path)
                 .ok()
-                .and_then(|note| serde_json::from_slice::<ImageSettings>(&note).ok());
-            let Some(run) = run.filter(|_| alive.contains(&container)) else {
+                .and_then(|json| serde_json::from_slice::<ImageSettings>(&json).ok());
+            let Some(settings) = settings.filter(|_| alive.contains(&container)) else {
                 std::fs::remove_file(path)?;
                 continue;
             };
-            found.push((container.clone(), run.digest.clone()));
-            let image = self.store.find(&run.image);
+            found.push((container.clone(), settings.digest.clone()));
+            let image = self.store.find(&settings.image);
             self.running
                 .lock()
-                .insert(container, Arc::new(ContainerImage { run, image }));
+                .insert(container, Arc::new(ContainerImage { settings, image }));
         }
         Ok(found)
     }
@@ -258,11 +260,14 @@ impl Images {
     /// Removes all unused images except `excluded`.
     pub(crate) fn prune(&self, excluded: &[v1::Image]) -> Result<u64, String> {
         let names = excluded.iter().filter_map(|image| image.docker.as_ref());
-        let kept = names.map(|docker| request::named(&docker.name, true).map(|order| order.key()));
-        let kept = kept.collect::<Result<Vec<_>, _>>()?;
-        let swept = self
-            .store
-            .sweep(&|_, names| names.iter().any(|name| kept.iter().any(|kept| kept == name)));
+        let excluded_keys =
+            names.map(|docker| request::parse_name(&docker.name, true).map(|image_request| image_request.key()));
+        let excluded_keys = excluded_keys.collect::<Result<Vec<_>, _>>()?;
+        let swept = self.store.sweep(&|_, names| {
+            names
+                .iter()
+                .any(|name| excluded_keys.iter().any(|excluded_keys| excluded_keys == name))
+        });
         swept.map_err(|error| error.to_string())
     }
 
@@ -270,19 +275,25 @@ impl Images {
         self.store.figures()
     }
 
-    fn run(&self, name: &str, digest: &str, image: &Image, user: Option<&str>) -> Result<ImageSettings, String> {
+    fn resolve_settings(
+        &self,
+        name: &str,
+        digest: &str,
+        image: &Image,
+        user: Option<&str>,
+    ) -> Result<ImageSettings, String> {
         let read = |path: &str| match image.read(Path::new(path)) {
             Ok(text) => Ok(String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()),
             Err(error) => Err(format!("{path}: {error}")),
         };
         let config = image.config().clone();
-        let wanted = user.unwrap_or(&config.user);
-        let found = user::find(wanted, &read("/etc/passwd")?, &read("/etc/group")?)?;
+        let requested = user.unwrap_or(&config.user);
+        let found = user::find(requested, &read("/etc/passwd")?, &read("/etc/group")?)?;
         let ids = self.store.ids();
         let host = |id: u32| match ids {
             Some(ids) => ids
                 .host(id)
-                .ok_or_else(|| format!("the ID of its user {wanted:?} is outside the range of --image-uids")),
+                .ok_or_else(|| format!("the ID of user {requested:?} is outside the range of --image-uids")),
             None => Ok(id),
         };
         Ok(ImageSettings {
@@ -299,7 +310,7 @@ impl Images {
         })
     }
 
-    fn note(&self, container: &ContainerId) -> PathBuf {
+    fn checkpoint_path(&self, container: &ContainerId) -> PathBuf {
         self.checkpoint_dir.join(format!("{container}.json"))
     }
 }

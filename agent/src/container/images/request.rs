@@ -5,24 +5,24 @@ use proffer_proto::v1::container_info::{DockerInfo, Type};
 use proffer_proto::{redact, secrets, v1};
 
 /// Returns the pull request and the display name of a container's image, or `None` without an image.
-pub(crate) fn of(container: &v1::ContainerInfo) -> Result<Option<(ImageRequest, String)>, String> {
+pub(crate) fn parse(container: &v1::ContainerInfo) -> Result<Option<(ImageRequest, String)>, String> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     match (container.r#type(), &container.docker, image) {
-        (Type::Docker, Some(docker), None) => of_docker(docker).map(Some),
+        (Type::Docker, Some(docker), None) => parse_docker(docker).map(Some),
         (Type::Docker, _, Some(_)) => Err("container.mesos: must be unset when `type` is DOCKER".into()),
         (Type::Docker, None, None) => Err("container.docker: must be set when `type` is DOCKER".into()),
         (Type::Mesos, Some(_), _) => Err("container.docker: must be unset when `type` is MESOS".into()),
-        (Type::Mesos, None, Some(image)) => of_mesos(image).map(Some),
+        (Type::Mesos, None, Some(image)) => parse_mesos(image).map(Some),
         (Type::Mesos, None, None) => Ok(None),
     }
 }
 
 /// Returns true if the container requests an image, valid or not.
 pub(crate) fn has_image(container: Option<&v1::ContainerInfo>) -> bool {
-    container.is_some_and(|container| !matches!(of(container), Ok(None)))
+    container.is_some_and(|container| !matches!(parse(container), Ok(None)))
 }
 
-fn of_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
+fn parse_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
     if docker.privileged() {
         return Err("container.docker.privileged: is not supported; request capabilities in `linux_info`".into());
     }
@@ -30,11 +30,14 @@ fn of_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
         let key = parameter.key.escape_debug();
         return Err(format!("container.docker.parameters: `{key}` is not supported"));
     }
-    Ok((named(&docker.image, !docker.force_pull_image())?, docker.image.clone()))
+    Ok((
+        parse_name(&docker.image, !docker.force_pull_image())?,
+        docker.image.clone(),
+    ))
 }
 
 #[allow(deprecated, reason = "a deprecated field must be rejected, not ignored")]
-fn of_mesos(image: &v1::Image) -> Result<(ImageRequest, String), String> {
+fn parse_mesos(image: &v1::Image) -> Result<(ImageRequest, String), String> {
     let missing = |field: &str| format!("container.mesos.image.{field}: must be set for this `type`");
     match image.r#type() {
         v1::image::Type::Docker => {
@@ -44,11 +47,11 @@ fn of_mesos(image: &v1::Image) -> Result<(ImageRequest, String), String> {
             }
             let credentials = docker.config.as_ref().map(secrets::value).transpose();
             let credentials = credentials.map_err(|problem| format!("container.mesos.image.docker.config{problem}"))?;
-            let order = ImageRequest {
+            let request = ImageRequest {
                 credentials: credentials.map(<[u8]>::to_vec),
-                ..named(&docker.name, image.cached())?
+                ..parse_name(&docker.name, image.cached())?
             };
-            Ok((order, docker.name.clone()))
+            Ok((request, docker.name.clone()))
         }
         v1::image::Type::Appc => {
             let appc = image.appc.as_ref().ok_or_else(|| missing("appc"))?;
@@ -57,18 +60,18 @@ fn of_mesos(image: &v1::Image) -> Result<(ImageRequest, String), String> {
             }
             let labels = appc.labels.iter().flat_map(|labels| &labels.labels);
             let version = { labels }.find(|label| label.key == "version");
-            let order = ImageRequest {
+            let request = ImageRequest {
                 source: Source::Appc(appc.name.clone(), version.and_then(|label| label.value.clone())),
                 cached: image.cached(),
                 credentials: None,
             };
-            Ok((order, redact::uri(&appc.name)))
+            Ok((request, redact::uri(&appc.name)))
         }
     }
 }
 
 /// Parses the name of an image in a registry.
-pub(super) fn named(name: &str, cached: bool) -> Result<ImageRequest, String> {
+pub(super) fn parse_name(name: &str, cached: bool) -> Result<ImageRequest, String> {
     let name = name.parse().map_err(|problem| format!("image: {problem}"))?;
     Ok(ImageRequest {
         source: Source::Docker(name),
@@ -107,32 +110,32 @@ mod tests {
             mesos: Some(v1::container_info::MesosInfo { image: Some(image) }),
             ..v1::ContainerInfo::default()
         };
-        assert_eq!(of(&mesos), of(&docker("nginx:1")));
-        assert!(of(&mesos).unwrap().unwrap().0.cached);
+        assert_eq!(parse(&mesos), parse(&docker("nginx:1")));
+        assert!(parse(&mesos).unwrap().unwrap().0.cached);
         let host = v1::ContainerInfo {
             r#type: Type::Mesos.into(),
             ..v1::ContainerInfo::default()
         };
-        assert_eq!(of(&host), Ok(None));
+        assert_eq!(parse(&host), Ok(None));
     }
 
     #[test]
     fn what_cannot_be_had_is_named() {
         assert_eq!(
-            of(&docker("Nginx")).unwrap_err(),
+            parse(&docker("Nginx")).unwrap_err(),
             "image: \"Nginx\": image names must be lower case"
         );
         let mut privileged = docker("nginx");
         privileged.docker.as_mut().unwrap().privileged = Some(true);
-        assert!(of(&privileged).unwrap_err().contains("privileged"));
+        assert!(parse(&privileged).unwrap_err().contains("privileged"));
         let mut tuned = docker("nginx");
         tuned.docker.as_mut().unwrap().parameters = vec![v1::Parameter {
             key: "shm-size".into(),
             value: "1".into(),
         }];
-        assert!(of(&tuned).unwrap_err().contains("`shm-size`"));
+        assert!(parse(&tuned).unwrap_err().contains("`shm-size`"));
         let mut empty = docker("nginx");
         empty.docker = None;
-        assert!(of(&empty).unwrap_err().contains("container.docker"));
+        assert!(parse(&empty).unwrap_err().contains("container.docker"));
     }
 }

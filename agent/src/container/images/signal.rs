@@ -28,8 +28,8 @@ pub(super) fn parse(text: &str) -> Option<i32> {
             .checked_sub(offset.parse().ok()?)
             .filter(|number| *number >= RTMIN)?
     } else {
-        let named = (1..).zip(NAMES).find(|(_, known)| *known == name);
-        named.map(|(number, _)| number).or_else(|| name.parse().ok())?
+        let by_name = (1..).zip(NAMES).find(|(_, known)| *known == name);
+        by_name.map(|(number, _)| number).or_else(|| name.parse().ok())?
     };
     (1..=RTMAX).contains(&number).then_some(number.into())
 }

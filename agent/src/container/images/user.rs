@@ -17,10 +17,10 @@ pub(super) struct ImageUser {
 ///
 /// # Errors
 /// The image has no such user or group.
-pub(super) fn find(wanted: &str, passwd: &str, group: &str) -> Result<ImageUser, String> {
-    let (user, own_group) = match wanted.split_once(':') {
+pub(super) fn find(requested: &str, passwd: &str, group: &str) -> Result<ImageUser, String> {
+    let (user, explicit_group) = match requested.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
-        None => (wanted, None),
+        None => (requested, None),
     };
     let user = if user.is_empty() { "0" } else { user };
     let number: Option<u32> = user.parse().ok();
@@ -29,22 +29,22 @@ pub(super) fn find(wanted: &str, passwd: &str, group: &str) -> Result<ImageUser,
         Some(uid) => fields.get(2).and_then(|field| field.parse().ok()) == Some(uid),
         None => fields.first() == Some(&user),
     });
-    let field = |at: usize| entry.as_ref().and_then(|fields| fields.get(at).copied());
-    let unknown = || format!("its user {user:?} is not in its /etc/passwd");
+    let field = |index: usize| entry.as_ref().and_then(|fields| fields.get(index).copied());
+    let unknown = || format!("user {user:?} is not in the image's /etc/passwd");
     let uid = number.or_else(|| field(2)?.parse().ok()).ok_or_else(unknown)?;
     let name = field(0).unwrap_or(user).to_owned();
-    let gid = match own_group {
+    let gid = match explicit_group {
         None => field(3).and_then(|gid| gid.parse().ok()).unwrap_or(0),
-        Some(wanted) => {
-            let found = wanted.parse().ok().or_else(|| {
+        Some(requested) => {
+            let found = requested.parse().ok().or_else(|| {
                 let mut lines = group.lines().map(|line| line.split(':'));
-                lines.find_map(|mut fields| (fields.next() == Some(wanted)).then(|| fields.nth(1)?.parse().ok())?)
+                lines.find_map(|mut fields| (fields.next() == Some(requested)).then(|| fields.nth(1)?.parse().ok())?)
             });
-            found.ok_or_else(|| format!("its group {wanted:?} is not in its /etc/group"))?
+            found.ok_or_else(|| format!("group {requested:?} is not in the image's /etc/group"))?
         }
     };
-    let mut groups = if wanted.is_empty() { Vec::new() } else { vec![gid] };
-    if own_group.is_none() {
+    let mut groups = if requested.is_empty() { Vec::new() } else { vec![gid] };
+    if explicit_group.is_none() {
         for line in group.lines() {
             let mut fields = line.split(':').skip(2);
             let id: Option<u32> = fields.next().and_then(|id| id.parse().ok());
@@ -71,7 +71,7 @@ mod tests {
     fn a_user_is_named_in_many_ways() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\napp:x:100:101::/srv:/bin/sh\n";
         let group = "root:x:0:\nadm:x:4:app,x\napp:x:101:\nwheel:x:10:root\n";
-        for (wanted, ids, groups, home) in [
+        for (requested, ids, groups, home) in [
             ("", (0, 0), vec![10], "/root"),
             ("app", (100, 101), vec![101, 4], "/srv"),
             ("100", (100, 101), vec![101, 4], "/srv"),
@@ -80,20 +80,20 @@ mod tests {
             ("1000:2000", (1000, 2000), vec![2000], "/"),
             ("0:0", (0, 0), vec![0], "/root"),
         ] {
-            let found = find(wanted, passwd, group).unwrap();
+            let found = find(requested, passwd, group).unwrap();
             assert_eq!(
                 ((found.uid, found.gid), found.groups, found.home.as_str()),
                 (ids, groups, home),
-                "{wanted}"
+                "{requested}"
             );
         }
         assert_eq!(
             find("ann", passwd, group).unwrap_err(),
-            "its user \"ann\" is not in its /etc/passwd"
+            "user \"ann\" is not in the image's /etc/passwd"
         );
         assert_eq!(
             find("app:x", passwd, group).unwrap_err(),
-            "its group \"x\" is not in its /etc/group"
+            "group \"x\" is not in the image's /etc/group"
         );
         assert_eq!(
             find("", "", "").unwrap().uid,

@@ -14,8 +14,8 @@ pub(super) struct CapabilitiesIsolator {
 impl CapabilitiesIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
         let allowed = config.policy.capabilities;
-        let own = own();
-        let missing = allowed & !(own.permitted & own.bounding);
+        let agent = agent_capabilities();
+        let missing = allowed & !(agent.permitted & agent.bounding);
         if missing != 0 {
             return Err(Error::Unenforceable {
                 isolator: "capabilities",
@@ -52,11 +52,11 @@ impl Isolator for CapabilitiesIsolator {
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let confinement = &container.confinement;
-        let asked = confinement.effective | confinement.bounding;
-        if asked & !self.allowed != 0 {
+        let requested = confinement.effective | confinement.bounding;
+        if requested & !self.allowed != 0 {
             let reason = format!(
                 "{} is not allowed for tasks of this agent; it allows {}",
-                Policy::names(asked & !self.allowed),
+                Policy::names(requested & !self.allowed),
                 Policy::names(self.allowed)
             );
             return Err(Error::Rejected {
@@ -64,10 +64,10 @@ impl Isolator for CapabilitiesIsolator {
                 reason,
             });
         }
-        plan.privileges.push(&Step::BoundCapabilities(asked));
+        plan.privileges.push(&Step::BoundCapabilities(requested));
         plan.privileges.push(&Step::NoNewPrivileges);
         let effective = match container.ids() {
-            Some(_) => of_image(container),
+            Some(_) => image_capabilities(container),
             None => confinement.effective,
         };
         plan.confinement.push(&Step::Capabilities(effective));
@@ -80,7 +80,7 @@ impl Isolator for CapabilitiesIsolator {
 const IMAGE_ROOT_CAPABILITIES: u64 = 0b11 | 0b1_1111 << 3 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 31;
 
 /// Returns the capabilities of a program in the user namespace of images.
-pub(super) fn of_image(container: &ContainerSpec) -> u64 {
+pub(super) fn image_capabilities(container: &ContainerSpec) -> u64 {
     let is_root = container
         .image
         .as_ref()
@@ -95,7 +95,7 @@ pub(super) struct AgentCapabilities {
     pub(super) bounding: u64,
 }
 
-pub(super) fn own() -> AgentCapabilities {
+pub(super) fn agent_capabilities() -> AgentCapabilities {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let set = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;

@@ -18,7 +18,7 @@ use proffer_shim::bpf::{self, Hook};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
 use self::assignments::DeviceAssignments;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, failed, text};
+use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, system_error};
 use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, DeviceUnit, EnforcementNote, Resources};
 
@@ -30,7 +30,7 @@ const CHARACTER: i32 = 2;
 /// An allow-list entry: the device type, a range of majors, and one minor or any.
 type Allowed = (i32, std::ops::RangeInclusive<u32>, Option<u32>);
 /// null, zero, full, random, urandom, tty, ptmx, and the terminals of `/dev/pts`.
-const ALWAYS: [Allowed; 8] = [
+const ALWAYS_ALLOWED: [Allowed; 8] = [
     (CHARACTER, 1..=1, Some(3)),
     (CHARACTER, 1..=1, Some(5)),
     (CHARACTER, 1..=1, Some(7)),
@@ -45,7 +45,7 @@ const ALWAYS: [Allowed; 8] = [
 pub(super) struct DevicesIsolator {
     unified: Arc<Unified>,
     /// The program shared by containers without assigned devices.
-    without: OwnedFd,
+    default_program: OwnedFd,
     nodes: HashMap<DeviceUnit, Vec<DeviceNode>>,
     assignments: DeviceAssignments,
 }
@@ -56,9 +56,12 @@ impl DevicesIsolator {
             isolator: "devices",
             reason,
         };
-        let no_tree = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
-        let unified = cgroups.unified.clone().ok_or_else(|| unenforceable(no_tree.into()))?;
-        let without = load(&[]).map_err(|error| {
+        let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
+        let unified = cgroups
+            .unified
+            .clone()
+            .ok_or_else(|| unenforceable(no_cgroup2.into()))?;
+        let default_program = load(&[]).map_err(|error| {
             unenforceable(format!(
                 "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
@@ -71,12 +74,12 @@ impl DevicesIsolator {
         let directory = config.runtime_dir.join("devices");
         let assignments =
             DeviceAssignments::open(&directory, &config.policy.devices).map_err(|source| Error::System {
-                attempted: format!("read {}", directory.display()),
+                action: format!("read {}", directory.display()),
                 source,
             })?;
         Ok(DevicesIsolator {
             unified,
-            without,
+            default_program,
             nodes,
             assignments,
         })
@@ -106,21 +109,21 @@ impl DevicesIsolator {
             }
         }
         let source = io::ErrorKind::NotFound.into();
-        Err(failed("find a process of the container")(source))
+        Err(system_error("find a process of the container")(source))
     }
 
     fn attach(&self, container: &ContainerId, nodes: &[DeviceNode], replace: bool) -> Result<(), Error> {
         let directory = self.unified.open(container)?;
-        let own;
+        let assigned;
         let program = if nodes.is_empty() {
-            &self.without
+            &self.default_program
         } else {
-            own = load(nodes).map_err(failed("load the BPF program for devices"))?;
-            &own
+            assigned = load(nodes).map_err(system_error("load the BPF program for devices"))?;
+            &assigned
         };
         let old = if replace {
             let attached = bpf::attached(directory.as_fd(), Hook::Device, PROGRAM_NAME);
-            attached.map_err(failed("find the BPF program for devices"))?
+            attached.map_err(system_error("find the BPF program for devices"))?
         } else {
             Vec::new()
         };
@@ -130,7 +133,7 @@ impl DevicesIsolator {
             program.as_fd(),
             old.first().map(AsFd::as_fd),
         )
-        .map_err(failed("attach the BPF program for devices"))
+        .map_err(system_error("attach the BPF program for devices"))
     }
 }
 
@@ -166,19 +169,19 @@ impl Isolator for DevicesIsolator {
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        let before = self.assignments.of(container);
+        let previous = self.assignments.get(container);
         // A container without devices uses the shared, read-only /dev.
-        if before.is_empty() && resources.devices.values().any(|count| *count > 0) {
+        if previous.is_empty() && resources.devices.values().any(|count| *count > 0) {
             return Err(Error::Rejected {
                 field: "devices",
                 reason: "only a container that was started with devices can be given more".into(),
             });
         }
         let units = self.assignments.set(container, &resources.devices)?;
-        if units == before {
+        if units == previous {
             return Ok(UpdateOutcome::Complete);
         }
-        let (old, nodes) = (self.nodes(&before), self.nodes(&units));
+        let (old, nodes) = (self.nodes(&previous), self.nodes(&units));
         // Grants new devices before their nodes exist, and revokes removed ones atomically.
         self.attach(container, &nodes, true)?;
         let added: Vec<_> = nodes.iter().filter(|node| !old.contains(node)).collect();
@@ -186,7 +189,7 @@ impl Isolator for DevicesIsolator {
             return Ok(UpdateOutcome::Complete);
         }
         let root = self.root_of(container)?;
-        make_nodes(&root, &added).map_err(failed("create the nodes of added devices"))?;
+        make_nodes(&root, &added).map_err(system_error("create the nodes of added devices"))?;
         Ok(UpdateOutcome::Complete)
     }
 
@@ -196,15 +199,15 @@ impl Isolator for DevicesIsolator {
 }
 
 fn node(path: &Path) -> Result<DeviceNode, String> {
-    let refused = |problem: String| format!("{}: {problem}", path.display());
-    let metadata = path.metadata().map_err(|error| refused(error.to_string()))?;
+    let invalid = |problem: String| format!("{}: {problem}", path.display());
+    let metadata = path.metadata().map_err(|error| invalid(error.to_string()))?;
     let kind = metadata.file_type();
     if !kind.is_char_device() && !kind.is_block_device() {
-        return Err(refused("is not a device".into()));
+        return Err(invalid("is not a device".into()));
     }
     let bytes = path.as_os_str().as_encoded_bytes();
     Ok(DeviceNode {
-        path: text("devices", bytes).map_err(|error| refused(error.to_string()))?,
+        path: c_string("devices", bytes).map_err(|error| invalid(error.to_string()))?,
         block: kind.is_block_device(),
         major: rustix::fs::major(metadata.rdev()),
         minor: rustix::fs::minor(metadata.rdev()),
@@ -214,13 +217,13 @@ fn node(path: &Path) -> Result<DeviceNode, String> {
 /// Creates nodes in the `/dev` of a running container. Paths cannot escape its root directory.
 fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let resolve_flags = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     for node in nodes {
         let path = Path::new(std::ffi::OsStr::new(node.path.to_str().unwrap_or_default()));
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             continue;
         };
-        let parent = rustix::fs::openat2(root, parent, flags, Mode::empty(), inside)?;
+        let parent = rustix::fs::openat2(root, parent, flags, Mode::empty(), resolve_flags)?;
         let kind = if node.block {
             FileType::BlockDevice
         } else {
@@ -238,18 +241,18 @@ fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
 }
 
 fn load(nodes: &[DeviceNode]) -> io::Result<OwnedFd> {
-    let own = nodes.iter().map(|node| {
+    let assigned = nodes.iter().map(|node| {
         let kind = if node.block { BLOCK } else { CHARACTER };
         (kind, node.major..=node.major, Some(node.minor))
     });
-    let allowed: Vec<Allowed> = ALWAYS.iter().cloned().chain(own).collect();
+    let allowed: Vec<Allowed> = ALWAYS_ALLOWED.iter().cloned().chain(assigned).collect();
     bpf::load(Hook::Device, PROGRAM_NAME, &program(&allowed))
 }
 
 /// Builds the BPF program, which compares the type, major and minor in `struct bpf_cgroup_dev_ctx` with each entry.
 fn program(allowed: &[Allowed]) -> Vec<[u8; 8]> {
     const EXIT: [u8; 8] = [0x95, 0, 0, 0, 0, 0, 0, 0];
-    let answer = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
+    let set_verdict = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
     let mut program = vec![
         // r2 = the access and, in its lower half, the type; r3 = major; r4 = minor
         bpf::instruction(0x61, 0x12, 0, 0),
@@ -258,19 +261,19 @@ fn program(allowed: &[Allowed]) -> Vec<[u8; 8]> {
         bpf::instruction(0x61, 0x14, 8, 0),
     ];
     for (kind, majors, minor) in allowed {
-        let mut tests = vec![
+        let mut comparisons = vec![
             (0x55, 0x02, *kind),
             (0xa5, 0x03, *majors.start() as i32),
             (0x25, 0x03, *majors.end() as i32),
         ];
-        tests.extend(minor.map(|minor| (0x55, 0x04, minor as i32)));
-        let end = tests.len() as i16 + 1;
-        for (index, (code, register, value)) in tests.into_iter().enumerate() {
+        comparisons.extend(minor.map(|minor| (0x55, 0x04, minor as i32)));
+        let end = comparisons.len() as i16 + 1;
+        for (index, (code, register, value)) in comparisons.into_iter().enumerate() {
             program.push(bpf::instruction(code, register, end - index as i16, value));
         }
-        program.extend([answer(1), EXIT]);
+        program.extend([set_verdict(1), EXIT]);
     }
-    program.extend([answer(0), EXIT]);
+    program.extend([set_verdict(0), EXIT]);
     program
 }
 
@@ -284,11 +287,11 @@ mod tests {
         loop {
             let [code, register, low, high, a, b, c, d] = program[at];
             let (offset, value) = (i16::from_le_bytes([low, high]), i32::from_le_bytes([a, b, c, d]));
-            let own = usize::from(register & 15);
+            let assigned = usize::from(register & 15);
             at += 1;
             let jump = match code {
                 0x61 => {
-                    registers[own] = match offset {
+                    registers[assigned] = match offset {
                         0 => i64::from(kind | 6 << 16),
                         4 => i64::from(major),
                         _ => i64::from(minor),
@@ -296,16 +299,16 @@ mod tests {
                     false
                 }
                 0x57 => {
-                    registers[own] &= i64::from(value);
+                    registers[assigned] &= i64::from(value);
                     false
                 }
                 0xb7 => {
-                    registers[own] = i64::from(value);
+                    registers[assigned] = i64::from(value);
                     false
                 }
-                0x55 => registers[own] != i64::from(value),
-                0xa5 => registers[own] < i64::from(value),
-                0x25 => registers[own] > i64::from(value),
+                0x55 => registers[assigned] != i64::from(value),
+                0xa5 => registers[assigned] < i64::from(value),
+                0x25 => registers[assigned] > i64::from(value),
                 0x95 => return registers[0] as i32,
                 code => panic!("unknown instruction {code:x}"),
             };
@@ -315,7 +318,7 @@ mod tests {
 
     #[test]
     fn only_what_is_listed_passes() {
-        let mut allowed = ALWAYS.to_vec();
+        let mut allowed = ALWAYS_ALLOWED.to_vec();
         allowed.push((BLOCK, 7..=7, Some(3)));
         let program = program(&allowed);
         for (kind, major, minor) in [

@@ -18,7 +18,7 @@ use proffer_shim::plan::Step;
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, kernel_version, text};
+use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, kernel_version};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
 /// `CLONE_NEWNS` (clone(2)).
@@ -33,11 +33,11 @@ const SLAVE: u64 = 1 << 19;
 
 const SYS: &str = "/sys";
 /// Directories that cannot contain a sandbox.
-const COVERED: [&str; 3] = ["/dev", "/proc", "/sys"];
+const REPLACED_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The name of the sandbox's directory that serves as `/tmp`.
 const TMP_NAME: &str = ".tmp";
 /// Paths through which uid 0 could reconfigure the host's kernel, even without capabilities.
-const PROC_FOR_ROOT: [&CStr; 5] = [
+const SENSITIVE_PROC_PATHS: [&CStr; 5] = [
     c"/proc/sys",
     c"/proc/sysrq-trigger",
     c"/proc/irq",
@@ -47,10 +47,10 @@ const PROC_FOR_ROOT: [&CStr; 5] = [
 
 #[derive(Debug)]
 pub(super) struct FilesystemIsolator {
-    own_proc: bool,
+    private_proc: bool,
     dev: Dev,
-    /// The entries of [`PROC_FOR_ROOT`] that exist on this kernel.
-    proc_for_root: Vec<&'static CStr>,
+    /// The entries of [`SENSITIVE_PROC_PATHS`] that exist on this kernel.
+    sensitive_proc_paths: Vec<&'static CStr>,
     /// `/sys`, and the cgroup mounts outside it.
     read_only: Vec<PathBuf>,
     /// The agent's binary, if the container's `/tmp` would hide it.
@@ -73,15 +73,15 @@ impl FilesystemIsolator {
             ));
         }
         // A new /proc is useful only with a new pid namespace.
-        let own_proc = config.isolation.iter().any(|name| name == "namespaces");
+        let private_proc = config.isolation.iter().any(|name| name == "namespaces");
         let exists = |path: &&CStr| path.to_str().is_ok_and(|path| Path::new(path).exists());
-        let proc_for_root = PROC_FOR_ROOT.into_iter().filter(exists).collect();
+        let sensitive_proc_paths = SENSITIVE_PROC_PATHS.into_iter().filter(exists).collect();
         Ok(FilesystemIsolator {
-            own_proc,
+            private_proc,
             dev: Dev::new(),
-            proc_for_root,
+            sensitive_proc_paths,
             read_only: control_mounts(&mounts),
-            program: agent_binary::below_tmp(),
+            program: agent_binary::path_under_tmp(),
             sandboxes: config
                 .policy
                 .hidden_sandboxes
@@ -110,7 +110,10 @@ impl Isolator for FilesystemIsolator {
     }
 
     fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        if let Some(covered) = COVERED.iter().find(|path| container.sandbox.starts_with(path)) {
+        if let Some(covered) = REPLACED_DIRECTORIES
+            .iter()
+            .find(|path| container.sandbox.starts_with(path))
+        {
             let reason = format!(
                 "{} is under {covered}, which each container replaces",
                 container.sandbox.display()
@@ -127,15 +130,15 @@ impl Isolator for FilesystemIsolator {
             image::change_root(container, image, plan)?;
         }
         // An image always needs its own /proc.
-        if self.own_proc || container.image.is_some() {
+        if self.private_proc || container.image.is_some() {
             let flags = NO_SUID | NO_DEVICES | NO_EXEC;
             plan.mounts.push(&mount((c"proc", c"/proc"), c"proc", flags));
         }
         if container.user.uid == 0 {
-            for path in &self.proc_for_root {
+            for path in &self.sensitive_proc_paths {
                 plan.mounts.push(&mount((path, path), c"", BIND));
             }
-            for path in &self.proc_for_root {
+            for path in &self.sensitive_proc_paths {
                 plan.mounts.push(&Step::ReadOnly(path));
             }
         }
@@ -144,8 +147,10 @@ impl Isolator for FilesystemIsolator {
             return Ok(());
         }
         for path in self.read_only.iter().filter(|path| is_mounted(path)) {
-            plan.mounts
-                .push(&Step::ReadOnly(&text("mounts", path.as_os_str().as_encoded_bytes())?));
+            plan.mounts.push(&Step::ReadOnly(&c_string(
+                "mounts",
+                path.as_os_str().as_encoded_bytes(),
+            )?));
         }
         self.dev.prepare(container, &mut plan.mounts, &plan.devices);
         private_tmp(container, plan)?;
@@ -153,7 +158,7 @@ impl Isolator for FilesystemIsolator {
             hide_sandboxes(sandboxes, container, plan)?;
         }
         match &self.program {
-            Some(program) => agent_binary::show(program, container, plan),
+            Some(program) => agent_binary::mount_into(program, container, plan),
             None => Ok(()),
         }
     }
@@ -182,13 +187,13 @@ fn private_tmp(container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), E
     let sandbox = &container.sandbox;
     let tmp = sandbox.join(TMP_NAME);
     create_tmp(&tmp).map_err(|source| Error::System {
-        attempted: format!("create {}", tmp.display()),
+        action: format!("create {}", tmp.display()),
         source,
     })?;
-    let source = sandbox_text(&tmp)?;
+    let source = sandbox_c_path(&tmp)?;
     let bind = mount((&source, c"/tmp"), c"", BIND);
     if sandbox.starts_with("/tmp") {
-        return cover(Path::new("/tmp"), &bind, own_directory(container), plan);
+        return cover(Path::new("/tmp"), &bind, visible_directory(container), plan);
     }
     plan.mounts.push(&bind);
     Ok(())
@@ -199,37 +204,37 @@ fn private_tmp(container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), E
 fn hide_sandboxes(sandboxes: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
     let empty = Step::Mount {
         source: c"tmpfs",
-        target: &sandbox_text(sandboxes)?,
+        target: &sandbox_c_path(sandboxes)?,
         kind: c"tmpfs",
         flags: NO_SUID | NO_DEVICES | NO_EXEC,
         data: c"mode=755,size=4k,nr_inodes=16",
     };
-    cover(sandboxes, &empty, own_directory(container), plan)
+    cover(sandboxes, &empty, visible_directory(container), plan)
 }
 
 /// Returns the sandbox, or the enclosing sandbox of the pod.
-fn own_directory(container: &ContainerSpec) -> &Path {
+fn visible_directory(container: &ContainerSpec) -> &Path {
     let pod = container.shared.as_deref().and_then(Path::parent);
     pod.unwrap_or(&container.sandbox)
 }
 
-/// Mounts over `covered`, then reattaches its descendant `kept` at the original path.
-fn cover(covered: &Path, mount: &Step<'_>, kept: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
-    plan.mounts.push(&Step::Hold(&sandbox_text(kept)?));
+/// Mounts over `covered`, then reattaches its descendant `reattached` at the original path.
+fn cover(covered: &Path, mount: &Step<'_>, reattached: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
+    plan.mounts.push(&Step::Hold(&sandbox_c_path(reattached)?));
     plan.mounts.push(mount);
-    let ancestors: Vec<_> = kept.ancestors().take_while(|path| *path != covered).collect();
+    let ancestors: Vec<_> = reattached.ancestors().take_while(|path| *path != covered).collect();
     for ancestor in ancestors.into_iter().rev() {
         plan.mounts.push(&Step::Directory {
-            path: &sandbox_text(ancestor)?,
+            path: &sandbox_c_path(ancestor)?,
             mode: 0o755,
         });
     }
-    plan.mounts.push(&Step::Attach(&sandbox_text(kept)?));
+    plan.mounts.push(&Step::Attach(&sandbox_c_path(reattached)?));
     Ok(())
 }
 
-fn sandbox_text(path: &Path) -> Result<CString, Error> {
-    text("sandbox", path.as_os_str().as_encoded_bytes())
+fn sandbox_c_path(path: &Path) -> Result<CString, Error> {
+    c_string("sandbox", path.as_os_str().as_encoded_bytes())
 }
 
 /// Rejects anything but a directory: an extracted artifact may have put a symlink at this path.
@@ -253,13 +258,13 @@ fn control_mounts(mountinfo: &str) -> Vec<PathBuf> {
         let Some((before, after)) = line.split_once(" - ") else {
             continue;
         };
-        let (Some(point), Some(kind)) = (before.split(' ').nth(4), after.split(' ').next()) else {
+        let (Some(mount_point), Some(kind)) = (before.split(' ').nth(4), after.split(' ').next()) else {
             continue;
         };
-        let point = PathBuf::from(point.replace("\\040", " "));
-        let control = point == sys || (matches!(kind, "cgroup" | "cgroup2") && !point.starts_with(sys));
-        if control && !found.contains(&point) {
-            found.push(point);
+        let mount_point = PathBuf::from(mount_point.replace("\\040", " "));
+        let is_control = mount_point == sys || (matches!(kind, "cgroup" | "cgroup2") && !mount_point.starts_with(sys));
+        if is_control && !found.contains(&mount_point) {
+            found.push(mount_point);
         }
     }
     found

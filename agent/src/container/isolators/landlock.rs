@@ -9,15 +9,15 @@ use std::ffi::CString;
 use proffer_shim::landlock;
 use proffer_shim::plan::Step;
 
-use super::{Config, Error, Isolator, LaunchPlan, text};
+use super::{Config, Error, Isolator, LaunchPlan, c_string};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
 /// `LANDLOCK_ACCESS_FS_*`.
 const WRITE_FILE: u64 = 1 << 1;
 const REMOVE: u64 = 0b11 << 4;
 /// Directories, files, sockets, fifos, links; not devices.
-const MAKE: u64 = 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 12;
-const MAKE_DEVICES: u64 = 1 << 6 | 1 << 11;
+const CREATE: u64 = 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 12;
+const CREATE_DEVICES: u64 = 1 << 6 | 1 << 11;
 /// Renames and links across directories. Without this right (before Linux 5.19) they always fail, which breaks
 /// programs.
 const REFER: u64 = 1 << 13;
@@ -50,18 +50,18 @@ impl LandlockIsolator {
             )));
         }
         let writable = config.policy.writable.iter();
-        let writable = writable.map(|path| text("writable", path.as_os_str().as_encoded_bytes()));
+        let writable = writable.map(|path| c_string("writable", path.as_os_str().as_encoded_bytes()));
         Ok(LandlockIsolator {
             version,
             writable: writable.collect::<Result<_, _>>()?,
         })
     }
 
-    fn handled(&self) -> u64 {
+    fn handled_rights(&self) -> u64 {
         let newer = [(3, TRUNCATE), (5, IOCTL_DEVICE)];
         let newer = newer.iter().filter(|(since, _)| self.version >= *since);
         newer.fold(
-            WRITE_FILE | REMOVE | MAKE | MAKE_DEVICES | REFER,
+            WRITE_FILE | REMOVE | CREATE | CREATE_DEVICES | REFER,
             |rights, (_, right)| rights | right,
         )
     }
@@ -95,36 +95,36 @@ impl Isolator for LandlockIsolator {
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let handled = self.handled();
+        let handled_rights = self.handled_rights();
         plan.rules.push(&Step::Rules {
-            files: handled,
+            files: handled_rights,
             scoped: if self.version >= 6 { ABSTRACT_SOCKETS } else { 0 },
         });
         let mut allow = |path: &std::ffi::CStr, files: u64| {
             plan.rules.push(&Step::Allow {
                 path,
-                files: files & handled,
+                files: files & handled_rights,
             });
         };
-        let inside = WRITE_FILE | REMOVE | MAKE | REFER | TRUNCATE;
+        let write_rights = WRITE_FILE | REMOVE | CREATE | REFER | TRUNCATE;
         if container.image.is_some() {
             // The root is the container's own, and read-only mounts protect the rest.
-            allow(c"/", inside | IOCTL_DEVICE);
+            allow(c"/", write_rights | IOCTL_DEVICE);
             plan.confinement.push(&Step::NoNewPrivileges);
             plan.confinement.push(&Step::Restrict);
             return Ok(());
         }
         allow(
-            &text("sandbox", container.sandbox.as_os_str().as_encoded_bytes())?,
-            inside,
+            &c_string("sandbox", container.sandbox.as_os_str().as_encoded_bytes())?,
+            write_rights,
         );
-        allow(c"/tmp", inside);
-        allow(c"/dev", inside | IOCTL_DEVICE);
+        allow(c"/tmp", write_rights);
+        allow(c"/dev", write_rights | IOCTL_DEVICE);
         allow(c"/proc", WRITE_FILE | TRUNCATE);
         // A path that has disappeared, such as an unmounted disk, must not fail the launch.
-        let writable = self.writable.iter().filter(|path| is_there(path));
+        let writable = self.writable.iter().filter(|path| exists(path));
         for path in writable.chain(&plan.writable) {
-            allow(path, inside);
+            allow(path, write_rights);
         }
         // Landlock requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
@@ -133,6 +133,6 @@ impl Isolator for LandlockIsolator {
     }
 }
 
-fn is_there(path: &CString) -> bool {
+fn exists(path: &CString) -> bool {
     rustix::fs::access(path.as_c_str(), rustix::fs::Access::EXISTS).is_ok()
 }

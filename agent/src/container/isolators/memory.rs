@@ -32,7 +32,7 @@ impl Isolator for MemoryIsolator {
         };
         let swap = if self.memory.limits_swap() {
             "swap included"
-        } else if swaps() {
+        } else if host_swaps() {
             "but swap is not limited, because this kernel does not account it: boot with swapaccount=1, or \
              disable swap"
         } else {
@@ -40,7 +40,7 @@ impl Isolator for MemoryIsolator {
         };
         let text = format!("hard limit, {swap}; {killer} kills the whole container when it is reached");
         EnforcementNote {
-            enforced: self.memory.limits_swap() || !swaps(),
+            enforced: self.memory.limits_swap() || !host_swaps(),
             ..version_note("memory", &*self.memory, &text)
         }
     }
@@ -71,8 +71,8 @@ impl Isolator for MemoryIsolator {
 }
 
 /// Returns true if the host has swap enabled.
-fn swaps() -> bool {
-    let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
+fn host_swaps() -> bool {
+    let host_swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
     // The first line is a header.
-    swaps.lines().nth(1).is_some()
+    host_swaps.lines().nth(1).is_some()
 }

@@ -34,10 +34,10 @@ pub use config::{Config, ISOLATORS};
 pub enum Error {
     #[error(transparent)]
     Cgroup(#[from] cgroups::Error),
-    #[error("failed to {attempted}")]
+    #[error("failed to {action}")]
     System {
         /// The operation, as a verb phrase.
-        attempted: String,
+        action: String,
         source: std::io::Error,
     },
     /// The host cannot enforce the isolator.
@@ -65,9 +65,9 @@ impl Error {
     }
 }
 
-fn failed(attempted: &'static str) -> impl Fn(std::io::Error) -> Error {
+fn system_error(action: &'static str) -> impl Fn(std::io::Error) -> Error {
     move |source| Error::System {
-        attempted: attempted.into(),
+        action: action.into(),
         source,
     }
 }
@@ -84,7 +84,7 @@ pub struct LaunchPlan {
     /// The devices assigned to the container, for its `/dev`.
     pub devices: Vec<DeviceNode>,
     /// Opens mount sources while the host's mounts are still visible.
-    pub holds: Steps,
+    pub mount_sources: Steps,
     /// Sets up the mounts.
     pub mounts: Steps,
     /// Attaches the volumes.
@@ -209,7 +209,7 @@ pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsol
 
 /// Raises the agent's open file limit, because it holds several descriptors per container.
 pub(crate) fn raise_open_files() {
-    let _before = rlimits::raise_open_files();
+    let _original = rlimits::raise_open_files();
 }
 
 /// The usable isolators, and notes on the unavailable ones.
@@ -247,7 +247,7 @@ fn missing(isolator: &'static str) -> Error {
 }
 
 /// Converts a path or string for the launch plan.
-fn text(field: &'static str, text: impl Into<Vec<u8>>) -> Result<CString, Error> {
+fn c_string(field: &'static str, text: impl Into<Vec<u8>>) -> Result<CString, Error> {
     CString::new(text).map_err(|_| Error::Rejected {
         field,
         reason: "must not contain a NUL character".into(),
@@ -267,7 +267,7 @@ fn kernel_version() -> Option<(u32, u32)> {
 /// Returns a warning if cgroup BPF programs may miss sockets on this host. Once anything uses `net_cls` or `net_prio`,
 /// as Docker may, Linux before 5.15 assigns new sockets to the root cgroup ("cgroup: disabling cgroup2 socket
 /// matching").
-fn missed_sockets(cgroups: &Cgroups) -> Option<&'static str> {
+fn socket_matching_warning(cgroups: &Cgroups) -> Option<&'static str> {
     let hierarchies = cgroups.hierarchies().iter();
     let is_hybrid = hierarchies
         .map(|hierarchy| hierarchy.version)

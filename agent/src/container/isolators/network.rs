@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook, map};
 
-use super::{Error, Isolator, LaunchPlan, failed, missed_sockets};
+use super::{Error, Isolator, LaunchPlan, socket_matching_warning, system_error};
 use crate::container::cgroups::{Cgroups, Unified};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Usage};
 
@@ -25,8 +25,8 @@ pub(super) struct NetworkIsolator {
     unified: Arc<Unified>,
     programs: Vec<OwnedFd>,
     map: Arc<OwnedFd>,
-    /// See [`missed_sockets`].
-    missed: Option<&'static str>,
+    /// See [`socket_matching_warning`].
+    warning: Option<&'static str>,
     /// Each container's counter map and cgroup ID.
     counters: Mutex<HashMap<ContainerId, (Arc<OwnedFd>, u64)>>,
 }
@@ -37,15 +37,18 @@ impl NetworkIsolator {
             isolator: "network",
             reason,
         };
-        let no_tree = "traffic is not counted: cgroup2 is not mounted";
-        let unified = cgroups.unified.clone().ok_or_else(|| unenforceable(no_tree.into()))?;
+        let no_cgroup2 = "traffic is not counted: cgroup2 is not mounted";
+        let unified = cgroups
+            .unified
+            .clone()
+            .ok_or_else(|| unenforceable(no_cgroup2.into()))?;
         let (map, programs) = load()
             .map_err(|error| unenforceable(format!("traffic is not counted: failed to load a BPF program: {error}")))?;
         Ok(NetworkIsolator {
             unified,
             programs,
             map: Arc::new(map),
-            missed: missed_sockets(cgroups),
+            warning: socket_matching_warning(cgroups),
             counters: Mutex::default(),
         })
     }
@@ -55,11 +58,11 @@ impl NetworkIsolator {
     fn find(&self, container: &ContainerId) -> Result<Option<(Arc<OwnedFd>, u64)>, Error> {
         let directory = self.unified.open(container)?;
         let program = bpf::attached(directory.as_fd(), Hook::Ingress, PROGRAM_NAME);
-        let program = program.map_err(failed("find the BPF program that counts traffic"))?;
+        let program = program.map_err(system_error("find the BPF program that counts traffic"))?;
         let Some(program) = program.first() else {
             return Ok(None);
         };
-        let map = map::of_program(program.as_fd()).map_err(failed("find the traffic counters"))?;
+        let map = map::of_program(program.as_fd()).map_err(system_error("find the traffic counters"))?;
         let Some(map) = map else { return Ok(None) };
         let found = (Arc::new(map), cgroup_id(&directory)?);
         self.counters.lock().insert(container.clone(), found.clone());
@@ -77,9 +80,9 @@ impl Isolator for NetworkIsolator {
             isolator: "network",
             text: format!(
                 "cgroup-BPF: bytes and packets of all sockets are counted{}",
-                self.missed.unwrap_or_default()
+                self.warning.unwrap_or_default()
             ),
-            enforced: self.missed.is_none(),
+            enforced: self.warning.is_none(),
         }
     }
 
@@ -87,7 +90,7 @@ impl Isolator for NetworkIsolator {
         let directory = self.unified.open(&container.id)?;
         for ((hook, _), program) in HOOKS.iter().zip(&self.programs) {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
-                .map_err(failed("attach the BPF program that counts traffic"))?;
+                .map_err(system_error("attach the BPF program that counts traffic"))?;
         }
         let counters = (Arc::clone(&self.map), cgroup_id(&directory)?);
         self.counters.lock().insert(container.id.clone(), counters);
@@ -101,7 +104,7 @@ impl Isolator for NetworkIsolator {
             None => self.find(container)?,
         };
         let Some((map, cgroup)) = found else { return Ok(()) };
-        let counters = map::read(map.as_fd(), cgroup).map_err(failed("read the traffic counters"))?;
+        let counters = map::read(map.as_fd(), cgroup).map_err(system_error("read the traffic counters"))?;
         let [received_bytes, received_packets, sent_bytes, sent_packets] = counters.map(Some);
         usage.network_received_bytes = received_bytes;
         usage.network_received_packets = received_packets;
@@ -118,7 +121,7 @@ impl Isolator for NetworkIsolator {
 /// A cgroup's ID is the inode number of its directory.
 fn cgroup_id(directory: &OwnedFd) -> Result<u64, Error> {
     let status = rustix::fs::fstat(directory).map_err(io::Error::from);
-    Ok(status.map_err(failed("stat the cgroup"))?.st_ino)
+    Ok(status.map_err(system_error("stat the cgroup"))?.st_ino)
 }
 
 fn load() -> io::Result<(OwnedFd, Vec<OwnedFd>)> {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook};
 use proffer_shim::namespace;
 
-use super::{Error, Isolator, LaunchPlan, failed, missed_sockets};
+use super::{Error, Isolator, LaunchPlan, socket_matching_warning, system_error};
 use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
@@ -36,12 +36,12 @@ pub(super) struct PortsIsolator {
     /// The verdict for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it.
     allow: i32,
     /// The cookie of the host's network namespace, if the kernel reports it.
-    host: Option<u64>,
-    /// See [`missed_sockets`].
-    missed: Option<&'static str>,
+    host_cookie: Option<u64>,
+    /// See [`socket_matching_warning`].
+    warning: Option<&'static str>,
     /// The programs shared by containers without ports. Sharing matters because every process spawn copies and closes
     /// all of the agent's descriptors.
-    without: Arc<Programs>,
+    default_program: Arc<Programs>,
     attached: Mutex<HashMap<ContainerId, Arc<Programs>>>,
 }
 
@@ -54,19 +54,24 @@ impl PortsIsolator {
             isolator: "ports",
             reason,
         };
-        let no_tree = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
-        let unified = cgroups.unified.clone().ok_or_else(|| unenforceable(no_tree.into()))?;
-        let host = namespace::network_cookie().ok();
+        let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
+        let unified = cgroups
+            .unified
+            .clone()
+            .ok_or_else(|| unenforceable(no_cgroup2.into()))?;
+        let host_cookie = namespace::network_cookie().ok();
         let allow = [ALLOW_PRIVILEGED, ALLOW]
             .into_iter()
-            .map(|allow| bpf::load(Hook::Inet4Bind, PROGRAM_NAME, &program(&[1..=1], allow, host)).map(|_| allow))
+            .map(|allow| {
+                bpf::load(Hook::Inet4Bind, PROGRAM_NAME, &program(&[1..=1], allow, host_cookie)).map(|_| allow)
+            })
             .reduce(Result::or);
         let loaded = match allow {
-            Some(Ok(allow)) => load(&[], allow, host).map(|without| (allow, without)),
+            Some(Ok(allow)) => load(&[], allow, host_cookie).map(|default_program| (allow, default_program)),
             Some(Err(error)) => Err(error),
             None => return Err(unenforceable("no program was tried".into())),
         };
-        let (allow, without) = loaded.map_err(|error| {
+        let (allow, default_program) = loaded.map_err(|error| {
             unenforceable(format!(
                 "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
@@ -74,25 +79,25 @@ impl PortsIsolator {
         Ok(PortsIsolator {
             unified,
             allow,
-            host,
-            missed: missed_sockets(cgroups),
-            without: Arc::new(without),
+            host_cookie,
+            warning: socket_matching_warning(cgroups),
+            default_program: Arc::new(default_program),
             attached: Mutex::default(),
         })
     }
 
     fn programs(&self, ports: &[RangeInclusive<u16>]) -> Result<Arc<Programs>, Error> {
-        let ranges = normalise(ports);
+        let ranges = normalize(ports);
         if ranges.is_empty() {
-            return Ok(Arc::clone(&self.without));
+            return Ok(Arc::clone(&self.default_program));
         }
         if ranges.len() > RANGES_MAX {
             let reason = format!("{} separate ranges exceed the limit of {RANGES_MAX}", ranges.len());
             return Err(Error::Rejected { field: "ports", reason });
         }
-        load(&ranges, self.allow, self.host)
+        load(&ranges, self.allow, self.host_cookie)
             .map(Arc::new)
-            .map_err(failed("load the BPF program for ports"))
+            .map_err(system_error("load the BPF program for ports"))
     }
 }
 
@@ -106,14 +111,14 @@ impl Isolator for PortsIsolator {
         if self.allow == ALLOW {
             text.push_str("; ports below 1024 need CAP_NET_BIND_SERVICE on this kernel, which tasks do not have");
         }
-        if self.host.is_none() {
+        if self.host_cookie.is_none() {
             text.push_str("; also in a task's own network, as the kernel lacks SO_NETNS_COOKIE (Linux 5.14 is needed)");
         }
-        text.push_str(self.missed.unwrap_or_default());
+        text.push_str(self.warning.unwrap_or_default());
         EnforcementNote {
             isolator: "ports",
             text,
-            enforced: self.missed.is_none() && self.host.is_some(),
+            enforced: self.warning.is_none() && self.host_cookie.is_some(),
         }
     }
 
@@ -126,7 +131,7 @@ impl Isolator for PortsIsolator {
         let directory = self.unified.open(&container.id)?;
         for (hook, program) in HOOKS.iter().zip(programs.iter()) {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
-                .map_err(failed("attach the BPF program for ports"))?;
+                .map_err(system_error("attach the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.id.clone(), programs);
         Ok(())
@@ -141,11 +146,11 @@ impl Isolator for PortsIsolator {
             let found = match &old {
                 Some(_) => Vec::new(),
                 None => bpf::attached(directory.as_fd(), *hook, PROGRAM_NAME)
-                    .map_err(failed("find the BPF program for ports"))?,
+                    .map_err(system_error("find the BPF program for ports"))?,
             };
             let old = old.as_ref().and_then(|programs| programs.get(index)).or(found.first());
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), old.map(AsFd::as_fd))
-                .map_err(failed("replace the BPF program for ports"))?;
+                .map_err(system_error("replace the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.clone(), programs);
         Ok(UpdateOutcome::Complete)
@@ -156,8 +161,8 @@ impl Isolator for PortsIsolator {
     }
 }
 
-fn load(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> io::Result<Programs> {
-    let program = program(ranges, allow, host);
+fn load(ranges: &[RangeInclusive<u16>], allow: i32, host_cookie: Option<u64>) -> io::Result<Programs> {
+    let program = program(ranges, allow, host_cookie);
     HOOKS
         .iter()
         .map(|hook| bpf::load(*hook, PROGRAM_NAME, &program))
@@ -165,7 +170,7 @@ fn load(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> io::Re
 }
 
 /// Sorts and merges the ranges, and drops empty ones and port 0.
-fn normalise(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
+fn normalize(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
     let mut ranges: Vec<_> = ports
         .iter()
         .map(|range| (*range.start()).max(1)..=*range.end())
@@ -186,14 +191,14 @@ fn normalise(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
 
 /// Builds the BPF program. It allows every bind outside the host network, and otherwise compares the port in `struct
 /// bpf_sock_addr` with each range.
-fn program(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> Vec<[u8; 8]> {
+fn program(ranges: &[RangeInclusive<u16>], allow: i32, host_cookie: Option<u64>) -> Vec<[u8; 8]> {
     const LOAD_PORT: [u8; 8] = [0x61, 0x12, 24, 0, 0, 0, 0, 0];
     const TO_HOST_ORDER: [u8; 8] = [0xdc, 0x02, 0, 0, 16, 0, 0, 0];
     const SKIP_TWO_UNLESS_ZERO: [u8; 8] = [0x55, 0x02, 2, 0, 0, 0, 0, 0];
     const EXIT: [u8; 8] = [0x95, 0, 0, 0, 0, 0, 0, 0];
-    let answer = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
+    let set_verdict = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);
     let mut program = Vec::new();
-    if let Some(host) = host {
+    if let Some(host_cookie) = host_cookie {
         /// `bpf_get_netns_cookie`
         const GET_NETWORK_COOKIE: i32 = 122;
         program.extend([
@@ -201,22 +206,22 @@ fn program(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> Vec
             bpf::instruction(0xbf, 0x16, 0, 0),
             bpf::instruction(0x85, 0x00, 0, GET_NETWORK_COOKIE),
             // r1 = the host's cookie, in two instructions
-            bpf::instruction(0x18, 0x01, 0, host as i32),
-            bpf::instruction(0x00, 0x00, 0, (host >> 32) as i32),
+            bpf::instruction(0x18, 0x01, 0, host_cookie as i32),
+            bpf::instruction(0x00, 0x00, 0, (host_cookie >> 32) as i32),
             bpf::instruction(0x1d, 0x10, 2, 0),
-            answer(allow),
+            set_verdict(allow),
             EXIT,
             bpf::instruction(0xbf, 0x61, 0, 0),
         ]);
     }
-    program.extend([LOAD_PORT, TO_HOST_ORDER, SKIP_TWO_UNLESS_ZERO, answer(ALLOW), EXIT]);
+    program.extend([LOAD_PORT, TO_HOST_ORDER, SKIP_TWO_UNLESS_ZERO, set_verdict(ALLOW), EXIT]);
     for range in ranges {
         program.push(bpf::instruction(0xa5, 0x02, 3, (*range.start()).into()));
         program.push(bpf::instruction(0x25, 0x02, 2, (*range.end()).into()));
-        program.push(answer(allow));
+        program.push(set_verdict(allow));
         program.push(EXIT);
     }
-    program.extend([answer(0), EXIT]);
+    program.extend([set_verdict(0), EXIT]);
     program
 }
 
@@ -226,11 +231,11 @@ mod tests {
 
     #[test]
     fn ranges_are_merged_in_order() {
-        assert_eq!(normalise(&[10..=20, 5..=7, 21..=30, 15..=16, 0..=0]), [5..=7, 10..=30]);
-        assert_eq!(normalise(&[0..=65535, 1..=2]), [1..=65535]);
+        assert_eq!(normalize(&[10..=20, 5..=7, 21..=30, 15..=16, 0..=0]), [5..=7, 10..=30]);
+        assert_eq!(normalize(&[0..=65535, 1..=2]), [1..=65535]);
         #[allow(clippy::reversed_empty_ranges)]
         let reversed = 9..=3;
-        assert_eq!(normalise(&[reversed]), []);
+        assert_eq!(normalize(&[reversed]), []);
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub(super) struct RlimitsIsolator {
 impl RlimitsIsolator {
     pub(super) fn new() -> Self {
         RlimitsIsolator {
-            may_raise: super::capabilities::own().permitted & SYS_RESOURCE != 0,
+            may_raise: super::capabilities::agent_capabilities().permitted & SYS_RESOURCE != 0,
             open_files: raise_open_files(),
         }
     }
@@ -62,16 +62,20 @@ impl RlimitsIsolator {
         if limit.soft > limit.hard {
             return Err(format!("{name}: the soft limit must not be above the hard one"));
         }
-        let most = match (self.may_raise, *resource) {
+        let maximum = match (self.may_raise, *resource) {
             (true, Resource::Nofile) => {
-                let most = std::fs::read_to_string(OPEN_FILES_MAX).ok();
-                most.and_then(|most| most.trim().parse().ok()).unwrap_or(u64::MAX)
+                let maximum = std::fs::read_to_string(OPEN_FILES_MAX).ok();
+                maximum
+                    .and_then(|maximum| maximum.trim().parse().ok())
+                    .unwrap_or(u64::MAX)
             }
             (true, _) => u64::MAX,
             (false, resource) => getrlimit(resource).maximum.unwrap_or(u64::MAX),
         };
-        if limit.hard > most {
-            return Err(format!("{name}: the hard limit must be at most {most} on this agent"));
+        if limit.hard > maximum {
+            return Err(format!(
+                "{name}: the hard limit must be at most {maximum} on this agent"
+            ));
         }
         Ok(())
     }
@@ -95,15 +99,15 @@ impl Isolator for RlimitsIsolator {
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let asked = &container.confinement.rlimits;
-        for limit in asked {
+        let requested = &container.confinement.rlimits;
+        for limit in requested {
             self.check(limit).map_err(|reason| Error::Rejected {
                 field: "rlimit_info",
                 reason,
             })?;
         }
-        let names_open_files = asked.iter().any(|limit| limit.resource == Resource::Nofile as u32);
-        for limit in asked.iter().chain((!names_open_files).then_some(&self.open_files)) {
+        let sets_open_files = requested.iter().any(|limit| limit.resource == Resource::Nofile as u32);
+        for limit in requested.iter().chain((!sets_open_files).then_some(&self.open_files)) {
             plan.privileges.push(&Step::ResourceLimit {
                 resource: limit.resource,
                 soft: limit.soft,
@@ -116,20 +120,20 @@ impl Isolator for RlimitsIsolator {
 
 /// Raises the agent's open file limit to the hard limit, once, and returns the original limit.
 pub(super) fn raise_open_files() -> ResourceLimit {
-    static BEFORE: OnceLock<ResourceLimit> = OnceLock::new();
-    *BEFORE.get_or_init(|| {
-        let before = getrlimit(Resource::Nofile);
+    static ORIGINAL: OnceLock<ResourceLimit> = OnceLock::new();
+    *ORIGINAL.get_or_init(|| {
+        let original = getrlimit(Resource::Nofile);
         let raised = Rlimit {
-            current: before.maximum,
-            maximum: before.maximum,
+            current: original.maximum,
+            maximum: original.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
             tracing::warn!(%error, "failed to raise the agent's open file limit");
         }
         ResourceLimit {
             resource: Resource::Nofile as u32,
-            soft: before.current.unwrap_or(u64::MAX),
-            hard: before.maximum.unwrap_or(u64::MAX),
+            soft: original.current.unwrap_or(u64::MAX),
+            hard: original.maximum.unwrap_or(u64::MAX),
         }
     })
 }

@@ -121,9 +121,9 @@ impl SeccompIsolator {
     }
 
     fn filter(&self, capabilities: u64) -> Arc<Vec<u8>> {
-        let counting = DENIED.iter().fold(SYS_ADMIN, |all, (_, some)| all | some);
+        let relevant = DENIED.iter().fold(SYS_ADMIN, |all, (_, mask)| all | mask);
         let mut filters = self.filters.lock();
-        let filter = filters.entry(capabilities & counting);
+        let filter = filters.entry(capabilities & relevant);
         Arc::clone(filter.or_insert_with(|| Arc::new(filter::encode(&rules(capabilities)))))
     }
 }
@@ -166,14 +166,14 @@ impl Isolator for SeccompIsolator {
 
 /// Returns the system calls that are not simply allowed, sorted by number.
 fn rules(capabilities: u64) -> Vec<(u32, Action)> {
-    let denied = DENIED.iter().filter(|(_, lifting)| capabilities & lifting == 0);
+    let denied = DENIED.iter().filter(|(_, allowed_by)| capabilities & allowed_by == 0);
     let mut rules: Vec<_> = denied.map(|(number, _)| (*number as u32, Action::Denied)).collect();
     rules.push((libc::SYS_socket as u32, Action::Socket));
     if capabilities & SYS_ADMIN == 0 {
-        rules.push((libc::SYS_ioctl as u32, Action::Control));
+        rules.push((libc::SYS_ioctl as u32, Action::Ioctl));
         rules.push((libc::SYS_clone as u32, Action::NoNamespaces));
         rules.push((libc::SYS_unshare as u32, Action::NoNamespaces));
-        rules.push((libc::SYS_clone3 as u32, Action::Missing));
+        rules.push((libc::SYS_clone3 as u32, Action::NotImplemented));
     }
     rules.sort_by_key(|(number, _)| *number);
     rules

@@ -53,7 +53,7 @@ impl Isolator for UserIsolator {
         if container.ids().is_some() {
             plan.privileges.push(&Step::JoinUsers);
             plan.privileges
-                .push(&Step::BoundCapabilities(capabilities::of_image(container)));
+                .push(&Step::BoundCapabilities(capabilities::image_capabilities(container)));
             plan.privileges.push(&Step::NoNewPrivileges);
         }
         plan.privileges.push(&Step::Credentials {

@@ -14,7 +14,7 @@ use proffer_images::MountPoint;
 use proffer_shim::plan::Step;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::{Config, Error, Isolator, LaunchPlan, text};
+use super::{Config, Error, Isolator, LaunchPlan, c_string};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
 use crate::storage::confined_path::{self, Destination};
 use crate::storage::file_modes;
@@ -33,9 +33,9 @@ pub(super) struct VolumesIsolator {
 impl VolumesIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
         let secrets = config.runtime_dir.join("secrets");
-        let made = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
-        made.map_err(|source| Error::System {
-            attempted: format!("create {}", secrets.display()),
+        let created = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
+        created.map_err(|source| Error::System {
+            action: format!("create {}", secrets.display()),
             source,
         })?;
         Ok(VolumesIsolator { secrets })
@@ -106,9 +106,9 @@ fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(allowed, flags, Mode::empty())?;
     let source = rustix::fs::openat2(&root, path, flags, Mode::empty(), scope | ResolveFlags::NO_MAGICLINKS)?;
-    let real = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
-    file_modes::deny_agent_data(&real, allowed)?;
-    Ok(real.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
+    let canonical = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
+    file_modes::deny_agent_data(&canonical, allowed)?;
+    Ok(canonical.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
 }
 
 /// Makes a directory of a pod writable for all its tasks, whose images have different users, and closes it to the host's users.
@@ -149,11 +149,11 @@ fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
 /// already exist.
 fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool) -> io::Result<()> {
     let path = inner_path(spec, volume);
-    let own = spec
+    let managed = spec
         .volumes
         .iter()
         .filter(|other| !matches!(other.source, VolumeSource::Host { .. }));
-    let enclosing = own.filter_map(|other| {
+    let enclosing = managed.filter_map(|other| {
         let rest = path.strip_prefix(inner_path(spec, other)).ok()?;
         rest.file_name().map(|_| (&other.source, rest))
     });
@@ -182,12 +182,12 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
         _ => match (path.strip_prefix(spec.inner_sandbox()), &spec.image) {
             (Ok(rest), _) => create(&spec.sandbox, &spec.user, rest),
             (Err(_), Some(image)) => {
-                let place = if is_directory {
+                let mount_point = if is_directory {
                     MountPoint::Directory(0o755)
                 } else {
                     MountPoint::File
                 };
-                image.upper(&spec.sandbox).create_mount_point(&path, place)
+                image.upper(&spec.sandbox).create_mount_point(&path, mount_point)
             }
             (Err(_), None) => Ok(()),
         },
@@ -222,33 +222,35 @@ impl Isolator for VolumesIsolator {
             spec.volumes.iter().filter(encloses).count()
         });
         for (slot, volume) in volumes {
-            let failed = |what: &str| {
-                let attempted = format!("{what} the volume {}", volume.target.display());
-                |source| Error::System { attempted, source }
+            let system_error = |verb: &str| {
+                let action = format!("{verb} the volume {}", volume.target.display());
+                |source| Error::System { action, source }
             };
             let action = match &volume.source {
                 VolumeSource::Host { allowed, path } => format!("find {} for", allowed.join(path).display()),
                 _ => "create the source of".to_owned(),
             };
-            let (root, path, resolve) = self.source(spec, slot, volume).map_err(failed(&action))?;
+            let (root, path, resolve) = self.source(spec, slot, volume).map_err(system_error(&action))?;
             let is_directory = match &volume.source {
                 VolumeSource::Secret(_) => false,
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
-                VolumeSource::Host { .. } => std::fs::metadata(root.join(&path)).map_err(failed(&action))?.is_dir(),
+                VolumeSource::Host { .. } => std::fs::metadata(root.join(&path))
+                    .map_err(system_error(&action))?
+                    .is_dir(),
             };
-            create_mount_point(spec, volume, is_directory).map_err(failed("create a mount point for"))?;
+            create_mount_point(spec, volume, is_directory).map_err(system_error("create a mount point for"))?;
             let (target_root, target, target_resolve) = target(spec, volume);
             let slot = slot as u32;
-            plan.holds.push(&Step::HoldBeneath {
+            plan.mount_sources.push(&Step::HoldBeneath {
                 slot,
-                root: &path_text(&root)?,
-                path: &path_text(&path)?,
+                root: &c_path(&root)?,
+                path: &c_path(&path)?,
                 resolve,
             });
             plan.volumes.push(&Step::AttachBeneath {
                 slot,
-                root: &path_text(&target_root)?,
-                path: &path_text(&target)?,
+                root: &c_path(&target_root)?,
+                path: &c_path(&target)?,
                 resolve: target_resolve,
                 read_only: volume.read_only,
                 // An ID-mapped mount keeps the IDs on disk equal to those that the program sees, with or without an
@@ -263,7 +265,7 @@ impl Isolator for VolumesIsolator {
         // Volumes inside the sandbox are covered by the sandbox's rule.
         let outside = spec.volumes.iter().filter(|volume| volume.target.is_absolute());
         for volume in outside.filter(|volume| !volume.read_only) {
-            plan.writable.push(path_text(&volume.target)?);
+            plan.writable.push(c_path(&volume.target)?);
         }
         Ok(())
     }
@@ -279,11 +281,11 @@ impl Isolator for VolumesIsolator {
     }
 }
 
-fn path_text(path: &Path) -> Result<CString, Error> {
+fn c_path(path: &Path) -> Result<CString, Error> {
     let path = if path.as_os_str().is_empty() {
         Path::new(".")
     } else {
         path
     };
-    text("volumes", path.as_os_str().as_encoded_bytes())
+    c_string("volumes", path.as_os_str().as_encoded_bytes())
 }

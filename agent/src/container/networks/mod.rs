@@ -8,15 +8,15 @@ use proffer_proto::networks::{ATTRIBUTE, DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_AT
 use proffer_proto::v1;
 use proffer_proto::v1::value::Type;
 
-pub(crate) use request::{hostname, needs_plugins, of_group, of_task, task_port_mappings};
+pub(crate) use request::{group_request, hostname, needs_plugins, task_port_mappings, task_request};
 pub(crate) use status::{infos, with_labels};
 
 /// Returns the operator's attributes, plus those that list the available networks. Blocks while it inspects the host.
-pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
+pub(crate) fn attributes(configured: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
     let available = networks.availability();
-    let mut attributes = named.to_vec();
+    let mut attributes = configured.to_vec();
     let mut add = |attribute: v1::Attribute| {
-        if !named.iter().any(|other| other.name == attribute.name) {
+        if !configured.iter().any(|other| other.name == attribute.name) {
             attributes.push(attribute);
         }
     };

@@ -18,15 +18,15 @@ const HOSTNAME_BYTES_MAX: usize = 63;
 pub(crate) type OptionalRequest = Option<Request>;
 
 /// Returns the network request of a task with these resources.
-pub(crate) fn of_task(
+pub(crate) fn task_request(
     container: Option<&v1::ContainerInfo>,
     resources: &[v1::Resource],
 ) -> Result<OptionalRequest, String> {
-    of_group(container, &[resources])
+    group_request(container, &[resources])
 }
 
 /// Returns the network request of an executor or pod, which also maps the ports of its tasks.
-pub(crate) fn of_group(
+pub(crate) fn group_request(
     container: Option<&v1::ContainerInfo>,
     resources: &[&[v1::Resource]],
 ) -> Result<OptionalRequest, String> {
@@ -42,7 +42,7 @@ pub(crate) fn of_group(
     }
     let names: BTreeSet<&str> = networks.iter().map(|network| network.name.as_str()).collect();
     if names.len() < networks.len() {
-        return Err("container.network_infos: names a network twice; name each once".into());
+        return Err("container.network_infos: a network is listed twice; list each once".into());
     }
     let allocated: BTreeSet<u16> = ports(resources).collect();
     check(&networks, &allocated)?;
@@ -69,8 +69,8 @@ pub(crate) fn of_group(
 /// Returns the port mappings for an executor whose tasks have these resources: all their ports, unless it has explicit
 /// mappings.
 pub(crate) fn task_port_mappings(network: &Network, resources: &[&[v1::Resource]]) -> Vec<PortMapping> {
-    let mut led = network.joined.iter().flat_map(|joined| &joined.ports);
-    match led.all(|port| port.host == port.container) {
+    let mut mappings = network.joined.iter().flat_map(|joined| &joined.ports);
+    match mappings.all(|port| port.host == port.container) {
         true => identity_mappings(ports(resources)),
         false => Vec::new(),
     }
@@ -78,14 +78,14 @@ pub(crate) fn task_port_mappings(network: &Network, resources: &[&[v1::Resource]
 
 /// Maps each port to itself, so that a program can bind the ports in its environment.
 fn identity_mappings(ports: impl IntoIterator<Item = u16>) -> Vec<PortMapping> {
-    let both = |port| {
+    let tcp_and_udp = |port| {
         [Protocol::Tcp, Protocol::Udp].map(|protocol| PortMapping {
             protocol,
             host: port,
             container: port,
         })
     };
-    ports.into_iter().flat_map(both).collect()
+    ports.into_iter().flat_map(tcp_and_udp).collect()
 }
 
 fn ports(resources: &[&[v1::Resource]]) -> impl Iterator<Item = u16> {
@@ -111,13 +111,15 @@ fn check(networks: &[NetworkRequest], allocated: &BTreeSet<u16>) -> Result<(), S
                 network.ports.len()
             ));
         }
-        for (at, port) in network.ports.iter().enumerate() {
+        for (position, port) in network.ports.iter().enumerate() {
             let host = port.host;
             if !allocated.contains(&host) {
-                return Err(format!("{field}[{at}]: host port {host} is not among the task's ports"));
+                return Err(format!(
+                    "{field}[{position}]: host port {host} is not among the task's ports"
+                ));
             }
             if !taken.insert((host, port.protocol.to_string())) {
-                return Err(format!("{field}[{at}]: host port {host} is mapped twice"));
+                return Err(format!("{field}[{position}]: host port {host} is mapped twice"));
             }
         }
     }
@@ -130,7 +132,7 @@ fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<NetworkRequest>>
     // As in Mesos, an empty entry means the host network.
     let infos = infos.filter(|(_, info)| !info.name().is_empty() || !info.port_mappings.is_empty());
     let mut named = infos
-        .map(|(index, info)| wanted(index, info))
+        .map(|(index, info)| parse_network_info(index, info))
         .collect::<Result<Vec<_>, _>>()?;
     let Some(docker) = &container.docker else {
         return Ok(Some(named).filter(|named| !named.is_empty()));
@@ -160,13 +162,13 @@ fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<NetworkRequest>>
     Ok(Some(named))
 }
 
-fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<NetworkRequest, String> {
+fn parse_network_info(index: usize, info: &v1::NetworkInfo) -> Result<NetworkRequest, String> {
     let field = format!("container.network_infos[{index}]");
     if !info.groups.is_empty() {
         return Err(format!("{field}.groups: not supported; leave it empty"));
     }
-    let ports = info.port_mappings.iter().enumerate().map(|(at, port)| {
-        let field = format!("{field}.port_mappings[{at}]");
+    let ports = info.port_mappings.iter().enumerate().map(|(position, port)| {
+        let field = format!("{field}.port_mappings[{position}]");
         mapping(&field, port.host_port, port.container_port, port.protocol())
     });
     let addresses = info
@@ -228,9 +230,9 @@ pub(crate) fn hostname(container: &v1::ContainerInfo) -> Result<Option<&str>, St
     let Some(name) = container.hostname.as_deref() else {
         return Ok(None);
     };
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let is_name = (1..=HOSTNAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(is_plain)
+        && name.bytes().all(is_allowed)
         && !name.starts_with(['-', '.'])
         && !name.ends_with(['-', '.']);
     match is_name {
@@ -281,12 +283,12 @@ mod tests {
     }
 
     fn ask(infos: Vec<v1::NetworkInfo>) -> Result<OptionalRequest, String> {
-        of_task(Some(&container(infos)), &resources(31000, 31001))
+        task_request(Some(&container(infos)), &resources(31000, 31001))
     }
 
     #[test]
     fn who_names_nothing_has_the_hosts_network() {
-        assert_eq!(of_task(None, &[]), Ok(None));
+        assert_eq!(task_request(None, &[]), Ok(None));
         assert_eq!(ask(vec![]), Ok(None));
         assert_eq!(ask(vec![info("", vec![])]), Ok(None));
     }
@@ -299,8 +301,8 @@ mod tests {
             vec![mapped(31000, 80, None), mapped(31000, 53, Some("udp"))],
         )]);
         let of = |port: &PortMapping| (port.protocol, port.host, port.container);
-        let wanted = [(Protocol::Tcp, 31000, 80), (Protocol::Udp, 31000, 53)];
-        assert_eq!(named.iter().map(of).collect::<Vec<_>>(), wanted);
+        let parse_network_info = [(Protocol::Tcp, 31000, 80), (Protocol::Udp, 31000, 53)];
+        assert_eq!(named.iter().map(of).collect::<Vec<_>>(), parse_network_info);
         let identity_mappings = ports(vec![info("default", vec![])]);
         assert_eq!(identity_mappings.len(), 4);
         assert!(identity_mappings.iter().all(|port| port.host == port.container));
@@ -347,7 +349,7 @@ mod tests {
                 docker: Some(docker),
                 ..v1::ContainerInfo::default()
             };
-            of_task(Some(&container), &resources(31000, 31001))
+            task_request(Some(&container), &resources(31000, 31001))
         };
         assert_eq!(ask(docker_info::Network::Host), Ok(None));
         assert!(ask(docker_info::Network::None).unwrap().unwrap().networks.is_empty());

@@ -35,11 +35,14 @@ fn info(joined: &Joined) -> v1::NetworkInfo {
 }
 
 /// Copies the labels from the container's network request.
-pub(crate) fn with_labels(mut infos: Vec<v1::NetworkInfo>, asked: Option<&v1::ContainerInfo>) -> Vec<v1::NetworkInfo> {
+pub(crate) fn with_labels(
+    mut infos: Vec<v1::NetworkInfo>,
+    requested: Option<&v1::ContainerInfo>,
+) -> Vec<v1::NetworkInfo> {
     for info in &mut infos {
-        let mut asked = asked.into_iter().flat_map(|container| &container.network_infos);
-        let asked = asked.find(|asked| asked.name == info.name);
-        info.labels = asked.and_then(|asked| asked.labels.clone());
+        let mut requested = requested.into_iter().flat_map(|container| &container.network_infos);
+        let requested = requested.find(|requested| requested.name == info.name);
+        info.labels = requested.and_then(|requested| requested.labels.clone());
     }
     infos
 }

@@ -58,29 +58,28 @@ impl Probe {
             Probe::Command(_) => return self,
         };
         let mut addresses = networks.iter().flat_map(|network| &network.ip_addresses);
-        let own = addresses.find_map(|own| own.ip_address.as_deref()?.parse().ok());
-        if let Some(own) = own {
+        let container_ip = addresses.find_map(|container_ip| container_ip.ip_address.as_deref()?.parse().ok());
+        if let Some(container_ip) = container_ip {
             let port = u32::from(address.1);
             let mappings = || networks.iter().flat_map(|network| &network.port_mappings);
-            let is_own = mappings().any(|mapping| mapping.container_port == port);
-            let led = mappings().find(|mapping| mapping.host_port == port && !is_own);
-            let port = led.and_then(|mapping| u16::try_from(mapping.container_port).ok());
-            *address = (own, port.unwrap_or(address.1));
+            let is_container_port = mappings().any(|mapping| mapping.container_port == port);
+            let host_mapping = mappings().find(|mapping| mapping.host_port == port && !is_container_port);
+            let port = host_mapping.and_then(|mapping| u16::try_from(mapping.container_port).ok());
+            *address = (container_ip, port.unwrap_or(address.1));
         }
         self
     }
 
     /// Returns true if the outcome counts as success.
-    pub(super) fn passes(&self, seen: ProbeOutcome) -> bool {
-        match (self, seen) {
+    pub(super) fn passes(&self, outcome: ProbeOutcome) -> bool {
+        match (self, outcome) {
             (Probe::Command(_), ProbeOutcome::ExitCode(code)) => code == 0,
             (Probe::Http { statuses, .. }, ProbeOutcome::HttpStatus(status)) if statuses.is_empty() => {
                 (200..400).contains(&status)
             }
             (Probe::Http { statuses, .. }, ProbeOutcome::HttpStatus(status)) => statuses.contains(&status),
-            (Probe::Tcp { .. }, ProbeOutcome::Connected(good)) | (Probe::Grpc { .. }, ProbeOutcome::Serving(good)) => {
-                good
-            }
+            (Probe::Tcp { .. }, ProbeOutcome::Connected(succeeded))
+            | (Probe::Grpc { .. }, ProbeOutcome::Serving(succeeded)) => succeeded,
             _ => false,
         }
     }
@@ -103,7 +102,7 @@ impl CheckDefinition {
                 };
                 Probe::Http {
                     tls,
-                    address: (local(http.protocol()), port(http.port, "http.port")?),
+                    address: (loopback(http.protocol()), port(http.port, "http.port")?),
                     path: path(http.path.as_deref(), "http.path")?,
                     statuses: http.statuses.iter().map(status).collect::<Result<_, _>>()?,
                 }
@@ -111,13 +110,13 @@ impl CheckDefinition {
             health_check::Type::Tcp => {
                 let tcp = check.tcp.as_ref().ok_or("tcp: must be set when `type` is TCP")?;
                 Probe::Tcp {
-                    address: (local(tcp.protocol()), port(tcp.port, "tcp.port")?),
+                    address: (loopback(tcp.protocol()), port(tcp.port, "tcp.port")?),
                 }
             }
             health_check::Type::Grpc => {
                 let grpc = check.grpc.as_ref().ok_or("grpc: must be set when `type` is GRPC")?;
                 Probe::Grpc {
-                    address: (local(grpc.protocol()), port(grpc.port, "grpc.port")?),
+                    address: (loopback(grpc.protocol()), port(grpc.port, "grpc.port")?),
                     service: grpc.service().to_owned(),
                 }
             }
@@ -176,39 +175,39 @@ impl CheckDefinition {
 
 /// Returns the status of a check that has no result.
 pub(super) fn empty_status(check: &v1::CheckInfo) -> v1::CheckStatusInfo {
-    seen(check, ProbeOutcome::Nothing)
+    to_status(check, ProbeOutcome::Nothing)
 }
 
 /// Converts an outcome to a check status.
-pub(super) fn seen(check: &v1::CheckInfo, seen: ProbeOutcome) -> v1::CheckStatusInfo {
+pub(super) fn to_status(check: &v1::CheckInfo, outcome: ProbeOutcome) -> v1::CheckStatusInfo {
     let mut status = v1::CheckStatusInfo {
         r#type: check.r#type,
         ..Default::default()
     };
     match check.r#type() {
         check_info::Type::Command => {
-            let exit_code = match seen {
+            let exit_code = match outcome {
                 ProbeOutcome::ExitCode(code) => Some(code),
                 _ => None,
             };
             status.command = Some(Command { exit_code });
         }
         check_info::Type::Http => {
-            let status_code = match seen {
+            let status_code = match outcome {
                 ProbeOutcome::HttpStatus(code) => Some(code.into()),
                 _ => None,
             };
             status.http = Some(Http { status_code });
         }
         check_info::Type::Tcp => {
-            let succeeded = match seen {
+            let succeeded = match outcome {
                 ProbeOutcome::Connected(succeeded) => Some(succeeded),
                 _ => None,
             };
             status.tcp = Some(Tcp { succeeded });
         }
         check_info::Type::Grpc => {
-            let serving = match seen {
+            let serving = match outcome {
                 ProbeOutcome::Serving(serving) => Some(serving),
                 _ => None,
             };
@@ -233,7 +232,7 @@ fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<Probe, Stri
     Ok(Probe::Command(Box::new(command.clone())))
 }
 
-fn local(protocol: v1::network_info::Protocol) -> IpAddr {
+fn loopback(protocol: v1::network_info::Protocol) -> IpAddr {
     match protocol {
         v1::network_info::Protocol::IPv6 => Ipv6Addr::LOCALHOST.into(),
         v1::network_info::Protocol::IPv4 => Ipv4Addr::LOCALHOST.into(),

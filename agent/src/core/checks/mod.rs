@@ -21,13 +21,13 @@ use proffer_proto::v1::task_status::Reason;
 use super::status_updates::{self, StatusDraft};
 use super::{Core, Effect, Phase, TaskName, Timestamp, terminate};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::record::{Checked, Fact, Launch};
+use crate::storage::checkpoint::checkpoint::{Checked, Fact, Launch};
 
 use definition::CheckDefinition;
 pub use definition::Probe;
 
 /// A changed check result is held back while a task has this many unacknowledged updates.
-const UPDATES_WAITING_MAX: usize = 8;
+const UNACKNOWLEDGED_UPDATES_MAX: usize = 8;
 
 /// The check interval of a task that is starting.
 const STARTING_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ pub struct CheckRequest {
 pub struct CheckResult {
     /// The sequence number of the request.
     pub number: u64,
-    pub seen: ProbeOutcome,
+    pub outcome: ProbeOutcome,
     /// A description of the outcome, visible to callers with the `list` permission.
     pub message: String,
     /// The check's output. It goes to `TaskStatus.data`, which needs the `read` permission, and is never logged.
@@ -92,14 +92,14 @@ struct TaskChecks {
     health: Option<Check>,
     status: Option<Check>,
     failures: u32,
-    now: CheckState,
+    current: CheckState,
     /// The state last reported to the framework.
     reported: CheckState,
 }
 
 #[derive(Debug)]
 struct Check {
-    plan: CheckDefinition,
+    definition: CheckDefinition,
     /// The sequence number of the run in progress.
     running: Option<u64>,
     /// True if the check has passed since this agent process started.
@@ -110,12 +110,12 @@ impl Check {
     /// Returns the delay before the next run, after a result at `now`.
     fn interval(&self, kind: CheckKind, started_at: Timestamp, now: Timestamp) -> Duration {
         let starting = match kind {
-            CheckKind::Health => self.plan.grace,
+            CheckKind::Health => self.definition.grace,
             CheckKind::Status => STARTING_MAX,
         };
         match !self.has_passed && now < started_at.after(starting) {
-            true => self.plan.interval.min(STARTING_INTERVAL),
-            false => self.plan.interval,
+            true => self.definition.interval.min(STARTING_INTERVAL),
+            false => self.definition.interval,
         }
     }
 }
@@ -135,21 +135,21 @@ impl Checks {
     /// Adds the latest check results to a task status.
     pub(super) fn describe(&self, name: &TaskName, status: &mut v1::TaskStatus) {
         if let Some(task) = self.tasks.get(name) {
-            status.healthy = task.now.healthy;
-            status.check_status = task.now.status;
+            status.healthy = task.current.healthy;
+            status.check_status = task.current.status;
         }
     }
 
     /// Returns a status with the last reported check results, if there are any.
     pub(super) fn latest(&self, name: &TaskName, task: &v1::Task) -> Option<v1::TaskStatus> {
-        let verdict = &self.tasks.get(name)?.reported;
-        (verdict != &CheckState::default()).then(|| v1::TaskStatus {
+        let state = &self.tasks.get(name)?.reported;
+        (state != &CheckState::default()).then(|| v1::TaskStatus {
             task_id: task.task_id.clone(),
             state: task.state,
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),
-            healthy: verdict.healthy,
-            check_status: verdict.status,
+            healthy: state.healthy,
+            check_status: state.status,
             ..v1::TaskStatus::default()
         })
     }
@@ -162,25 +162,25 @@ impl Checks {
 
     /// Restores the state from the journal. Without a checkpointed start time, the launch time is used.
     pub(super) fn restore(&mut self, name: &TaskName, launch: &Launch, checked: Option<Checked>) {
-        let (started_at, verdict) = match checked {
+        let (started_at, state) = match checked {
             Some(checked) => {
-                let verdict = CheckState {
+                let state = CheckState {
                     healthy: checked.healthy,
                     status: checked.status,
                 };
-                (checked.started_at, verdict)
+                (checked.started_at, state)
             }
-            None => (launch.at, CheckState::first(&launch.task)),
+            None => (launch.at, CheckState::initial(&launch.task)),
         };
-        self.add(name, &launch.task, Timestamp(started_at), verdict);
+        self.add(name, &launch.task, Timestamp(started_at), state);
     }
 
-    fn add(&mut self, name: &TaskName, info: &v1::TaskInfo, started_at: Timestamp, verdict: CheckState) {
+    fn add(&mut self, name: &TaskName, info: &v1::TaskInfo, started_at: Timestamp, state: CheckState) {
         // Skips a check that another agent version accepted and this one cannot parse.
-        let check = |plan: Option<Result<CheckDefinition, String>>| {
-            let plan = plan?.ok()?;
+        let check = |definition: Option<Result<CheckDefinition, String>>| {
+            let definition = definition?.ok()?;
             Some(Check {
-                plan,
+                definition,
                 running: None,
                 has_passed: false,
             })
@@ -190,8 +190,8 @@ impl Checks {
             health: check(info.health_check.as_deref().map(CheckDefinition::from_health_check)),
             status: check(info.check.as_deref().map(CheckDefinition::from_check)),
             failures: 0,
-            now: verdict.clone(),
-            reported: verdict,
+            current: state.clone(),
+            reported: state,
         };
         if task.health.is_some() || task.status.is_some() {
             self.tasks.insert(name.clone(), task);
@@ -205,7 +205,7 @@ impl Checks {
 
 impl CheckState {
     /// Returns the state before the first check.
-    fn first(info: &v1::TaskInfo) -> Self {
+    fn initial(info: &v1::TaskInfo) -> Self {
         CheckState {
             healthy: None,
             status: info.check.as_deref().map(definition::empty_status),
@@ -233,13 +233,13 @@ pub(super) fn validate(info: &v1::TaskInfo) -> Option<String> {
 }
 
 /// Starts a task's checks. Call this before sending `TASK_RUNNING`, because that update announces the checks.
-pub(super) fn begin(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
+pub(super) fn start(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get(name) else { return };
-    core.checks.add(name, &task.info, now, CheckState::first(&task.info));
+    core.checks.add(name, &task.info, now, CheckState::initial(&task.info));
     let Some(task) = core.checks.tasks.get(name) else {
         return;
     };
-    effects.push(record(name, task));
+    effects.push(checkpoint(name, task));
     let due: Vec<_> = delays(task).map(|(kind, delay)| (kind, now.after(delay))).collect();
     for (kind, at) in due {
         core.checks.schedule(at, name, kind);
@@ -251,18 +251,18 @@ pub(super) fn resume(core: &mut Core, now: Timestamp, name: &TaskName) {
     let Some(container) = core.tasks.get(name).map(|task| task.container.clone()) else {
         return;
     };
-    let share = f64::from(crc32c::crc32c(container.as_str().as_bytes())) / f64::from(u32::MAX);
+    let jitter = f64::from(crc32c::crc32c(container.as_str().as_bytes())) / f64::from(u32::MAX);
     let Some(task) = core.checks.tasks.get(name) else {
         return;
     };
     let due: Vec<_> = [(CheckKind::Health, &task.health), (CheckKind::Status, &task.status)]
         .into_iter()
         .filter_map(|(kind, check)| {
-            let plan = &check.as_ref()?.plan;
+            let definition = &check.as_ref()?.definition;
             Some((
                 kind,
-                now.after(plan.interval.mul_f64(share))
-                    .max(task.started_at.after(plan.delay)),
+                now.after(definition.interval.mul_f64(jitter))
+                    .max(task.started_at.after(definition.delay)),
             ))
         })
         .collect();
@@ -276,12 +276,12 @@ pub(super) fn tick(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
         && *at <= now
     {
         if let Some((_, name, kind)) = core.checks.timers.pop_first() {
-            order(core, &name, kind, effects);
+            run_check(core, &name, kind, effects);
         }
     }
 }
 
-fn order(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Effect>) {
+fn run_check(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Effect>) {
     let (Some(task), Some(framework)) = (core.tasks.get(name), core.frameworks.get(&name.framework)) else {
         return;
     };
@@ -300,35 +300,35 @@ fn order(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Ef
         task: task.info.clone(),
         kind,
         number: core.checks.number,
-        probe: check.plan.probe.clone().in_networks(&networks),
-        timeout: check.plan.timeout,
+        probe: check.definition.probe.clone().in_networks(&networks),
+        timeout: check.definition.timeout,
     })));
 }
 
-pub(super) fn done(
+pub(super) fn handle_result(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
     kind: CheckKind,
-    answer: &CheckResult,
+    result: &CheckResult,
     effects: &mut Vec<Effect>,
 ) {
-    let runs = core
+    let is_running = core
         .tasks
         .get(name)
         .is_some_and(|task| matches!(task.phase, Phase::Running { .. }));
-    let Some(task) = core.checks.tasks.get_mut(name).filter(|_| runs) else {
+    let Some(task) = core.checks.tasks.get_mut(name).filter(|_| is_running) else {
         return;
     };
     let started_at = task.started_at;
-    let Some(check) = task.check(kind).filter(|check| check.running == Some(answer.number)) else {
+    let Some(check) = task.check(kind).filter(|check| check.running == Some(result.number)) else {
         return;
     };
     check.running = None;
-    let passes = check.plan.probe.passes(answer.seen);
+    let passes = check.definition.probe.passes(result.outcome);
     check.has_passed |= passes;
     let next = now.after(check.interval(kind, started_at, now));
-    let (grace, failures_max) = (check.plan.grace, check.plan.failures_max);
+    let (grace, failures_max) = (check.definition.grace, check.definition.failures_max);
     core.checks.schedule(next, name, kind);
     let Some(task) = core.checks.tasks.get_mut(name) else {
         return;
@@ -336,27 +336,27 @@ pub(super) fn done(
     let mut kill = false;
     match kind {
         CheckKind::Status => {
-            let asked = core.tasks.get(name).and_then(|task| task.info.check.as_ref());
-            task.now.status = asked.map(|check| definition::seen(check, answer.seen));
+            let check_info = core.tasks.get(name).and_then(|task| task.info.check.as_ref());
+            task.current.status = check_info.map(|check| definition::to_status(check, result.outcome));
         }
         CheckKind::Health if passes => {
             task.failures = 0;
-            task.now.healthy = Some(true);
+            task.current.healthy = Some(true);
         }
-        CheckKind::Health if task.now.healthy.is_none() && now < started_at.after(grace) => {
+        CheckKind::Health if task.current.healthy.is_none() && now < started_at.after(grace) => {
             tracing::debug!(
                 task_id = name.task,
-                message = answer.message,
+                message = result.message,
                 "a health check failed in the grace period"
             );
         }
         CheckKind::Health => {
             task.failures += 1;
-            task.now.healthy = Some(false);
+            task.current.healthy = Some(false);
             kill = task.failures >= failures_max;
         }
     }
-    report_change(core, now, name, kind, answer, effects);
+    report_change(core, now, name, kind, result, effects);
     if kill {
         terminate::unhealthy(core, now, name, effects);
     }
@@ -368,37 +368,43 @@ fn report_change(
     now: Timestamp,
     name: &TaskName,
     kind: CheckKind,
-    answer: &CheckResult,
+    result: &CheckResult,
     effects: &mut Vec<Effect>,
 ) {
-    let waiting = core.tasks.get(name).map_or(0, |task| task.updates.len());
+    let unacknowledged = core.tasks.get(name).map_or(0, |task| task.updates.len());
     let Some(task) = core.checks.tasks.get_mut(name) else {
         return;
     };
-    if task.now == task.reported || waiting >= UPDATES_WAITING_MAX {
+    if task.current == task.reported || unacknowledged >= UNACKNOWLEDGED_UPDATES_MAX {
         return;
     }
-    task.reported = task.now.clone();
-    effects.push(record(name, task));
-    let mut draft = StatusDraft::of(v1::TaskState::TaskRunning);
+    task.reported = task.current.clone();
+    effects.push(checkpoint(name, task));
+    let mut draft = StatusDraft::new(v1::TaskState::TaskRunning);
     draft.reason = Some(match kind {
         CheckKind::Health => Reason::TaskHealthCheckStatusUpdated,
         CheckKind::Status => Reason::TaskCheckStatusUpdated,
     });
-    if !answer.message.is_empty() {
-        draft = draft.with_message(&answer.message);
+    if !result.message.is_empty() {
+        draft = draft.with_message(&result.message);
     }
-    draft.data = (!answer.output.is_empty()).then(|| answer.output.clone().into_bytes());
+    draft.data = (!result.output.is_empty()).then(|| result.output.clone().into_bytes());
     status_updates::push(core, now, name, draft, effects);
 }
 
 fn delays(task: &TaskChecks) -> impl Iterator<Item = (CheckKind, Duration)> {
-    let health = task.health.as_ref().map(|check| (CheckKind::Health, check.plan.delay));
-    let status = task.status.as_ref().map(|check| (CheckKind::Status, check.plan.delay));
+    let health = task
+        .health
+        .as_ref()
+        .map(|check| (CheckKind::Health, check.definition.delay));
+    let status = task
+        .status
+        .as_ref()
+        .map(|check| (CheckKind::Status, check.definition.delay));
     health.into_iter().chain(status)
 }
 
-fn record(name: &TaskName, task: &TaskChecks) -> Effect {
+fn checkpoint(name: &TaskName, task: &TaskChecks) -> Effect {
     let checked = Checked {
         task: name.clone(),
         started_at: task.started_at.0,

@@ -102,7 +102,7 @@ fn dispatch(
             };
             let subscribe = call.subscribe.unwrap_or_default();
             effects.push(Effect::Respond(request, Ok(())));
-            subscribed(core, now, &name, stream, subscribe, effects);
+            handle_subscribe(core, now, &name, stream, subscribe, effects);
         }
         Type::Update => {
             let update = call.update.ok_or_else(|| missing("update"))?;
@@ -133,14 +133,14 @@ fn dispatch(
 /// Authenticates a caller as an executor. It must either present the token and not be in another container, or present
 /// none and be in the executor's container. No caller can authenticate as a pod.
 fn authenticate(token: &str, container: Option<&ContainerId>, executor: &Executor) -> bool {
-    let is_own = match token {
+    let is_authenticated = match token {
         "" => container == Some(&executor.container),
         token => {
             constant_time_eq(token, &executor.token)
                 && container.is_none_or(|container| *container == executor.container)
         }
     };
-    is_own && !executor.is_pod()
+    is_authenticated && !executor.is_pod()
 }
 
 fn constant_time_eq(token: &str, own: &str) -> bool {
@@ -150,7 +150,7 @@ fn constant_time_eq(token: &str, own: &str) -> bool {
 }
 
 /// Handles a first or repeated subscription, and replays the events that the executor missed.
-fn subscribed(
+fn handle_subscribe(
     core: &mut Core,
     now: Timestamp,
     name: &ExecutorName,
@@ -182,7 +182,7 @@ fn subscribed(
         stream,
         Event {
             subscribed: Some(subscribed),
-            ..event_of(event::Type::Subscribed)
+            ..new_event(event::Type::Subscribed)
         },
     ));
     for update in subscribe.unacknowledged_updates {
@@ -197,23 +197,29 @@ fn subscribed(
             }
         }
     }
-    let has: Vec<String> = subscribe
+    let received: Vec<String> = subscribe
         .unacknowledged_tasks
         .into_iter()
         .map(|task| task.task_id.value)
         .collect();
-    reconcile_tasks(core, now, name, &has, effects);
+    reconcile_tasks(core, now, name, &received, effects);
     core.set_executor_timer(name);
-    deliver(core, name, effects);
-    repeat_kills(core, name, stream, effects);
+    deliver_tasks(core, name, effects);
+    resend_kills(core, name, stream, effects);
     if let Some(Phase::Ending(_)) = core.executors.get(name).map(|executor| executor.phase) {
-        effects.push(send_event(stream, event_of(event::Type::Shutdown)));
+        effects.push(send_event(stream, new_event(event::Type::Shutdown)));
     }
 }
 
-/// Reconciles the tasks sent to the executor with those that it `has`. A broken stream or an agent restart can lose a
-/// task.
-fn reconcile_tasks(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], effects: &mut Vec<Effect>) {
+/// Reconciles the tasks sent to the executor with those that it reports as `received`. A broken stream or an agent
+/// restart can lose a task.
+fn reconcile_tasks(
+    core: &mut Core,
+    now: Timestamp,
+    name: &ExecutorName,
+    received: &[String],
+    effects: &mut Vec<Effect>,
+) {
     let mut queue = Vec::new();
     let mut killed = Vec::new();
     let Some(executor) = core.executors.get_mut(name) else {
@@ -231,7 +237,7 @@ fn reconcile_tasks(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[
         if *given == SentToExecutor::No || task.latest != v1::TaskState::TaskStaging {
             continue;
         }
-        *given = if has.contains(id) {
+        *given = if received.contains(id) {
             SentToExecutor::Yes
         } else {
             SentToExecutor::No
@@ -245,18 +251,18 @@ fn reconcile_tasks(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[
     queue.sort();
     // They are older than the tasks that were never sent.
     executor.queue.splice(..0, queue.into_iter().map(|(_, id)| id));
-    let less = !killed.is_empty();
+    let needs_resize = !killed.is_empty();
     for (name, cause) in killed {
         let draft = container_events::cancelled_status(cause);
         terminate::finish_delegated_task(core, now, &name, draft, effects);
     }
-    if less {
+    if needs_resize {
         terminate::resize(core, name, effects);
     }
 }
 
 /// Sends the queued tasks to a subscribed executor, each task group in one event.
-pub(super) fn deliver(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
+pub(super) fn deliver_tasks(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
@@ -280,7 +286,7 @@ pub(super) fn deliver(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Ef
                     launch: Some(event::Launch {
                         task: task.info.clone(),
                     }),
-                    ..event_of(event::Type::Launch)
+                    ..new_event(event::Type::Launch)
                 },
             )),
             (Some(_), Some((_, tasks))) => tasks.push(task.info.clone()),
@@ -298,14 +304,14 @@ fn launch_group(stream: u64, group: Option<(String, Vec<v1::TaskInfo>)>, effects
                 launch_group: Some(event::LaunchGroup {
                     task_group: v1::TaskGroupInfo { tasks },
                 }),
-                ..event_of(event::Type::LaunchGroup)
+                ..new_event(event::Type::LaunchGroup)
             },
         ));
     }
 }
 
 /// Resends the kills that the executor may have missed.
-fn repeat_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec<Effect>) {
+fn resend_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec<Effect>) {
     let tasks = core
         .executors
         .get(name)
@@ -343,8 +349,8 @@ fn handle_update(
     };
     let task_id = status.task_id.clone();
     let stream = core.executors.get(name).and_then(|executor| executor.stream);
-    let waits = task.updates.iter().any(|update| update.uuid.as_ref() == Some(&uuid));
-    if waits || task.seen.contains(&uuid) {
+    let is_pending = task.updates.iter().any(|update| update.uuid.as_ref() == Some(&uuid));
+    if is_pending || task.seen.contains(&uuid) {
         // A duplicate: the executor missed the acknowledgement.
         effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
         return Ok(());
@@ -359,7 +365,7 @@ fn handle_update(
     *given = SentToExecutor::Yes;
     let state = status.state();
     let member = Member::of(core, &task_name);
-    let status = complete(core, now, &task_name, name, status);
+    let status = fill_in_status(core, now, &task_name, name, status);
     if state.is_terminal()
         && let Some(task) = core.tasks.get_mut(&task_name)
     {
@@ -381,12 +387,12 @@ fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>
     if bytes <= abridge::STATUS_BYTES_MAX || status.state().is_terminal() {
         return Ok(());
     }
-    let waiting: usize = pending.iter().map(v1::TaskStatus::encoded_len).sum();
-    if waiting + bytes <= PENDING_BYTES_MAX {
+    let pending_bytes: usize = pending.iter().map(v1::TaskStatus::encoded_len).sum();
+    if pending_bytes + bytes <= PENDING_BYTES_MAX {
         return Ok(());
     }
     Err(invalid(format!(
-        "`update.status` has {bytes} bytes, and {waiting} bytes of the task's updates are not acknowledged by \
+        "`update.status` has {bytes} bytes, and {pending_bytes} bytes of the task's updates are not acknowledged by \
          its scheduler; the limit is {} MiB in total",
         PENDING_BYTES_MAX >> 20
     )))
@@ -397,7 +403,7 @@ fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Rejection> {
     use v1::TaskState::{
         TaskError, TaskFailed, TaskFinished, TaskGone, TaskKilled, TaskKilling, TaskLost, TaskRunning, TaskStarting,
     };
-    let legal = [
+    let allowed = [
         TaskStarting,
         TaskRunning,
         TaskKilling,
@@ -408,11 +414,13 @@ fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Rejection> {
         TaskLost,
         TaskGone,
     ];
-    if v1::TaskState::try_from(status.state).map_or(true, |state| !legal.contains(&state)) {
-        let names: Vec<&str> = legal.iter().map(v1::TaskState::as_str_name).collect();
-        let is = v1::TaskState::try_from(status.state).map_or("no state", |state| state.as_str_name());
+    if v1::TaskState::try_from(status.state).map_or(true, |state| !allowed.contains(&state)) {
+        let names: Vec<&str> = allowed.iter().map(v1::TaskState::as_str_name).collect();
+        let state_name = v1::TaskState::try_from(status.state).map_or("no state", |state| state.as_str_name());
         let accepted = names.join(", ");
-        return Err(invalid(format!("`update.status.state` is {is}; accepted: {accepted}")));
+        return Err(invalid(format!(
+            "`update.status.state` is {state_name}; accepted: {accepted}"
+        )));
     }
     match &status.uuid {
         Some(uuid) if uuid.len() == UUID_BYTES => Ok(uuid.clone()),
@@ -424,7 +432,7 @@ fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Rejection> {
 }
 
 /// Fills in the fields that the agent knows.
-fn complete(
+fn fill_in_status(
     core: &Core,
     now: Timestamp,
     name: &TaskName,
@@ -435,16 +443,16 @@ fn complete(
         return status;
     };
     let known = status_updates::container_status(core.networks_of(&task.container), task);
-    let told = status.container_status.clone().unwrap_or_default();
-    let network_infos = match told.network_infos.is_empty() {
+    let reported = status.container_status.clone().unwrap_or_default();
+    let network_infos = match reported.network_infos.is_empty() {
         true => known.network_infos,
-        false => told.network_infos,
+        false => reported.network_infos,
     };
     let container_status = v1::ContainerStatus {
         network_infos,
-        container_id: told.container_id.or(known.container_id),
-        executor_pid: told.executor_pid.or(known.executor_pid),
-        ..told
+        container_id: reported.container_id.or(known.container_id),
+        executor_pid: reported.executor_pid.or(known.executor_pid),
+        ..reported
     };
     let drained = status.state() == v1::TaskState::TaskKilled && terminate::killed(task) == Some(Cause::Drained);
     let drained = drained.then(|| v1::task_status::Reason::AgentDraining.into());
@@ -489,13 +497,13 @@ pub(in crate::core) fn message(core: &Core, message: FrameworkMessage, effects: 
         stream,
         Event {
             message: Some(event::Message { data: message.data }),
-            ..event_of(event::Type::Message)
+            ..new_event(event::Type::Message)
         },
     ));
 }
 
 pub(super) fn shut_down(stream: u64) -> Effect {
-    send_event(stream, event_of(event::Type::Shutdown))
+    send_event(stream, new_event(event::Type::Shutdown))
 }
 
 pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
@@ -509,7 +517,7 @@ pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
                     grace_period: Some(v1::DurationInfo { nanoseconds }),
                 }),
             }),
-            ..event_of(event::Type::Kill)
+            ..new_event(event::Type::Kill)
         },
     )
 }
@@ -517,11 +525,11 @@ pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
 fn acknowledged(task_id: v1::TaskId, uuid: Vec<u8>) -> Event {
     Event {
         acknowledged: Some(event::Acknowledged { task_id, uuid }),
-        ..event_of(event::Type::Acknowledged)
+        ..new_event(event::Type::Acknowledged)
     }
 }
 
-fn event_of(kind: event::Type) -> Event {
+fn new_event(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind.into()),
         ..Event::default()

@@ -61,7 +61,7 @@ pub(in crate::core) fn found(
     found: Recovered,
     effects: &mut Vec<Effect>,
 ) {
-    let again = core.settings.executors.reregistration;
+    let resubscribe_timeout = core.settings.executors.reregistration;
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
@@ -71,7 +71,7 @@ pub(in crate::core) fn found(
     match found {
         Recovered::Running { pid } => {
             effects.push(Effect::Watch(executor.container.clone()));
-            executor.subscribe_by = Some(now.after(again));
+            executor.subscribe_by = Some(now.after(resubscribe_timeout));
             executor.phase = Phase::Running { pid };
             if let Some(ending) = ending {
                 executor.phase = Phase::Ending(Ending { pid, ..ending });
@@ -121,14 +121,14 @@ pub(in crate::core) fn exited(
 }
 
 fn exit_status(exit: &Exit) -> StatusDraft {
-    let of_task = container_events::exit_status(exit);
+    let task_draft = container_events::exit_status(exit);
     if exit.oom.is_some() {
-        return of_task;
+        return task_draft;
     }
-    let how = of_task.message.unwrap_or_else(|| "exited with code 0".into());
-    StatusDraft::of(v1::TaskState::TaskFailed)
+    let description = task_draft.message.unwrap_or_else(|| "exited with code 0".into());
+    StatusDraft::new(v1::TaskState::TaskFailed)
         .by_agent(Reason::ExecutorTerminated)
-        .with_message(format!("its executor {how}"))
+        .with_message(format!("its executor {description}"))
 }
 
 /// Terminates the remaining tasks and releases the container.

@@ -92,7 +92,7 @@ fn validate_tasks(
         Reason::TaskInvalid
     };
     let error = |message: String| {
-        StatusDraft::of(v1::TaskState::TaskError)
+        StatusDraft::new(v1::TaskState::TaskError)
             .by_agent(reason)
             .with_message(message)
     };
@@ -137,7 +137,7 @@ fn terminated(core: &Core, name: &ExecutorName) -> StatusDraft {
         true => v1::TaskState::TaskDropped,
         false => v1::TaskState::TaskLost,
     };
-    StatusDraft::of(state)
+    StatusDraft::new(state)
         .by_agent(Reason::ExecutorTerminated)
         .with_message("its executor has terminated or is shutting down")
 }
@@ -157,7 +157,7 @@ fn validate_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) 
 fn validate_networks(info: &v1::ExecutorInfo, tasks: &[v1::TaskInfo]) -> Option<String> {
     let of_tasks = tasks.iter().map(|task| &task.resources[..]);
     let resources: Vec<_> = of_tasks.chain([&info.resources[..]]).collect();
-    networks::of_group(info.container.as_deref(), &resources).err()
+    networks::group_request(info.container.as_deref(), &resources).err()
 }
 
 fn add_executor(

@@ -96,11 +96,11 @@ impl Launcher {
         let config = &self.config;
         let named = task.command.as_ref().and_then(|command| command.user.as_deref());
         let image = images::has_image(task.container.as_deref()).then(|| {
-            let known = self.images.of(container);
+            let known = self.images.get(container);
             known.unwrap_or_else(|| self.images.provisional())
         });
         let (named, user) = match &image {
-            Some(image) => (image.run.user_name.as_str(), image.user()),
+            Some(image) => (image.settings.user_name.as_str(), image.user()),
             None => {
                 let named = named.unwrap_or(&framework.user);
                 (named, self.host_user(named)?)

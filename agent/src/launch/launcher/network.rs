@@ -15,13 +15,13 @@ fn requests<'a>(order: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a Co
     let mut wanted = Vec::new();
     if let Some(executor) = &order.executor {
         let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
-        let request = networks::of_group(executor.info.container.as_deref(), &resources).map_err(invalid)?;
+        let request = networks::group_request(executor.info.container.as_deref(), &resources).map_err(invalid)?;
         wanted.extend(request.map(|request| (&executor.size.container, request)));
     }
     let is_executor = matches!(&order.executor, Some(executor) if executor.start != Start::Task);
-    let exposes_ports = || images.of(&order.container).is_some_and(|image| image.exposes_ports());
+    let exposes_ports = || images.get(&order.container).is_some_and(|image| image.exposes_ports());
     if !is_executor && (!is_conditional(order) || exposes_ports()) {
-        let request = networks::of_task(order.task.container.as_deref(), &order.task.resources);
+        let request = networks::task_request(order.task.container.as_deref(), &order.task.resources);
         wanted.extend(request.map_err(invalid)?.map(|request| (&order.container, request)));
     }
     for (container, request) in &mut wanted {

@@ -30,8 +30,13 @@ pub(super) struct HealthCheckResponse {
 /// `SERVING`.
 const SERVING: i32 = 1;
 
-pub(super) async fn probe(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>, output: &Output) -> Result {
-    let mut stream = Some(TokioIo::new(connect(address, tree).await?));
+pub(super) async fn probe(
+    address: (IpAddr, u16),
+    service: &str,
+    hierarchy: Option<&Hierarchy>,
+    output: &Output,
+) -> Result {
+    let mut stream = Some(TokioIo::new(connect(address, hierarchy).await?));
     let address = SocketAddr::from(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     // Allow only this connection; the channel would otherwise reconnect by itself.

@@ -13,8 +13,8 @@ use super::{Result, connect, tls};
 use crate::container::cgroups::Hierarchy;
 use crate::core::checks::ProbeOutcome;
 
-pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, tree: Option<&Hierarchy>) -> Result {
-    let stream = connect(address, tree).await?;
+pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, hierarchy: Option<&Hierarchy>) -> Result {
+    let stream = connect(address, hierarchy).await?;
     let authority = SocketAddr::from(address);
     let scheme = if tls { "https" } else { "http" };
     let status = match tls {

@@ -79,16 +79,16 @@ async fn make(launcher: &Launcher, order: &CheckRequest, output: &Output) -> (Pr
         _ => &NETWORK_PROBES,
     };
     let _permit = permits.acquire().await;
-    let tree = launcher.containerizer.tree();
+    let hierarchy = launcher.containerizer.hierarchy();
     let probe = async {
         match &order.probe {
             Probe::Command(command) => command::probe(launcher, order, command, output).await,
-            Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, tree).await,
-            Probe::Tcp { address } => match connect(*address, tree).await {
+            Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, hierarchy).await,
+            Probe::Tcp { address } => match connect(*address, hierarchy).await {
                 Ok(_connected) => Ok((ProbeOutcome::Connected(true), String::new())),
                 Err(problem) => Ok((ProbeOutcome::Connected(false), problem)),
             },
-            Probe::Grpc { address, service } => grpc::probe(*address, service, tree, output).await,
+            Probe::Grpc { address, service } => grpc::probe(*address, service, hierarchy, output).await,
         }
     };
     let (seen, message) = within(order.timeout, probe).await;
@@ -113,12 +113,12 @@ async fn within(limit: Duration, probe: impl Future<Output = Result>) -> (ProbeO
 
 /// Connects to a task's port. Fails if a process outside all containers holds the port, because the task then cannot
 /// have bound it.
-async fn connect((host, port): (IpAddr, u16), tree: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
+async fn connect((host, port): (IpAddr, u16), hierarchy: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
     let address = SocketAddr::new(host, port);
     let connected = TcpStream::connect(address).await;
     let stream = connected.map_err(|error: io::Error| format!("failed to connect to {address}: {error}"))?;
     match stream.local_addr() {
-        Ok(own) if is_outside(address, own, tree) => {
+        Ok(own) if is_outside(address, own, hierarchy) => {
             Err(format!("{address} is served by a process outside of all containers"))
         }
         _ => Ok(stream),

@@ -19,7 +19,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct DeviceAssignments {
     directory: PathBuf,
     units: Vec<DeviceUnit>,
-    held: Mutex<HashMap<ContainerId, Vec<DeviceUnit>>>,
+    assigned: Mutex<HashMap<ContainerId, Vec<DeviceUnit>>>,
     released: Condvar,
 }
 
@@ -27,7 +27,7 @@ impl DeviceAssignments {
     /// Loads the assignments of a previous agent process.
     pub(super) fn open(directory: &Path, units: &[DeviceUnit]) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
-        let mut held = HashMap::new();
+        let mut assigned = HashMap::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else {
@@ -37,35 +37,35 @@ impl DeviceAssignments {
                 continue;
             }
             let lines = fs::read_to_string(entry.path())?;
-            held.insert(ContainerId(name), lines.lines().filter_map(parse).collect());
+            assigned.insert(ContainerId(name), lines.lines().filter_map(parse).collect());
         }
         Ok(DeviceAssignments {
             directory: directory.to_owned(),
             units: units.to_vec(),
-            held: Mutex::new(held),
+            assigned: Mutex::new(assigned),
             released: Condvar::new(),
         })
     }
 
     pub(super) fn containers(&self) -> Vec<ContainerId> {
-        self.held.lock().keys().cloned().collect()
+        self.assigned.lock().keys().cloned().collect()
     }
 
-    pub(super) fn of(&self, container: &ContainerId) -> Vec<DeviceUnit> {
-        self.held.lock().get(container).cloned().unwrap_or_default()
+    pub(super) fn get(&self, container: &ContainerId) -> Vec<DeviceUnit> {
+        self.assigned.lock().get(container).cloned().unwrap_or_default()
     }
 
-    /// Assigns the `wanted` number of each device resource, keeping the container's current devices where possible. The
+    /// Assigns the `requested` number of each device resource, keeping the container's current devices where possible. The
     /// assignment is on disk when this returns.
     pub(super) fn set(
         &self,
         container: &ContainerId,
-        wanted: &BTreeMap<String, u64>,
+        requested: &BTreeMap<String, u64>,
     ) -> Result<Vec<DeviceUnit>, Error> {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
-        let mut held = self.held.lock();
+        let mut assigned = self.assigned.lock();
         let units = loop {
-            match choose(&self.units, &held, container, wanted) {
+            match choose(&self.units, &assigned, container, requested) {
                 Ok(units) => break units,
                 Err(reason) => {
                     let now = Instant::now();
@@ -75,28 +75,28 @@ impl DeviceAssignments {
                             reason,
                         });
                     }
-                    self.released.wait_until(&mut held, deadline);
+                    self.released.wait_until(&mut assigned, deadline);
                 }
             }
         };
-        let unchanged = held
+        let unchanged = assigned
             .get(container)
-            .map_or(units.is_empty(), |present| *present == units);
+            .map_or(units.is_empty(), |current_units| *current_units == units);
         if unchanged {
             return Ok(units);
         }
         self.write(container, &units).map_err(|source| Error::System {
-            attempted: "checkpoint the device assignment".into(),
+            action: "checkpoint the device assignment".into(),
             source,
         })?;
-        held.insert(container.clone(), units.clone());
+        assigned.insert(container.clone(), units.clone());
         self.released.notify_all();
         Ok(units)
     }
 
     pub(super) fn release(&self, container: &ContainerId) {
-        let mut held = self.held.lock();
-        if held.remove(container).is_some() {
+        let mut assigned = self.assigned.lock();
+        if assigned.remove(container).is_some() {
             if let Err(error) = fs::remove_file(self.directory.join(container.as_str())) {
                 tracing::warn!(container_id = %container, %error, "failed to remove the container's device assignment file");
             }
@@ -115,23 +115,25 @@ impl DeviceAssignments {
 
 fn choose(
     units: &[DeviceUnit],
-    held: &HashMap<ContainerId, Vec<DeviceUnit>>,
+    assigned: &HashMap<ContainerId, Vec<DeviceUnit>>,
     container: &ContainerId,
-    wanted: &BTreeMap<String, u64>,
+    requested: &BTreeMap<String, u64>,
 ) -> Result<Vec<DeviceUnit>, String> {
-    let own = held.get(container).map_or(&[][..], Vec::as_slice);
+    let current = assigned.get(container).map_or(&[][..], Vec::as_slice);
     let mut chosen = Vec::new();
-    for (resource, count) in wanted {
+    for (resource, count) in requested {
         let free = units
             .iter()
-            .filter(|unit| !held.values().flatten().any(|taken| taken == *unit));
-        let candidates = own.iter().chain(free).filter(|unit| unit.resource == *resource);
+            .filter(|unit| !assigned.values().flatten().any(|taken| taken == *unit));
+        let candidates = current.iter().chain(free).filter(|unit| unit.resource == *resource);
         let count = usize::try_from(*count).unwrap_or(usize::MAX);
         let before = chosen.len();
         chosen.extend(candidates.take(count).cloned());
         if chosen.len() - before < count {
             let found = chosen.len() - before;
-            return Err(format!("{resource}: {count} wanted, {found} free"));
+            return Err(format!(
+                "not enough free devices of {resource}: {count} requested, {found} free"
+            ));
         }
     }
     Ok(chosen)
@@ -156,7 +158,7 @@ mod tests {
         }
     }
 
-    fn wanted(count: u64) -> BTreeMap<String, u64> {
+    fn requested(count: u64) -> BTreeMap<String, u64> {
         BTreeMap::from([("gpus".to_owned(), count)])
     }
 
@@ -174,19 +176,19 @@ mod tests {
         assert_eq!(assignments.set(&first, &BTreeMap::new()).unwrap(), []);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "most hold nothing");
         assert_eq!(
-            assignments.set(&first, &wanted(2)).unwrap(),
+            assignments.set(&first, &requested(2)).unwrap(),
             [units[0].clone(), units[2].clone()]
         );
-        assert_eq!(assignments.set(&second, &wanted(1)).unwrap(), [units[3].clone()]);
+        assert_eq!(assignments.set(&second, &requested(1)).unwrap(), [units[3].clone()]);
         let assignments = DeviceAssignments::open(directory.path(), &units).unwrap();
-        assert_eq!(assignments.of(&first), [units[0].clone(), units[2].clone()]);
+        assert_eq!(assignments.get(&first), [units[0].clone(), units[2].clone()]);
         assert_eq!(
-            assignments.set(&first, &wanted(1)).unwrap(),
+            assignments.set(&first, &requested(1)).unwrap(),
             [units[0].clone()],
             "it keeps what it has"
         );
         assert_eq!(
-            assignments.set(&second, &wanted(2)).unwrap(),
+            assignments.set(&second, &requested(2)).unwrap(),
             [units[3].clone(), units[2].clone()]
         );
         assignments.release(&first);
@@ -199,9 +201,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let assignments = DeviceAssignments::open(directory.path(), &[unit("gpus", "/dev/a")]).unwrap();
         let (first, second) = (ContainerId("first".into()), ContainerId("second".into()));
-        assignments.set(&first, &wanted(1)).unwrap();
+        assignments.set(&first, &requested(1)).unwrap();
         std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| assignments.set(&second, &wanted(1)).map(|units| units.len()));
+            let waiting = scope.spawn(|| assignments.set(&second, &requested(1)).map(|units| units.len()));
             assignments.release(&first);
             assert_eq!(waiting.join().unwrap().unwrap(), 1);
         });

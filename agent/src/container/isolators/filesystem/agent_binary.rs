@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::TMP_NAME;
-use crate::container::isolators::{Error, LaunchPlan, text};
+use crate::container::isolators::{Error, LaunchPlan, c_string};
 use crate::spec::ContainerSpec;
 use crate::storage::confined_path::Destination;
 
@@ -17,24 +17,24 @@ const NO_LINKS: u64 = 0x04;
 const BENEATH: u64 = 0x08;
 
 /// Returns the binary's path relative to `/tmp`, if it is there.
-pub(super) fn below_tmp() -> Option<PathBuf> {
+pub(super) fn path_under_tmp() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
     program.strip_prefix("/tmp").ok().map(Path::to_owned)
 }
 
 /// Mounts the binary into the container's `/tmp`, which an earlier step has mounted.
-pub(super) fn show(program: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
     // It may have been deleted, or be in the middle of a rebuild.
     if !Path::new("/tmp").join(program).is_file() {
         return Ok(());
     }
     create_mount_point(program, container).map_err(|source| Error::System {
-        attempted: format!("create a mount point for {} in the sandbox", program.display()),
+        action: format!("create a mount point for {} in the sandbox", program.display()),
         source,
     })?;
-    let path = text("program", program.as_os_str().as_encoded_bytes())?;
+    let path = c_string("program", program.as_os_str().as_encoded_bytes())?;
     let (slot, root, resolve) = (OWN_SLOT, c"/tmp", BENEATH | NO_LINKS);
-    plan.holds.push(&Step::HoldBeneath {
+    plan.mount_sources.push(&Step::HoldBeneath {
         slot,
         root,
         path: &path,

@@ -56,13 +56,13 @@ pub(super) struct Dev {
 
 impl Dev {
     pub(super) fn new() -> Self {
-        let kinds = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
-        let shared = share().inspect_err(|error| {
+        let filesystems = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
+        let shared = create_shared_dev().inspect_err(|error| {
             tracing::info!(%error, "the kernel cannot clone a detached mount: a launch takes 0.2 ms longer");
         });
         Dev {
             shared: shared.ok(),
-            mqueue: kinds.split_whitespace().any(|kind| kind == "mqueue"),
+            mqueue: filesystems.split_whitespace().any(|kind| kind == "mqueue"),
         }
     }
 
@@ -73,20 +73,20 @@ impl Dev {
 
     /// Adds the steps. `devices` are those assigned to the container.
     pub(super) fn prepare(&self, container: &ContainerSpec, steps: &mut Steps, devices: &[DeviceNode]) {
-        let on_host = |id: u32| container.ids().and_then(|ids| ids.host(id)).unwrap_or(id);
+        let host_id = |id: u32| container.ids().and_then(|ids| ids.host(id)).unwrap_or(id);
         let options = |text: String| CString::new(text).expect("numbers contain no NUL");
         let may_write = container.image.is_some() || container.user.uid == 0;
         if self.shared.is_some() && devices.is_empty() && !may_write {
             steps.push(&Step::AttachShared(c"/dev"));
             steps.push(&Step::ReadOnly(c"/dev"));
         } else {
-            make(
+            push_private_dev(
                 steps,
-                &options(format!("mode=755,size=64m,uid={0},gid={0}", on_host(0))),
+                &options(format!("mode=755,size=64m,uid={0},gid={0}", host_id(0))),
             );
-            devices.iter().for_each(|device| make_device(steps, device));
+            devices.iter().for_each(|device| push_device(steps, device));
         }
-        let terminals = options(format!("newinstance,ptmxmode=0666,mode=0620,gid={}", on_host(TTY_GID)));
+        let terminals = options(format!("newinstance,ptmxmode=0666,mode=0620,gid={}", host_id(TTY_GID)));
         steps.push(&mount(c"devpts", c"/dev/pts", NO_SUID | NO_EXEC, &terminals));
         steps.push(&mount(c"tmpfs", c"/dev/shm", NO_SUID | NO_DEVICES, c"mode=1777"));
         if self.mqueue {
@@ -96,7 +96,7 @@ impl Dev {
 }
 
 /// Adds the steps that build a private `/dev`.
-fn make(steps: &mut Steps, options: &CStr) {
+fn push_private_dev(steps: &mut Steps, options: &CStr) {
     steps.push(&mount(c"tmpfs", c"/dev", NO_SUID | NO_EXEC, options));
     for (path, major, minor) in DEVICES {
         steps.push(&Step::Device {
@@ -115,7 +115,7 @@ fn make(steps: &mut Steps, options: &CStr) {
 }
 
 /// Adds the steps for a device node and its parent directories.
-fn make_device(steps: &mut Steps, device: &DeviceNode) {
+fn push_device(steps: &mut Steps, device: &DeviceNode) {
     let path = Path::new(OsStr::from_bytes(device.path.to_bytes()));
     let mut directories: Vec<_> = path
         .ancestors()
@@ -145,7 +145,7 @@ fn make_device(steps: &mut Steps, device: &DeviceNode) {
 }
 
 /// Creates the shared `/dev` as a detached mount. Fails if the kernel cannot clone it.
-fn share() -> Result<OwnedFd, Errno> {
+fn create_shared_dev() -> Result<OwnedFd, Errno> {
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&context, "mode", "755")?;
     fsconfig_set_string(&context, "size", SIZE)?;

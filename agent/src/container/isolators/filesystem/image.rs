@@ -11,7 +11,7 @@ use proffer_images::HOST_NAME_FILES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::NO_SUID;
-use crate::container::isolators::{Error, LaunchPlan, text};
+use crate::container::isolators::{Error, LaunchPlan, c_string};
 use crate::spec::{ContainerSpec, ImageRoot};
 
 /// `RESOLVE_*` of openat2(2).
@@ -21,7 +21,7 @@ const IN_ROOT: u64 = 0x10;
 /// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
     image.make_upper(&container.sandbox).map_err(|source| Error::System {
-        attempted: "create the writable layer of the image".into(),
+        action: "create the writable layer of the image".into(),
         source,
     })?;
     let mut attached = vec![("sys", "sys", true)];
@@ -34,12 +34,12 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
 
     // The overlay is mounted over its own work directory, which saves creating a mount point.
     let root = container.sandbox.join(ImageRoot::OWN);
-    let root = text("sandbox", root.as_os_str().as_encoded_bytes())?;
+    let root = c_string("sandbox", root.as_os_str().as_encoded_bytes())?;
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
-        plan.holds.push(&Step::HoldBeneath {
+        plan.mount_sources.push(&Step::HoldBeneath {
             slot,
             root: c"/",
-            path: &text("image", from.trim_start_matches('/'))?,
+            path: &c_string("image", from.trim_start_matches('/'))?,
             resolve: 0,
         });
     }
@@ -49,7 +49,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
         plan.mounts.push(&Step::AttachBeneath {
             slot,
             root: c"/",
-            path: &text("image", *to)?,
+            path: &c_string("image", *to)?,
             resolve: IN_ROOT | NO_MAGIC_LINKS,
             read_only: *read_only,
             shifted: false,
@@ -60,23 +60,23 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
 
 /// Adds the steps that mount the overlay.
 fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut LaunchPlan) -> Result<(), Error> {
-    let own = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
+    let layer_directory = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
     // `volatile` skips the sync at unmount; the overlay is never mounted again.
     let options = format!(
         "lowerdir={},upperdir={},workdir={},volatile",
         image.layers.join(":"),
-        own("upper"),
-        own("work")
+        layer_directory("upper"),
+        layer_directory("work")
     );
     // Relative layer names keep the options short.
-    let layers = text("image", image.directory.as_os_str().as_encoded_bytes())?;
+    let layers = c_string("image", image.directory.as_os_str().as_encoded_bytes())?;
     plan.mounts.push(&Step::WorkingDirectory(&layers));
     plan.mounts.push(&Step::Mount {
         source: c"overlay",
         target: root,
         kind: c"overlay",
         flags: NO_SUID,
-        data: &text("image", options)?,
+        data: &c_string("image", options)?,
     });
     Ok(())
 }

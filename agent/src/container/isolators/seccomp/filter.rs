@@ -11,11 +11,11 @@ pub(super) enum Action {
     /// `EPERM`.
     Denied,
     /// `ENOSYS`.
-    Missing,
+    NotImplemented,
     /// `EPERM` when its flags, the first argument, ask for a new namespace.
     NoNamespaces,
     /// `EPERM` when its command, the second argument, would take files out of the sandbox's disk limit.
-    Control,
+    Ioctl,
     /// `EPERM` for an unusual family (the first argument) or for SCTP (the third).
     Socket,
 }
@@ -30,9 +30,9 @@ const ARCHITECTURE: u32 = 0xc000_00f3;
 const NUMBERS_END: u32 = 0x4000_0000;
 
 /// Offsets in `struct seccomp_data`.
-const NUMBER: u32 = 0;
-const ARCHITECTURE_AT: u32 = 4;
-const ARGUMENTS: u32 = 16;
+const NUMBER_OFFSET: u32 = 0;
+const ARCHITECTURE_OFFSET: u32 = 4;
+const ARGUMENTS_OFFSET: u32 = 16;
 
 const LOAD: u16 = 0x20;
 const JUMP: u16 = 0x05;
@@ -41,8 +41,8 @@ const IF_AT_LEAST: u16 = 0x35;
 const IF_ANY_BIT: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-const PASS: u32 = 0x7fff_0000;
-const FAIL: u32 = 0x0005_0000;
+const RETURN_ALLOW: u32 = 0x7fff_0000;
+const RETURN_ERRNO: u32 = 0x0005_0000;
 
 /// All `CLONE_NEW*` flags except `CLONE_NEWTIME`, whose bit has another meaning in `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
@@ -60,7 +60,7 @@ const QUOTA_ESCAPES: [u32; 6] = [
 const UNIX: u32 = 1;
 const INTERNET: [u32; 2] = [2, 10];
 /// Netlink and packet sockets. The kernel requires a capability for the latter.
-const OTHERS: [u32; 2] = [16, 17];
+const NETLINK_AND_PACKET: [u32; 2] = [16, 17];
 const SCTP: u32 = 132;
 
 #[derive(Clone, Copy, Debug)]
@@ -85,39 +85,39 @@ pub(super) fn encode(rules: &[(u32, Action)]) -> Vec<u8> {
 
 fn program(rules: &[(u32, Action)]) -> Vec<Instruction> {
     let mut program = vec![
-        plain(LOAD, ARCHITECTURE_AT),
+        statement(LOAD, ARCHITECTURE_OFFSET),
         branch(IF_EQUAL, ARCHITECTURE, 1, 0),
         fail(libc::EPERM),
-        plain(LOAD, NUMBER),
+        statement(LOAD, NUMBER_OFFSET),
     ];
-    program.extend(tree(&intervals(rules)));
+    program.extend(search_tree(&intervals(rules)));
     program
 }
 
 /// Converts rules to intervals, each given by its first number.
 fn intervals(rules: &[(u32, Action)]) -> Vec<(u32, Action)> {
     let mut intervals = vec![(0, Action::Allow)];
-    for (number, answer) in rules {
-        let mut begin = |number: u32, answer: Action| match intervals.last_mut() {
-            Some(last) if last.0 == number => last.1 = answer,
-            Some(last) if last.1 == answer && answer == Action::Denied => {}
-            _ => intervals.push((number, answer)),
+    for (number, action) in rules {
+        let mut begin = |number: u32, action: Action| match intervals.last_mut() {
+            Some(last) if last.0 == number => last.1 = action,
+            Some(last) if last.1 == action && action == Action::Denied => {}
+            _ => intervals.push((number, action)),
         };
-        begin(*number, *answer);
+        begin(*number, *action);
         begin(number + 1, Action::Allow);
     }
     // Merges adjacent intervals with the same action.
     let mut merged: Vec<(u32, Action)> = Vec::new();
-    for (number, answer) in intervals {
-        if merged.last().is_none_or(|last| last.1 != answer) {
-            merged.push((number, answer));
+    for (number, action) in intervals {
+        if merged.last().is_none_or(|last| last.1 != action) {
+            merged.push((number, action));
         }
     }
     merged.push((NUMBERS_END, Action::Denied));
     merged
 }
 
-fn tree(intervals: &[(u32, Action)]) -> Vec<Instruction> {
+fn search_tree(intervals: &[(u32, Action)]) -> Vec<Instruction> {
     let [first, rest @ ..] = intervals else {
         return Vec::new();
     };
@@ -125,28 +125,28 @@ fn tree(intervals: &[(u32, Action)]) -> Vec<Instruction> {
         return leaf(first.1);
     }
     let (lower, upper) = intervals.split_at(intervals.len() / 2);
-    let (below, above) = (tree(lower), tree(upper));
-    let at = upper[0].0;
+    let (below, above) = (search_tree(lower), search_tree(upper));
+    let pivot = upper[0].0;
     let mut program = match u8::try_from(below.len()) {
-        Ok(length) => vec![branch(IF_AT_LEAST, at, length, 0)],
-        Err(_) => vec![branch(IF_AT_LEAST, at, 0, 1), plain(JUMP, below.len() as u32)],
+        Ok(length) => vec![branch(IF_AT_LEAST, pivot, length, 0)],
+        Err(_) => vec![branch(IF_AT_LEAST, pivot, 0, 1), statement(JUMP, below.len() as u32)],
     };
     program.extend(below);
     program.extend(above);
     program
 }
 
-fn leaf(answer: Action) -> Vec<Instruction> {
-    let (pass, deny) = (plain(RETURN, PASS), fail(libc::EPERM));
-    match answer {
+fn leaf(action: Action) -> Vec<Instruction> {
+    let (pass, deny) = (statement(RETURN, RETURN_ALLOW), fail(libc::EPERM));
+    match action {
         Action::Allow => vec![pass],
         Action::Denied => vec![deny],
-        Action::Missing => vec![fail(libc::ENOSYS)],
+        Action::NotImplemented => vec![fail(libc::ENOSYS)],
         Action::NoNamespaces => vec![argument(0), branch(IF_ANY_BIT, NEW_NAMESPACES, 1, 0), pass, deny],
-        Action::Control => {
+        Action::Ioctl => {
             let mut program = vec![argument(1)];
-            for (left, command) in (1..).zip(QUOTA_ESCAPES.iter().rev()) {
-                program.insert(1, branch(IF_EQUAL, *command, left, 0));
+            for (remaining, command) in (1..).zip(QUOTA_ESCAPES.iter().rev()) {
+                program.insert(1, branch(IF_EQUAL, *command, remaining, 0));
             }
             program.extend([pass, deny]);
             program
@@ -154,8 +154,8 @@ fn leaf(answer: Action) -> Vec<Instruction> {
         Action::Socket => vec![
             argument(0),
             branch(IF_EQUAL, UNIX, 7, 0),
-            branch(IF_EQUAL, OTHERS[0], 6, 0),
-            branch(IF_EQUAL, OTHERS[1], 5, 0),
+            branch(IF_EQUAL, NETLINK_AND_PACKET[0], 6, 0),
+            branch(IF_EQUAL, NETLINK_AND_PACKET[1], 5, 0),
             branch(IF_EQUAL, INTERNET[0], 1, 0),
             branch(IF_EQUAL, INTERNET[1], 0, 2),
             argument(2),
@@ -168,14 +168,14 @@ fn leaf(answer: Action) -> Vec<Instruction> {
 
 /// Loads the lower 32 bits of an argument, which is all that these calls use.
 fn argument(index: u32) -> Instruction {
-    plain(LOAD, ARGUMENTS + 8 * index)
+    statement(LOAD, ARGUMENTS_OFFSET + 8 * index)
 }
 
 fn fail(errno: i32) -> Instruction {
-    plain(RETURN, FAIL | errno as u32)
+    statement(RETURN, RETURN_ERRNO | errno as u32)
 }
 
-fn plain(code: u16, value: u32) -> Instruction {
+fn statement(code: u16, value: u32) -> Instruction {
     branch(code, value, 0, 0)
 }
 
@@ -194,30 +194,30 @@ mod tests {
 
     /// Runs the program as the kernel would.
     fn run(program: &[Instruction], architecture: u32, number: u32, arguments: [u32; 3]) -> u32 {
-        let (mut at, mut accumulator, mut steps) = (0, 0, 0);
+        let (mut pivot, mut accumulator, mut steps) = (0, 0, 0);
         loop {
             let Instruction {
                 code,
                 if_true,
                 if_false,
                 value,
-            } = program[at];
-            at += 1;
+            } = program[pivot];
+            pivot += 1;
             steps += 1;
             assert!(steps < 40, "a tree is not deep");
             let jump = |condition: bool| usize::from(if condition { if_true } else { if_false });
             match code {
                 LOAD => {
                     accumulator = match value {
-                        NUMBER => number,
-                        ARCHITECTURE_AT => architecture,
-                        offset => arguments[(offset - ARGUMENTS) as usize / 8],
+                        NUMBER_OFFSET => number,
+                        ARCHITECTURE_OFFSET => architecture,
+                        offset => arguments[(offset - ARGUMENTS_OFFSET) as usize / 8],
                     }
                 }
-                JUMP => at += value as usize,
-                IF_EQUAL => at += jump(accumulator == value),
-                IF_AT_LEAST => at += jump(accumulator >= value),
-                IF_ANY_BIT => at += jump(accumulator & value != 0),
+                JUMP => pivot += value as usize,
+                IF_EQUAL => pivot += jump(accumulator == value),
+                IF_AT_LEAST => pivot += jump(accumulator >= value),
+                IF_ANY_BIT => pivot += jump(accumulator & value != 0),
                 RETURN => return value,
                 _ => panic!("unknown instruction {code}"),
             }
@@ -229,26 +229,29 @@ mod tests {
         let rules = super::super::rules(0);
         let program = program(&rules);
         let ask = |number, arguments| run(&program, ARCHITECTURE, number, arguments);
-        let (denied, missing) = (FAIL | 1, FAIL | 38);
+        let (denied, missing) = (RETURN_ERRNO | 1, RETURN_ERRNO | 38);
         for number in 0..600 {
-            let rule = rules.iter().find(|(own, _)| *own == number).map(|(_, answer)| *answer);
+            let rule = rules.iter().find(|(own, _)| *own == number).map(|(_, action)| *action);
             let expected = match rule {
-                None | Some(Action::Allow | Action::NoNamespaces | Action::Control) => PASS,
+                None | Some(Action::Allow | Action::NoNamespaces | Action::Ioctl) => RETURN_ALLOW,
                 Some(Action::Denied | Action::Socket) => denied,
-                Some(Action::Missing) => missing,
+                Some(Action::NotImplemented) => missing,
             };
             assert_eq!(ask(number, [0; 3]), expected, "{number}");
         }
         assert_eq!(ask(libc::SYS_clone as u32, [0x1000_0011, 0, 0]), denied);
-        assert_eq!(ask(libc::SYS_clone as u32, [0x003d_0f00, 0, 0]), PASS);
+        assert_eq!(ask(libc::SYS_clone as u32, [0x003d_0f00, 0, 0]), RETURN_ALLOW);
         let control = |command| ask(libc::SYS_ioctl as u32, [7, command, 0]);
-        assert_eq!((control(0x5413), control(0x801c_581f)), (PASS, PASS));
+        assert_eq!((control(0x5413), control(0x801c_581f)), (RETURN_ALLOW, RETURN_ALLOW));
         assert!(QUOTA_ESCAPES.iter().all(|command| control(*command) == denied));
         let socket = |family, protocol| ask(libc::SYS_socket as u32, [family, 1, protocol]);
         for family in [1, 2, 10, 16, 17] {
-            assert_eq!(socket(family, 0), PASS, "{family}");
+            assert_eq!(socket(family, 0), RETURN_ALLOW, "{family}");
         }
-        assert_eq!((socket(2, 132), socket(10, 132), socket(2, 6)), (denied, denied, PASS));
+        assert_eq!(
+            (socket(2, 132), socket(10, 132), socket(2, 6)),
+            (denied, denied, RETURN_ALLOW)
+        );
         for family in [0, 3, 21, 30, 38, 40, 43] {
             assert_eq!(socket(family, 0), denied, "{family}");
         }
@@ -260,6 +263,9 @@ mod tests {
     fn what_a_capability_lifts_passes() {
         let program = program(&super::super::rules(1 << 19));
         let ask = |number| run(&program, ARCHITECTURE, number as u32, [0; 3]);
-        assert_eq!((ask(libc::SYS_ptrace), ask(libc::SYS_mount)), (PASS, FAIL | 1));
+        assert_eq!(
+            (ask(libc::SYS_ptrace), ask(libc::SYS_mount)),
+            (RETURN_ALLOW, RETURN_ERRNO | 1)
+        );
     }
 }
