@@ -54,7 +54,7 @@ impl Grants {
     /// The administrator's permissions over workloads: every role and every user.
     pub fn unrestricted() -> Self {
         let all = || vec![ALL.to_owned()];
-        Self::over_workloads(all(), all(), all(), vec![ALL.to_owned(), ROOT.to_owned()])
+        Self::for_workloads(all(), all(), all(), vec![ALL.to_owned(), ROOT.to_owned()])
     }
 
     /// Returns the roles for which a permission is granted, directly or by implication. A role may occur twice.
@@ -115,10 +115,10 @@ impl Grants {
     pub fn check_user(
         &self,
         caller: &str,
-        named: Option<&str>,
+        requested: Option<&str>,
         inherited: &str,
     ) -> Result<Option<&str>, crate::Rejection> {
-        match named.filter(|user| !user.is_empty()) {
+        match requested.filter(|user| !user.is_empty()) {
             Some(user) if self.may_run_as(user) => Ok(None),
             Some(user) => Err(self.user_refusal(caller, "user", user)),
             None if self.may_run_as(inherited) => Ok(None),
@@ -173,8 +173,8 @@ impl Grants {
 
     /// Returns true if the caller may list or run workloads in at least one of these roles, or in a child of one.
     pub fn overlaps(&self, served: &[&str]) -> bool {
-        let mut own = self.roles(Right::List).chain(self.roles(Right::Run));
-        own.any(|own| served.iter().any(|served| covers(own, served) || covers(served, own)))
+        let mut own_roles = self.roles(Right::List).chain(self.roles(Right::Run));
+        own_roles.any(|role| served.iter().any(|served| covers(role, served) || covers(served, role)))
     }
 
     /// Writes the permissions over workloads into a request for a scheduler.
@@ -199,10 +199,10 @@ impl Grants {
             read: if ask.reads() { all() } else { Vec::new() },
             users: Self::unrestricted().users,
         });
-        Self::over_workloads(list, read, ask.roles.clone(), users)
+        Self::for_workloads(list, read, ask.roles.clone(), users)
     }
 
-    fn over_workloads(list: Vec<String>, read: Vec<String>, run: Vec<String>, users: Vec<String>) -> Self {
+    fn for_workloads(list: Vec<String>, read: Vec<String>, run: Vec<String>, users: Vec<String>) -> Self {
         let rights = [(Right::List, list), (Right::Read, read), (Right::Run, run)];
         let rights = rights.into_iter().filter(|(_, roles)| !roles.is_empty());
         let grant = |(right, roles): (Right, Vec<String>)| Grant {

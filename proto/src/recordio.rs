@@ -37,13 +37,13 @@ pub fn encode(record: &[u8]) -> Bytes {
 
 /// Frames a record without copying it: `record` appends it to a buffer with room for about `capacity` bytes.
 pub fn write(capacity: usize, record: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-    let mut framed = Vec::with_capacity(HEAD_BYTES_MAX + capacity);
-    framed.resize(HEAD_BYTES_MAX, b'\n');
+    let mut framed = Vec::with_capacity(PREFIX_BYTES_MAX + capacity);
+    framed.resize(PREFIX_BYTES_MAX, b'\n');
     record(&mut framed);
     // The length is known only now, so write it right-aligned before the record.
-    let length = (framed.len() - HEAD_BYTES_MAX).to_string();
-    let start = HEAD_BYTES_MAX - 1 - length.len();
-    framed[start..HEAD_BYTES_MAX - 1].copy_from_slice(length.as_bytes());
+    let length = (framed.len() - PREFIX_BYTES_MAX).to_string();
+    let start = PREFIX_BYTES_MAX - 1 - length.len();
+    framed[start..PREFIX_BYTES_MAX - 1].copy_from_slice(length.as_bytes());
     Bytes::from(framed).slice(start..)
 }
 
@@ -67,7 +67,7 @@ pub struct Decoder {
 /// Maximum number of digits in a length.
 const DIGITS_MAX: usize = 19;
 /// Maximum size of a prefix: a 64-bit length and a line feed.
-const HEAD_BYTES_MAX: usize = 21;
+const PREFIX_BYTES_MAX: usize = 21;
 
 impl Default for Decoder {
     fn default() -> Self {
@@ -138,14 +138,14 @@ impl Decoder {
 
     fn take_length(&mut self) -> Result<Option<usize>, FramingError> {
         let digits = self.buffer.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let ended = self.buffer.get(digits).is_some();
-        if digits > DIGITS_MAX || (ended && (digits == 0 || self.buffer[digits] != b'\n')) {
+        let is_terminated = self.buffer.get(digits).is_some();
+        if digits > DIGITS_MAX || (is_terminated && (digits == 0 || self.buffer[digits] != b'\n')) {
             let seen = &self.buffer[..self.buffer.len().min(DIGITS_MAX + 1)];
             return Err(FramingError::Length {
                 seen: seen.escape_ascii().to_string(),
             });
         }
-        if !ended {
+        if !is_terminated {
             return Ok(None);
         }
         let length = self.buffer[..digits]

@@ -16,23 +16,23 @@ pub fn uri(uri: &str) -> String {
         _ => ("", uri),
     };
     let rest = &rest[user_info_length(rest)..];
-    format!("{scheme}{}", before(rest, &['?', '#']))
+    format!("{scheme}{}", prefix_before(rest, &['?', '#']))
 }
 
 /// The length of `user:password@` at the start. Passwords often have `/`, `?` or `@` without an escape.
 fn user_info_length(text: &str) -> usize {
-    let authority = before(text, &['/', '?', '#']);
+    let authority = prefix_before(text, &['/', '?', '#']);
     let port = authority.split_once(':').filter(|_| !authority.starts_with('['));
     let has_password = port.is_some_and(|(_, port)| !port.bytes().all(|byte| byte.is_ascii_digit()));
     if !has_password && !authority.contains('@') {
         return 0;
     }
-    let end = before(text, &['?', '#']).rfind('@').or_else(|| text.find('@'));
+    let end = prefix_before(text, &['?', '#']).rfind('@').or_else(|| text.find('@'));
     end.map_or(0, |end| end + 1)
 }
 
-fn before<'a>(text: &'a str, ends: &[char]) -> &'a str {
-    text.find(ends).map_or(text, |end| &text[..end])
+fn prefix_before<'a>(text: &'a str, delimiters: &[char]) -> &'a str {
+    text.find(delimiters).map_or(text, |end| &text[..end])
 }
 
 /// Free text in which every `scheme://…` is redacted like a [`uri`]. White space ends a URI.
@@ -40,11 +40,11 @@ fn before<'a>(text: &'a str, ends: &[char]) -> &'a str {
 pub fn text(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     for word in text.split_inclusive(char::is_whitespace) {
-        let bare = word
+        let trimmed = word
             .trim_end()
             .trim_end_matches(['`', '"', '\'', ')', ':', ';', ',', '.']);
-        match bare.find("://") {
-            Some(start) => result.extend([&word[..start], uri(&bare[start..]).as_str(), &word[bare.len()..]]),
+        match trimmed.find("://") {
+            Some(start) => result.extend([&word[..start], uri(&trimmed[start..]).as_str(), &word[trimmed.len()..]]),
             None => result.push_str(word),
         }
     }
@@ -53,7 +53,7 @@ pub fn text(text: &str) -> String {
 
 /// Reduces a status to what `list` shows: no `data`, which has the output of checks, and no credentials in URIs.
 pub fn status(status: &mut v1::TaskStatus) {
-    let (reason, runs) = (status.reason(), status.state() == v1::TaskState::TaskRunning);
+    let (reason, is_running) = (status.reason(), status.state() == v1::TaskState::TaskRunning);
     let v1::TaskStatus {
         task_id: _,
         state: _,
@@ -75,8 +75,8 @@ pub fn status(status: &mut v1::TaskStatus) {
     } = status;
     *data = None;
     let passed = match reason {
-        Reason::TaskHealthCheckStatusUpdated if runs => Some(*healthy == Some(true)),
-        Reason::TaskCheckStatusUpdated if runs => {
+        Reason::TaskHealthCheckStatusUpdated if is_running => Some(*healthy == Some(true)),
+        Reason::TaskCheckStatusUpdated if is_running => {
             Some(check_status.and_then(|check| check.command?.exit_code) == Some(0))
         }
         _ => None,
@@ -126,8 +126,8 @@ pub fn task(task: &mut v1::Task) {
         limits: _,
     } = task;
     statuses.iter_mut().for_each(status);
-    container.as_deref_mut().into_iter().for_each(in_container);
-    health_check.as_deref_mut().into_iter().for_each(in_check);
+    container.as_deref_mut().into_iter().for_each(redact_container);
+    health_check.as_deref_mut().into_iter().for_each(redact_check);
 }
 
 /// Reduces an executor to what `list` shows.
@@ -149,11 +149,11 @@ pub fn executor(executor: &mut v1::ExecutorInfo) {
         r#type: _,
     } = executor;
     *data = None;
-    command.iter_mut().for_each(in_command);
-    container.as_deref_mut().into_iter().for_each(in_container);
+    command.iter_mut().for_each(redact_command);
+    container.as_deref_mut().into_iter().for_each(redact_container);
 }
 
-fn in_check(check: &mut v1::HealthCheck) {
+fn redact_check(check: &mut v1::HealthCheck) {
     let v1::HealthCheck {
         http,
         delay_seconds: _,
@@ -166,14 +166,14 @@ fn in_check(check: &mut v1::HealthCheck) {
         tcp: _,
         grpc: _,
     } = check;
-    command.iter_mut().for_each(in_command);
+    command.iter_mut().for_each(redact_command);
     if let Some(path) = http.as_mut().and_then(|http| http.path.as_mut()) {
         *path = uri(path);
     }
 }
 
 /// Command lines hold passwords as often as environments do.
-fn in_command(command: &mut v1::CommandInfo) {
+fn redact_command(command: &mut v1::CommandInfo) {
     let v1::CommandInfo {
         uris,
         environment,
@@ -189,7 +189,7 @@ fn in_command(command: &mut v1::CommandInfo) {
     }
 }
 
-fn in_container(container: &mut v1::ContainerInfo) {
+fn redact_container(container: &mut v1::ContainerInfo) {
     let v1::ContainerInfo {
         r#type: _,
         volumes,
@@ -205,9 +205,9 @@ fn in_container(container: &mut v1::ContainerInfo) {
     if let Some(docker) = docker {
         docker.parameters.clear();
     }
-    let own = mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
-    let of_volumes = volumes.iter_mut().filter_map(|volume| volume.image.as_mut());
-    for appc in of_volumes.chain(own).filter_map(|image| image.appc.as_mut()) {
+    let root_image = mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+    let volume_images = volumes.iter_mut().filter_map(|volume| volume.image.as_mut());
+    for appc in volume_images.chain(root_image).filter_map(|image| image.appc.as_mut()) {
         appc.name = uri(&appc.name);
     }
 }

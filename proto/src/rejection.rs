@@ -65,8 +65,8 @@ impl fmt::Display for Rejection {
             "" => write!(f, "the message {}; accepted", self.problem)?,
             field => write!(f, "`{field}` {}; accepted", self.problem)?,
         }
-        let of_caller = self.accepted.starts_with("for ");
-        write!(f, "{} {}", if of_caller { "" } else { ":" }, self.accepted)
+        let names_caller = self.accepted.starts_with("for ");
+        write!(f, "{} {}", if names_caller { "" } else { ":" }, self.accepted)
     }
 }
 

@@ -98,7 +98,7 @@ impl Required {
         if fast_path::is_complete(self.0, bytes, DEPTH_MAX) {
             return Ok(());
         }
-        let mut walk = Walk {
+        let mut walk = Checker {
             parts: vec![(0, bytes)],
         };
         walk.message(self.0, 0, 1, DEPTH_MAX)
@@ -130,12 +130,12 @@ pub(crate) fn checked<T: Name>(
 }
 
 /// A stack of the occurrences of message fields that are being checked, shared by all levels to avoid allocations.
-struct Walk<'a> {
+struct Checker<'a> {
     /// Each occurrence's field index and bytes.
     parts: Vec<(usize, &'a [u8])>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Checker<'a> {
     /// Checks the message whose encoding is spread over `parts[first..last]`, at the top of the stack.
     fn message(&mut self, rule: &'static MessageRule, first: usize, last: usize, depth: u32) -> Result<(), Rejection> {
         if depth == 0 {
@@ -144,10 +144,10 @@ impl<'a> Walk<'a> {
         let base = self.parts.len();
         let mut seen = 0u64;
         for part in first..last {
-            let whole = self.parts[part].1;
-            let mut rest = whole;
+            let encoded = self.parts[part].1;
+            let mut rest = encoded;
             while !rest.is_empty() {
-                let before = whole.len() - rest.len();
+                let before = encoded.len() - rest.len();
                 let (number, payload) = next_field(&mut rest)?;
                 let Some(index) = rule.index_of(number) else {
                     continue;
@@ -166,7 +166,7 @@ impl<'a> Walk<'a> {
                                 .iter()
                                 .map(|(_, bytes)| occurrences(bytes, number))
                                 .sum();
-                            let position = earlier + occurrences(&whole[..before], number);
+                            let position = earlier + occurrences(&encoded[..before], number);
                             rejection.within(format_args!("{}[{position}]", field.name))
                         })?;
                     self.parts.truncate(top);
@@ -178,11 +178,11 @@ impl<'a> Walk<'a> {
                 return Err(Rejection::missing(field.name));
             }
         }
-        self.merged(rule, base, depth)
+        self.check_merged(rule, base, depth)
     }
 
     /// Checks the singular message fields whose occurrences were put on the stack from `base` on, and removes them.
-    fn merged(&mut self, rule: &'static MessageRule, base: usize, depth: u32) -> Result<(), Rejection> {
+    fn check_merged(&mut self, rule: &'static MessageRule, base: usize, depth: u32) -> Result<(), Rejection> {
         let end = self.parts.len();
         if end - base > 1 {
             self.parts[base..].sort_by_key(|(index, _)| *index);
@@ -291,15 +291,15 @@ mod tests {
     #[test]
     fn what_is_plainly_complete_is_complete() {
         let is_plain = |bytes: &[u8]| fast_path::is_complete(Required::of::<Call>().unwrap().0, bytes, DEPTH_MAX);
-        let whole = [0x1a, 8, 0x0a, 6, 0x0a, 1, b'u', 0x12, 1, b'n'];
-        assert!(is_plain(&whole) && is_plain(&[]));
+        let encoded = [0x1a, 8, 0x0a, 6, 0x0a, 1, b'u', 0x12, 1, b'n'];
+        assert!(is_plain(&encoded) && is_plain(&[]));
         assert!(!is_plain(&incomplete_call()));
-        for end in 1..whole.len() {
-            assert!(!is_plain(&whole[..end]), "{end} bytes");
+        for end in 1..encoded.len() {
+            assert!(!is_plain(&encoded[..end]), "{end} bytes");
         }
         // A repeated message, and a message's field number on a varint, need the full check.
-        assert!(!is_plain(&[whole, whole].concat()) && !is_plain(&[0x18, 1]));
-        assert_eq!(check::<Call>(&[whole, whole].concat()), Ok(()));
+        assert!(!is_plain(&[encoded, encoded].concat()) && !is_plain(&[0x18, 1]));
+        assert_eq!(check::<Call>(&[encoded, encoded].concat()), Ok(()));
     }
 
     #[test]
@@ -337,7 +337,7 @@ mod tests {
         fn arbitrary_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let complete = check::<Call>(&bytes).is_ok();
             let rule = Required::of::<Call>().unwrap().0;
-            let mut walk = Walk { parts: vec![(0, &bytes)] };
+            let mut walk = Checker { parts: vec![(0, &bytes)] };
             prop_assert_eq!(walk.message(rule, 0, 1, DEPTH_MAX).is_ok(), complete);
         }
 

@@ -24,7 +24,7 @@ pub use ranges::Ranges;
 pub use scalar::Scalar;
 
 use crate::roles;
-use key::Traits;
+use key::Properties;
 
 /// A set of strings.
 pub type Set = BTreeSet<String>;
@@ -63,36 +63,36 @@ impl Quantity {
 
     fn add(&mut self, other: &Self) {
         match (self, other) {
-            (Self::Scalar(own), Self::Scalar(other)) => *own += *other,
-            (Self::Ranges(own), Self::Ranges(other)) => *own = own.union(other),
-            (Self::Set(own), Self::Set(other)) => own.extend(other.iter().cloned()),
+            (Self::Scalar(ours), Self::Scalar(other)) => *ours += *other,
+            (Self::Ranges(ours), Self::Ranges(other)) => *ours = ours.union(other),
+            (Self::Set(ours), Self::Set(other)) => ours.extend(other.iter().cloned()),
             _ => {}
         }
     }
 
     fn contains(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Scalar(own), Self::Scalar(other)) => own >= other,
-            (Self::Ranges(own), Self::Ranges(other)) => own.contains(other),
-            (Self::Set(own), Self::Set(other)) => own.is_superset(other),
+            (Self::Scalar(ours), Self::Scalar(other)) => ours >= other,
+            (Self::Ranges(ours), Self::Ranges(other)) => ours.contains(other),
+            (Self::Set(ours), Self::Set(other)) => ours.is_superset(other),
             _ => false,
         }
     }
 
     fn checked_sub(&self, other: &Self) -> Option<Self> {
         Some(match (self, other) {
-            (Self::Scalar(own), Self::Scalar(other)) => Self::Scalar(own.checked_sub(*other)?),
+            (Self::Scalar(ours), Self::Scalar(other)) => Self::Scalar(ours.checked_sub(*other)?),
             _ if !self.contains(other) => return None,
-            (Self::Ranges(own), Self::Ranges(other)) => Self::Ranges(own.difference(other)),
-            (Self::Set(own), Self::Set(other)) => Self::Set(own.difference(other).cloned().collect()),
+            (Self::Ranges(ours), Self::Ranges(other)) => Self::Ranges(ours.difference(other)),
+            (Self::Set(ours), Self::Set(other)) => Self::Set(ours.difference(other).cloned().collect()),
             _ => return None,
         })
     }
 
     fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Ranges(own), Self::Ranges(other)) => !own.intersection(other).is_empty(),
-            (Self::Set(own), Self::Set(other)) => !own.is_disjoint(other),
+            (Self::Ranges(ours), Self::Ranges(other)) => !ours.intersection(other).is_empty(),
+            (Self::Set(ours), Self::Set(other)) => !ours.is_disjoint(other),
             _ => false,
         }
     }
@@ -139,7 +139,7 @@ impl Entry {
 
     /// Returns true if the resource is indivisible.
     pub fn is_whole(&self) -> bool {
-        self.key.whole().is_some()
+        self.key.indivisible_size().is_some()
     }
 
     /// Returns the size in thousandths, at most 2^51. One number of a range or one string of a set counts as 1000.
@@ -157,7 +157,7 @@ impl Entry {
         if self.thousandths() <= bound {
             return Some(self.clone());
         }
-        if self.key.whole().is_some() {
+        if self.key.indivisible_size().is_some() {
             return None;
         }
         let count = bound / 1000;
@@ -174,7 +174,7 @@ impl Entry {
     }
 
     fn add(&mut self, other: &Self) {
-        if self.key.whole().is_some() {
+        if self.key.indivisible_size().is_some() {
             self.copies = self.copies.saturating_add(other.copies);
         } else {
             self.quantity.add(&other.quantity);
@@ -182,7 +182,7 @@ impl Entry {
     }
 
     fn contains(&self, other: &Self) -> bool {
-        if self.key.whole().is_some() {
+        if self.key.indivisible_size().is_some() {
             self.copies >= other.copies
         } else {
             self.quantity.contains(&other.quantity)
@@ -192,14 +192,14 @@ impl Entry {
     /// Returns the intersection of two entries with the same key.
     fn common(&self, other: &Self) -> Option<Self> {
         let mut common = self.clone();
-        if self.key.whole().is_some() {
+        if self.key.indivisible_size().is_some() {
             common.copies = self.copies.min(other.copies);
             return Some(common);
         }
         common.quantity = match (&self.quantity, &other.quantity) {
-            (Quantity::Scalar(own), Quantity::Scalar(other)) => Quantity::Scalar(*own.min(other)),
-            (Quantity::Ranges(own), Quantity::Ranges(other)) => Quantity::Ranges(own.intersection(other)),
-            (Quantity::Set(own), Quantity::Set(other)) => Quantity::Set(own.intersection(other).cloned().collect()),
+            (Quantity::Scalar(ours), Quantity::Scalar(other)) => Quantity::Scalar(*ours.min(other)),
+            (Quantity::Ranges(ours), Quantity::Ranges(other)) => Quantity::Ranges(ours.intersection(other)),
+            (Quantity::Set(ours), Quantity::Set(other)) => Quantity::Set(ours.intersection(other).cloned().collect()),
             _ => return None,
         };
         (!common.quantity.is_empty()).then_some(common)
@@ -207,7 +207,7 @@ impl Entry {
 
     /// Returns the difference, `Some(None)` if that is empty, or `None` if `other` is not contained.
     fn checked_sub(&self, other: &Self) -> Option<Option<Self>> {
-        let (quantity, copies) = match self.key.whole() {
+        let (quantity, copies) = match self.key.indivisible_size() {
             Some(_) => (self.quantity.clone(), self.copies.checked_sub(other.copies)?),
             None => (self.quantity.checked_sub(&other.quantity)?, self.copies),
         };
@@ -220,7 +220,7 @@ impl Entry {
 
     /// Subtracts a contained entry, and returns true if something remains.
     fn subtract(&mut self, other: &Self) -> bool {
-        if self.key.whole().is_some() {
+        if self.key.indivisible_size().is_some() {
             self.copies -= other.copies;
             return self.copies > 0;
         }
@@ -247,9 +247,9 @@ impl Resources {
     /// Creates an unreserved, unallocated resource.
     pub fn of(name: &str, quantity: Quantity) -> Self {
         let key = Key {
-            name: key::shared(name),
+            name: key::intern(name),
             kind: quantity.kind(),
-            traits: None,
+            properties: None,
             allocation_role: None,
         };
         let mut resources = Self::new();
@@ -376,12 +376,12 @@ impl Resources {
     /// Ranges keep their lowest numbers and sets their first strings. An indivisible disk is kept whole or dropped.
     #[must_use]
     pub fn bounded(&self, mut bound: impl FnMut(&Entry) -> Option<u64>) -> Self {
-        let cut = |entry: &Entry| match bound(entry) {
+        let cap = |entry: &Entry| match bound(entry) {
             Some(bound) => entry.at_most(bound),
             None => Some(entry.clone()),
         };
         Self {
-            entries: self.iter().filter_map(cut).collect(),
+            entries: self.iter().filter_map(cap).collect(),
         }
     }
 
@@ -425,36 +425,36 @@ impl Resources {
     /// Pushes a reservation refinement.
     #[must_use]
     pub fn reserve(self, reservation: &Reservation) -> Self {
-        self.map_traits(|traits| traits.reservations.push(reservation.clone()))
+        self.map_properties(|properties| properties.reservations.push(reservation.clone()))
     }
 
     /// Pops the innermost reservation.
     #[must_use]
     pub fn unreserve(self) -> Self {
-        self.map_traits(|traits| {
-            traits.reservations.pop();
+        self.map_properties(|properties| {
+            properties.reservations.pop();
         })
     }
 
     /// Removes all reservations.
     #[must_use]
     pub fn to_unreserved(self) -> Self {
-        self.map_traits(|traits| traits.reservations.clear())
+        self.map_properties(|properties| properties.reservations.clear())
     }
 
     /// Converts persistent volumes back to reserved disk space.
     #[must_use]
     pub fn to_plain_disk(self) -> Self {
-        self.map_traits(Traits::lose_volume)
+        self.map_properties(Properties::remove_volume)
     }
 
     /// Removes dynamic reservations and persistent volumes, which gives the resources as the agent declared them.
     #[must_use]
     pub fn to_declared(self) -> Self {
-        self.map_traits(|traits| {
-            traits.lose_volume();
-            while traits.reservations.last().is_some_and(|layer| layer.dynamic) {
-                traits.reservations.pop();
+        self.map_properties(|properties| {
+            properties.remove_volume();
+            while properties.reservations.last().is_some_and(|layer| layer.dynamic) {
+                properties.reservations.pop();
             }
         })
     }
@@ -469,9 +469,9 @@ impl Resources {
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         let mut common = Self::new();
-        for own in self {
-            if let Ok(index) = other.position(&own.key)
-                && let Some(shared) = own.common(&other.entries[index])
+        for ours in self {
+            if let Ok(index) = other.position(&ours.key)
+                && let Some(shared) = ours.common(&other.entries[index])
             {
                 common.insert(shared);
             }
@@ -482,13 +482,13 @@ impl Resources {
     /// Marks the resources as revocable.
     #[must_use]
     pub fn to_revocable(self) -> Self {
-        self.map_traits(|traits| traits.revocable = true)
+        self.map_properties(|properties| properties.revocable = true)
     }
 
     /// Marks the resources as non-revocable.
     #[must_use]
     pub fn to_firm(self) -> Self {
-        self.map_traits(|traits| traits.revocable = false)
+        self.map_properties(|properties| properties.revocable = false)
     }
 
     /// Subtracts as much of `other` as is contained.
@@ -497,11 +497,11 @@ impl Resources {
         self.checked_sub(&self.common(other)).unwrap_or_default()
     }
 
-    fn map_traits(self, change: impl Fn(&mut Traits)) -> Self {
+    fn map_properties(self, change: impl Fn(&mut Properties)) -> Self {
         self.map_keys(|key| {
-            let mut traits = key.traits.as_deref().cloned().unwrap_or_default();
-            change(&mut traits);
-            *key = key.clone().with_traits(traits);
+            let mut properties = key.properties.as_deref().cloned().unwrap_or_default();
+            change(&mut properties);
+            *key = key.clone().with_properties(properties);
         })
     }
 
@@ -523,9 +523,9 @@ impl Resources {
 
     /// Returns true if all of `other` is contained.
     pub fn contains(&self, other: &Self) -> bool {
-        let mut own = self.entries.iter();
+        let mut ours = self.entries.iter();
         other.entries.iter().all(|wanted| {
-            own.find(|entry| entry.key >= wanted.key)
+            ours.find(|entry| entry.key >= wanted.key)
                 .is_some_and(|entry| entry.key == wanted.key && entry.contains(wanted))
         })
     }
@@ -534,7 +534,7 @@ impl Resources {
     pub fn overlaps(&self, other: &Self) -> bool {
         other.entries.iter().any(|theirs| {
             self.position(&theirs.key).is_ok_and(|index| {
-                let whole = theirs.key.whole().is_some() && !theirs.key.is_shared();
+                let whole = theirs.key.indivisible_size().is_some() && !theirs.key.is_shared();
                 whole || self.entries[index].quantity.overlaps(&theirs.quantity)
             })
         })
@@ -544,9 +544,9 @@ impl Resources {
     #[must_use]
     pub fn checked_sub(&self, other: &Self) -> Option<Self> {
         let mut entries = Vec::new();
-        let mut taken = other.entries.iter().peekable();
+        let mut subtrahends = other.entries.iter().peekable();
         for entry in &self.entries {
-            let left = match taken.next_if(|next| next.key == entry.key) {
+            let left = match subtrahends.next_if(|next| next.key == entry.key) {
                 Some(next) => entry.checked_sub(next)?,
                 None => Some(entry.clone()),
             };
@@ -556,7 +556,7 @@ impl Resources {
                 entries.push(left);
             }
         }
-        taken.next().is_none().then_some(Self { entries })
+        subtrahends.next().is_none().then_some(Self { entries })
     }
 
     /// Subtracts `other` and returns true if it is contained; otherwise changes nothing.
@@ -565,10 +565,10 @@ impl Resources {
         if !self.contains(other) {
             return false;
         }
-        let mut taken = other.entries.iter().peekable();
+        let mut subtrahends = other.entries.iter().peekable();
         self.entries.retain_mut(|entry| {
-            let taken = taken.next_if(|next| next.key == entry.key);
-            taken.is_none_or(|taken| entry.subtract(taken))
+            let subtrahends = subtrahends.next_if(|next| next.key == entry.key);
+            subtrahends.is_none_or(|subtrahends| entry.subtract(subtrahends))
         });
         true
     }
@@ -591,23 +591,23 @@ impl Resources {
 impl AddAssign<&Resources> for Resources {
     /// Adds scalars, and takes the union of ranges and sets.
     fn add_assign(&mut self, other: &Resources) {
-        let mut from = 0;
+        let mut cursor = 0;
         for entry in &other.entries {
             // Fast path: the operands usually have the same keys in the same order.
-            let next = self.entries.get_mut(from);
-            if let Some(own) = next.filter(|own| own.key.is_shared_with(&entry.key)) {
-                own.add(entry);
-                from += 1;
+            let next = self.entries.get_mut(cursor);
+            if let Some(ours) = next.filter(|ours| ours.key.ptr_eq(&entry.key)) {
+                ours.add(entry);
+                cursor += 1;
                 continue;
             }
-            let later = self.entries[from..].binary_search_by(|own| own.key.cmp(&entry.key));
-            from += match later {
+            let found = self.entries[cursor..].binary_search_by(|ours| ours.key.cmp(&entry.key));
+            cursor += match found {
                 Ok(index) => {
-                    self.entries[from + index].add(entry);
+                    self.entries[cursor + index].add(entry);
                     index + 1
                 }
                 Err(index) => {
-                    self.entries.insert(from + index, entry.clone());
+                    self.entries.insert(cursor + index, entry.clone());
                     index + 1
                 }
             };

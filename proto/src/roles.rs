@@ -20,14 +20,14 @@ pub fn check(role: &str, field: &str) -> Result<(), Rejection> {
         Some(format!("is {} bytes long", role.len()))
     } else {
         role.split('/').find_map(|part| {
-            let bad = |c: char| matches!(c, '*' | '\\') || c.is_whitespace() || c.is_control();
+            let is_forbidden = |c: char| matches!(c, '*' | '\\') || c.is_whitespace() || c.is_control();
             match part {
                 "" => Some(format!("has an empty part ({role:?})")),
                 "." | ".." => Some(format!("has the part {part:?} ({role:?})")),
                 part if part.starts_with('-') => Some(format!("has a part that begins with `-` ({role:?})")),
                 part => part
                     .chars()
-                    .find(|c| bad(*c))
+                    .find(|c| is_forbidden(*c))
                     .map(|found| format!("contains {found:?}")),
             }
         })
@@ -57,7 +57,7 @@ mod tests {
         for good in ["*", "web", "a/b/c", "a-b", "ünïcode"] {
             assert_eq!(check(good, "role"), Ok(()), "{good}");
         }
-        for bad in [
+        for is_forbidden in [
             "",
             "/",
             "a/",
@@ -71,7 +71,7 @@ mod tests {
             "a\\b",
             &"r".repeat(256),
         ] {
-            assert_eq!(check(bad, "role").expect_err(bad).field, "role");
+            assert_eq!(check(is_forbidden, "role").expect_err(is_forbidden).field, "role");
         }
         assert!(is_below("a/b", "a"));
         assert!(!is_below("ab", "a"));

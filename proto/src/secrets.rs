@@ -13,7 +13,7 @@ pub const SEALED: &[u8] = b"sealed\x01";
 /// The size limit of a value.
 pub const BYTES_MAX: usize = 64 << 10;
 
-/// Returns the role in a secret's name. Tasks of that role and its children may use the secret; `all` means every role.
+/// Returns the role in a secret's name. Tasks of that role and its children may use the secret; `environment` means every role.
 pub fn role_of(name: &str) -> Option<&str> {
     let (role, name) = name.rsplit_once('/')?;
     (!role.is_empty() && !name.is_empty()).then_some(role)
@@ -105,7 +105,7 @@ pub fn hide_in_task(task: &mut v1::Task) {
     }
     let check = task.health_check.as_deref_mut();
     if let Some(command) = check.and_then(|check| check.command.as_mut()) {
-        in_command(command, &mut hide);
+        visit_command(command, &mut hide);
     }
 }
 
@@ -115,15 +115,15 @@ pub fn hide_in_executor(executor: &mut v1::ExecutorInfo) {
 }
 
 /// Visits every secret of a task.
-pub fn in_task(task: &mut v1::TaskInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
+pub fn in_task(task: &mut v1::TaskInfo, visit: &mut dyn FnMut(&mut v1::Secret)) {
     if let Some(command) = &mut task.command {
-        in_command(command, each);
+        visit_command(command, visit);
     }
     if let Some(container) = task.container.as_deref_mut() {
-        in_container(container, each);
+        visit_container(container, visit);
     }
     if let Some(executor) = task.executor.as_deref_mut() {
-        in_executor(executor, each);
+        in_executor(executor, visit);
     }
     let health = task
         .health_check
@@ -131,32 +131,37 @@ pub fn in_task(task: &mut v1::TaskInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
         .and_then(|check| check.command.as_mut());
     let check = task.check.as_deref_mut().and_then(|check| check.command.as_mut());
     let commands = health.into_iter().chain(check.map(|check| &mut check.command));
-    commands.for_each(|command| in_command(command, each));
+    commands.for_each(|command| visit_command(command, visit));
 }
 
 /// Visits every secret of an executor.
-pub fn in_executor(executor: &mut v1::ExecutorInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
+pub fn in_executor(executor: &mut v1::ExecutorInfo, visit: &mut dyn FnMut(&mut v1::Secret)) {
     if let Some(command) = &mut executor.command {
-        in_command(command, each);
+        visit_command(command, visit);
     }
     if let Some(container) = executor.container.as_deref_mut() {
-        in_container(container, each);
+        visit_container(container, visit);
     }
 }
 
-fn in_command(command: &mut v1::CommandInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
-    let variables = command.environment.iter_mut().flat_map(|all| &mut all.variables);
-    variables.filter_map(|variable| variable.secret.as_mut()).for_each(each);
+fn visit_command(command: &mut v1::CommandInfo, visit: &mut dyn FnMut(&mut v1::Secret)) {
+    let variables = command
+        .environment
+        .iter_mut()
+        .flat_map(|environment| &mut environment.variables);
+    variables
+        .filter_map(|variable| variable.secret.as_mut())
+        .for_each(visit);
 }
 
 fn hide_in_container(container: &mut v1::ContainerInfo) {
-    in_container(container, &mut hide);
+    visit_container(container, &mut hide);
     let images = container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut());
-    let own = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
-    images.chain(own).for_each(hide_credential);
+    let root_image = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+    images.chain(root_image).for_each(hide_credential);
 }
 
-fn in_container(container: &mut v1::ContainerInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
+fn visit_container(container: &mut v1::ContainerInfo, visit: &mut dyn FnMut(&mut v1::Secret)) {
     let images = container
         .mesos
         .as_mut()
@@ -164,13 +169,15 @@ fn in_container(container: &mut v1::ContainerInfo, each: &mut dyn FnMut(&mut v1:
         .into_iter();
     let sources = container.volumes.iter_mut().flat_map(|volume| {
         let source = volume.source.as_mut().and_then(|source| source.secret.as_mut());
-        source.into_iter().chain(volume.image.as_mut().and_then(login))
+        source
+            .into_iter()
+            .chain(volume.image.as_mut().and_then(registry_secret))
     });
-    sources.chain(images.filter_map(login)).for_each(each);
+    sources.chain(images.filter_map(registry_secret)).for_each(visit);
 }
 
 /// Returns the registry credentials of an image.
-fn login(image: &mut v1::Image) -> Option<&mut v1::Secret> {
+fn registry_secret(image: &mut v1::Image) -> Option<&mut v1::Secret> {
     image.docker.as_mut()?.config.as_mut()
 }
 

@@ -5,8 +5,12 @@ use crate::Rejection;
 /// How deep messages may be nested; prost has the same limit.
 pub const DEPTH_MAX: u32 = 100;
 
-pub(crate) fn malformed(what: &str) -> Rejection {
-    Rejection::new("", format!("is malformed: {what}"), "the protobuf encoding of its type")
+pub(crate) fn malformed(problem: &str) -> Rejection {
+    Rejection::new(
+        "",
+        format!("is malformed: {problem}"),
+        "the protobuf encoding of its type",
+    )
 }
 
 /// Counts the top-level occurrences of a field in well-formed bytes.
@@ -21,8 +25,8 @@ pub(crate) fn occurrences(mut bytes: &[u8], number: u32) -> usize {
 /// Consumes one field, and returns its number and, if it is length-delimited, its payload.
 #[inline]
 pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), Rejection> {
-    let (number, wire) = key(bytes)?;
-    let payload = match wire {
+    let (number, wire_type) = read_tag(bytes)?;
+    let payload = match wire_type {
         3 => {
             skip_group(bytes, number)?;
             None
@@ -32,23 +36,23 @@ pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u
                 "field {number} ends a group that was never started"
             )));
         }
-        wire => value(bytes, number, wire)?,
+        wire_type => read_value(bytes, number, wire_type)?,
     };
     Ok((number, payload))
 }
 
-fn key(bytes: &mut &[u8]) -> Result<(u32, u8), Rejection> {
-    let key = varint(bytes)?;
-    let number = u32::try_from(key >> 3).unwrap_or(0);
+fn read_tag(bytes: &mut &[u8]) -> Result<(u32, u8), Rejection> {
+    let tag = varint(bytes)?;
+    let number = u32::try_from(tag >> 3).unwrap_or(0);
     if number == 0 || number >= 1 << 29 {
-        return Err(malformed(&format!("{} is not a valid field number", key >> 3)));
+        return Err(malformed(&format!("{} is not a valid field number", tag >> 3)));
     }
-    Ok((number, (key & 7) as u8))
+    Ok((number, (tag & 7) as u8))
 }
 
 /// Consumes a value of any wire type but a group.
-fn value<'a>(bytes: &mut &'a [u8], number: u32, wire: u8) -> Result<Option<&'a [u8]>, Rejection> {
-    match wire {
+fn read_value<'a>(bytes: &mut &'a [u8], number: u32, wire_type: u8) -> Result<Option<&'a [u8]>, Rejection> {
+    match wire_type {
         0 => varint(bytes).map(|_| None),
         1 => take(bytes, 8, number).map(|_| None),
         2 => {
@@ -64,23 +68,23 @@ fn value<'a>(bytes: &mut &'a [u8], number: u32, wire: u8) -> Result<Option<&'a [
 fn skip_group(bytes: &mut &[u8], number: u32) -> Result<(), Rejection> {
     let mut open = vec![number];
     while let Some(&innermost) = open.last() {
-        match key(bytes)? {
+        match read_tag(bytes)? {
             (inner, 3) if open.len() < DEPTH_MAX as usize => open.push(inner),
             (inner, 3) => {
                 return Err(malformed(&format!(
                     "group {inner} is nested more than {DEPTH_MAX} deep"
                 )));
             }
-            (ended, 4) if ended == innermost => {
+            (closed, 4) if closed == innermost => {
                 open.pop();
             }
-            (ended, 4) => {
+            (closed, 4) => {
                 return Err(malformed(&format!(
-                    "group {innermost} is closed by the end tag of group {ended}"
+                    "group {innermost} is closed by the end tag of group {closed}"
                 )));
             }
-            (inner, wire) => {
-                value(bytes, inner, wire)?;
+            (inner, wire_type) => {
+                read_value(bytes, inner, wire_type)?;
             }
         }
     }

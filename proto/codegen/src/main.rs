@@ -162,11 +162,10 @@ mod tests {
 
     #[test]
     fn the_code_is_that_of_the_proto_files() {
-        let (generate_files, checked_in_directory) =
-            (generate_files().unwrap(), read(&checked_in_directory()).unwrap());
-        let names = generate_files.keys().chain(checked_in_directory.keys());
+        let (generated, checked_in_directory) = (generate_files().unwrap(), read(&checked_in_directory()).unwrap());
+        let names = generated.keys().chain(checked_in_directory.keys());
         let changed: Vec<_> = names
-            .filter(|name| generate_files.get(*name) != checked_in_directory.get(*name))
+            .filter(|name| generated.get(*name) != checked_in_directory.get(*name))
             .collect();
         assert!(
             changed.is_empty(),

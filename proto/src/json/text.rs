@@ -10,7 +10,7 @@ use std::ptr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
-use serialize_scalar::Serialize;
+use serde::Serialize;
 
 use super::ascii::Ascii;
 use super::table::{Field, Kind, MESSAGES, Message, Value, enum_name};
@@ -215,7 +215,7 @@ const ONES: u64 = u64::MAX / 255;
 fn is_plain(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk() else {
         let is_plain = |byte: &u8| matches!(byte, b' '..=0x7f) && !matches!(byte, b'"' | b'\\');
-        return text.iter().values(is_plain);
+        return text.iter().all(is_plain);
     };
     let (words, _) = text.as_chunks();
     words

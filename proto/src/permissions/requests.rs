@@ -34,11 +34,11 @@ pub enum NotForwarded {
 /// The roles of a framework: `roles` with the capability MULTI_ROLE, else the deprecated `role`.
 pub fn framework_roles(framework: &FrameworkInfo) -> impl Iterator<Item = &str> {
     let mut capabilities = framework.capabilities.iter();
-    let is_multi_role = capabilities.any(|own| own.r#type == Some(Capability::MultiRole as i32));
+    let is_multi_role = capabilities.any(|capability| capability.r#type == Some(Capability::MultiRole as i32));
     #[allow(deprecated)]
-    let single = (!is_multi_role).then(|| framework.role.as_deref().unwrap_or(roles::ANY));
-    let several = framework.roles.iter().filter(move |_| is_multi_role);
-    several.map(String::as_str).chain(single)
+    let legacy_role = (!is_multi_role).then(|| framework.role.as_deref().unwrap_or(roles::ANY));
+    let multi_roles = framework.roles.iter().filter(move |_| is_multi_role);
+    multi_roles.map(String::as_str).chain(legacy_role)
 }
 
 /// Returns the role of the published workload whose path is the longest prefix of `path`.
@@ -59,16 +59,16 @@ impl Grants {
     ///
     /// # Errors
     /// The caller lacks the method's permission: `list` for GET and HEAD, otherwise `run`.
-    pub fn forward(&self, caller: Option<&str>, method: &str, to: Recipient<'_>) -> Result<Ask, NotForwarded> {
-        let is_shared = is_shared(to.framework);
-        let mut roles: Vec<&str> = match to.subject_role {
+    pub fn forward(&self, caller: Option<&str>, method: &str, recipient: Recipient<'_>) -> Result<Ask, NotForwarded> {
+        let is_shared = is_shared(recipient.framework);
+        let mut roles: Vec<&str> = match recipient.subject_role {
             _ if is_shared => Vec::new(),
             Some(role) if self.may_on_workload(Right::List, role) => vec![role],
             // A workload that the caller may not list gets the same response as a path without one.
-            hidden => framework_roles(to.framework).chain(hidden).collect(),
+            hidden => framework_roles(recipient.framework).chain(hidden).collect(),
         };
         if roles.is_empty() {
-            roles.extend(to.served);
+            roles.extend(recipient.served);
         }
         roles.sort_unstable();
         let scope = match roles.is_empty() {
@@ -80,10 +80,14 @@ impl Grants {
             true => NotForwarded::Hidden,
             false => NotForwarded::Forbidden(refusal(caller.unwrap_or_default(), denied.right, Some(denied.role))),
         })?;
-        let (Scope::Roles(concerned) | Scope::Shared(concerned)) = scope;
+        let (Scope::Roles(affected_roles) | Scope::Shared(affected_roles)) = scope;
         let mut ask = Ask {
             caller: caller.map(str::to_owned),
-            reads: Some(concerned.iter().all(|role| self.may_on_workload(Right::Read, role))),
+            reads: Some(
+                affected_roles
+                    .iter()
+                    .all(|role| self.may_on_workload(Right::Read, role)),
+            ),
             ..Ask::default()
         };
         self.write_to(&mut ask);

@@ -17,8 +17,8 @@ pub(super) fn is_complete(rule: &'static MessageRule, bytes: &[u8], depth: u32) 
         let Some(index) = rule.index_of(number) else { continue };
         let (field, bit) = (&rule.fields[index], 1 << index);
         if let Some(message) = field.message {
-            let is_again = seen & bit != 0 && !field.repeated;
-            if is_again || !payload.is_some_and(|payload| is_complete(&MESSAGES[message], payload, depth - 1)) {
+            let is_duplicate = seen & bit != 0 && !field.repeated;
+            if is_duplicate || !payload.is_some_and(|payload| is_complete(&MESSAGES[message], payload, depth - 1)) {
                 return false;
             }
         }

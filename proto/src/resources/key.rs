@@ -18,7 +18,7 @@ pub struct Key {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
     /// `None` for the common case: unreserved, not revocable, not shared, no disk.
-    pub(super) traits: Option<Arc<Traits>>,
+    pub(super) properties: Option<Arc<Properties>>,
     pub(super) allocation_role: Option<Arc<str>>,
 }
 
@@ -34,21 +34,22 @@ pub enum Kind {
 }
 
 /// Interns the common resource names.
-pub(super) fn shared(name: &str) -> Arc<str> {
-    static USUAL: LazyLock<[Arc<str>; 5]> = LazyLock::new(|| ["cpus", "mem", "disk", "ports", "gpus"].map(Arc::from));
-    let usual = USUAL.iter().find(|usual| ***usual == *name);
-    usual.cloned().unwrap_or_else(|| Arc::from(name))
+pub(super) fn intern(name: &str) -> Arc<str> {
+    static COMMON_NAMES: LazyLock<[Arc<str>; 5]> =
+        LazyLock::new(|| ["cpus", "mem", "disk", "ports", "gpus"].map(Arc::from));
+    let interned = COMMON_NAMES.iter().find(|interned| ***interned == *name);
+    interned.cloned().unwrap_or_else(|| Arc::from(name))
 }
 
 /// The optional properties of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Traits {
+pub(super) struct Properties {
     pub(super) reservations: Vec<Reservation>,
     pub(super) revocable: bool,
     pub(super) shared: bool,
     pub(super) disk: Option<Disk>,
     /// The size of an indivisible disk: a persistent volume, a mount or a raw device.
-    pub(super) whole: Option<Scalar>,
+    pub(super) indivisible_size: Option<Scalar>,
 }
 
 /// One layer of a reservation; each layer refines the one before it.
@@ -82,14 +83,14 @@ impl Key {
     }
 
     /// A fast equality test by pointer. It may return false for equal keys.
-    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
+    pub(super) fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.name, &other.name)
             && self.kind == other.kind
-            && self.traits.is_none()
-            && other.traits.is_none()
+            && self.properties.is_none()
+            && other.properties.is_none()
             && match (&self.allocation_role, &other.allocation_role) {
                 (None, None) => true,
-                (Some(own), Some(others)) => Arc::ptr_eq(own, others),
+                (Some(ours), Some(theirs)) => Arc::ptr_eq(ours, theirs),
                 _ => false,
             }
     }
@@ -101,7 +102,9 @@ impl Key {
 
     /// The reservation stack, outermost first; empty if it is unreserved.
     pub fn reservations(&self) -> &[Reservation] {
-        self.traits.as_ref().map_or(&[], |traits| &traits.reservations)
+        self.properties
+            .as_ref()
+            .map_or(&[], |properties| &properties.reservations)
     }
 
     /// The role for which it is reserved, if it is.
@@ -120,17 +123,17 @@ impl Key {
 
     /// Returns true if it is revocable.
     pub fn is_revocable(&self) -> bool {
-        self.traits.as_ref().is_some_and(|traits| traits.revocable)
+        self.properties.as_ref().is_some_and(|properties| properties.revocable)
     }
 
     /// Returns true if several tasks may use it at once.
     pub fn is_shared(&self) -> bool {
-        self.traits.as_ref().is_some_and(|traits| traits.shared)
+        self.properties.as_ref().is_some_and(|properties| properties.shared)
     }
 
     /// Its `DiskInfo`, if any.
     pub fn disk(&self) -> Option<&DiskInfo> {
-        self.traits.as_ref()?.disk.as_ref().map(|disk| &disk.info)
+        self.properties.as_ref()?.disk.as_ref().map(|disk| &disk.info)
     }
 
     /// The id of the persistent volume, if it is one.
@@ -146,39 +149,39 @@ impl Key {
         self.allocation_role.as_deref()
     }
 
-    pub(super) fn whole(&self) -> Option<Scalar> {
-        self.traits.as_ref()?.whole
+    pub(super) fn indivisible_size(&self) -> Option<Scalar> {
+        self.properties.as_ref()?.indivisible_size
     }
 
-    pub(super) fn with_traits(mut self, traits: Traits) -> Self {
-        self.traits = (traits != Traits::default()).then(|| Arc::new(traits));
+    pub(super) fn with_properties(mut self, properties: Properties) -> Self {
+        self.properties = (properties != Properties::default()).then(|| Arc::new(properties));
         self
     }
 }
 
-impl Traits {
+impl Properties {
     /// Turns a persistent volume back into reserved disk space.
-    pub(super) fn lose_volume(&mut self) {
+    pub(super) fn remove_volume(&mut self) {
         let Some(disk) = self.disk.as_ref().filter(|disk| disk.info.persistence.is_some()) else {
             return;
         };
         self.disk = disk.without_volume();
         self.shared = false;
-        if self.disk.as_ref().is_none_or(|disk| !disk.is_whole()) {
-            self.whole = None;
+        if self.disk.as_ref().is_none_or(|disk| !disk.is_indivisible()) {
+            self.indivisible_size = None;
         }
     }
 }
 
 impl Disk {
     pub(super) fn new(info: DiskInfo) -> Self {
-        let mut bare = info.clone();
-        bare.volume = None;
-        if let Some(persistence) = &mut bare.persistence {
+        let mut normalized = info.clone();
+        normalized.volume = None;
+        if let Some(persistence) = &mut normalized.persistence {
             persistence.principal = None;
         }
         Self {
-            identity: bare.encode_to_vec(),
+            identity: normalized.encode_to_vec(),
             info,
         }
     }
@@ -192,7 +195,7 @@ impl Disk {
         }))
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_indivisible(&self) -> bool {
         use source::Type::{Block, Mount, Raw};
         let source = self.info.source.as_ref().map(|source| source.r#type());
         self.info.persistence.is_some() || matches!(source, Some(Mount | Block | Raw))

@@ -80,11 +80,11 @@ impl Ranges {
 
     /// Returns true if `other` is a subset.
     pub fn contains(&self, other: &Self) -> bool {
-        let mut own = self.0.iter();
-        let mut current = own.next();
+        let mut ours = self.0.iter();
+        let mut current = ours.next();
         other.0.iter().all(|&(begin, end)| {
             while current.is_some_and(|interval| interval.1 < begin) {
-                current = own.next();
+                current = ours.next();
             }
             current.is_some_and(|interval| interval.0 <= begin && end <= interval.1)
         })

@@ -113,18 +113,22 @@ fn write_entry(entry: &Entry, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if let Some(role) = entry.key().reservation_role() {
         write!(f, "({role})")?;
     }
-    let mut remarks = Vec::new();
+    let mut annotations = Vec::new();
     let innermost = entry.key().reservations().last();
-    remarks.extend(innermost.filter(|own| own.dynamic).map(|own| match &own.id {
-        Some(id) => format!("reserved as {id}"),
-        None => "reserved".to_owned(),
-    }));
-    remarks.extend(entry.key().volume_id().map(|id| format!("volume {id}")));
-    remarks.extend(entry.key().is_revocable().then(|| "revocable".to_owned()));
-    remarks.extend(entry.key().is_shared().then(|| format!("shared by {}", entry.copies())));
-    remarks.extend(entry.key().allocation_role().map(|role| format!("allocated to {role}")));
-    if !remarks.is_empty() {
-        write!(f, "{{{}}}", remarks.join(", "))?;
+    annotations.extend(
+        innermost
+            .filter(|reservation| reservation.dynamic)
+            .map(|reservation| match &reservation.id {
+                Some(id) => format!("reserved as {id}"),
+                None => "reserved".to_owned(),
+            }),
+    );
+    annotations.extend(entry.key().volume_id().map(|id| format!("volume {id}")));
+    annotations.extend(entry.key().is_revocable().then(|| "revocable".to_owned()));
+    annotations.extend(entry.key().is_shared().then(|| format!("shared by {}", entry.copies())));
+    annotations.extend(entry.key().allocation_role().map(|role| format!("allocated to {role}")));
+    if !annotations.is_empty() {
+        write!(f, "{{{}}}", annotations.join(", "))?;
     }
     match entry.quantity() {
         Quantity::Scalar(amount) => write!(f, ":{amount}"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::key::{self, Disk, Traits};
+use super::key::{self, Disk, Properties};
 use super::{Entry, Key, Kind, Quantity, Ranges, Reservation, Resources, Scalar, Set};
 use crate::v1::resource::reservation_info::Type as ReservationType;
 use crate::v1::resource::{AllocationInfo, ReservationInfo, RevocableInfo, SharedInfo};
@@ -28,9 +28,12 @@ impl Resources {
             entries: Vec::with_capacity(list.len()),
         };
         for (index, message) in list.iter().enumerate() {
-            let entry = entry(message).map_err(|rejection| rejection.at(index))?;
-            let known = resources.entries.iter().find(|known| known.key.name == entry.key.name);
-            if known.is_some_and(|known| known.key.kind != entry.key.kind) {
+            let entry = parse_entry(message).map_err(|rejection| rejection.at(index))?;
+            let existing = resources
+                .entries
+                .iter()
+                .find(|existing| existing.key.name == entry.key.name);
+            if existing.is_some_and(|existing| existing.key.kind != entry.key.kind) {
                 let problem = "differs from that of an earlier resource of this name";
                 return Err(Rejection::new("type", problem, "one type for each name").at(index));
             }
@@ -47,7 +50,7 @@ impl Resources {
     pub fn to_wire(&self) -> Vec<v1::Resource> {
         let mut list = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {
-            let message = message(entry);
+            let message = to_message(entry);
             for _ in 1..entry.copies {
                 list.push(message.clone());
             }
@@ -71,22 +74,22 @@ impl From<&Resources> for Vec<v1::Resource> {
     }
 }
 
-fn entry(message: &v1::Resource) -> Result<Entry, Rejection> {
+fn parse_entry(message: &v1::Resource) -> Result<Entry, Rejection> {
     if message.name.is_empty() {
         return Err(Rejection::new("name", "is empty", "a name such as cpus"));
     }
-    let quantity = quantity(message)?;
+    let quantity = parse_quantity(message)?;
     check_kind(&message.name, &quantity)?;
-    let mut traits = Traits {
+    let mut properties = Properties {
         reservations: reservations(message)?,
         revocable: message.revocable.is_some(),
         shared: message.shared.is_some(),
         disk: message.disk.as_deref().cloned().map(Disk::new),
-        whole: None,
+        indivisible_size: None,
     };
-    check_disk(message, &traits)?;
-    if traits.disk.as_ref().is_some_and(Disk::is_whole) {
-        traits.whole = match quantity {
+    check_disk(message, &properties)?;
+    if properties.disk.as_ref().is_some_and(Disk::is_indivisible) {
+        properties.indivisible_size = match quantity {
             Quantity::Scalar(size) => Some(size),
             _ => None,
         };
@@ -100,32 +103,32 @@ fn entry(message: &v1::Resource) -> Result<Entry, Rejection> {
         }
     };
     let key = Key {
-        name: key::shared(&message.name),
+        name: key::intern(&message.name),
         kind: quantity.kind(),
-        traits: None,
+        properties: None,
         allocation_role,
     };
     Ok(Entry {
-        key: key.with_traits(traits),
+        key: key.with_properties(properties),
         quantity,
         copies: 1,
     })
 }
 
-fn quantity(message: &v1::Resource) -> Result<Quantity, Rejection> {
+fn parse_quantity(message: &v1::Resource) -> Result<Quantity, Rejection> {
     let kind = value::Type::try_from(message.r#type);
-    let given = [
+    let value_fields = [
         (value::Type::Scalar, "scalar", message.scalar.is_some()),
         (value::Type::Ranges, "ranges", message.ranges.is_some()),
         (value::Type::Set, "set", message.set.is_some()),
     ];
-    for (of, field, is_set) in given {
-        let wanted = kind == Ok(of);
+    for (field_type, field, is_set) in value_fields {
+        let wanted = kind == Ok(field_type);
         if wanted && !is_set {
             return Err(Rejection::missing(field));
         }
         if is_set && !wanted {
-            let accepted = format!("`{field}` only where `type` is {}", of.as_str_name());
+            let accepted = format!("`{field}` only where `type` is {}", field_type.as_str_name());
             return Err(Rejection::new(field, "does not match the type", accepted));
         }
     }
@@ -175,14 +178,14 @@ pub(super) fn check_kind(name: &str, quantity: &Quantity) -> Result<(), Rejectio
     }
 }
 
-fn check_disk(message: &v1::Resource, traits: &Traits) -> Result<(), Rejection> {
+fn check_disk(message: &v1::Resource, properties: &Properties) -> Result<(), Rejection> {
     let persistence = message.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
     if message.disk.is_some() && message.name != "disk" {
         let problem = format!("is set for {}", message.name);
         return Err(Rejection::new("disk", problem, "`disk` only where the name is disk"));
     }
     let Some(persistence) = persistence else {
-        if traits.shared {
+        if properties.shared {
             let problem = "is set for a resource that is not a persistent volume";
             return Err(Rejection::new(
                 "shared",
@@ -193,11 +196,11 @@ fn check_disk(message: &v1::Resource, traits: &Traits) -> Result<(), Rejection> 
         return Ok(());
     };
     ids::check_chosen(&persistence.id, "disk.persistence.id")?;
-    if traits.reservations.is_empty() {
+    if properties.reservations.is_empty() {
         let problem = "is set for an unreserved disk";
         return Err(Rejection::new("disk.persistence", problem, "a reserved disk"));
     }
-    if traits.revocable {
+    if properties.revocable {
         let problem = "is set for a persistent volume";
         return Err(Rejection::new("revocable", problem, "volumes that are not revocable"));
     }
@@ -213,7 +216,7 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, Rejection> {
     }
     let mut layers: Vec<Reservation> = Vec::with_capacity(message.reservations.len());
     for (index, info) in message.reservations.iter().enumerate() {
-        let layer = layer(info, layers.last()).map_err(|rejection| rejection.at(index).within("reservations"))?;
+        let layer = parse_layer(info, layers.last()).map_err(|rejection| rejection.at(index).within("reservations"))?;
         layers.push(layer);
     }
     let innermost = &layers[layers.len() - 1];
@@ -228,11 +231,11 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, Rejection> {
             "no `role` beside `reservations`, or the same one",
         ));
     }
-    if let Some(older) = &message.reservation {
+    if let Some(legacy) = &message.reservation {
         let same = innermost.dynamic
-            && innermost.principal == older.principal
-            && innermost.labels == labels(older)
-            && innermost.id == older.id;
+            && innermost.principal == legacy.principal
+            && innermost.labels == labels(legacy)
+            && innermost.id == legacy.id;
         if !same {
             let problem = "contradicts the innermost of `reservations`";
             return Err(Rejection::new("reservation", problem, "only `reservations`"));
@@ -244,11 +247,15 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, Rejection> {
 fn legacy_reservation(role: &str, info: Option<&ReservationInfo>) -> Result<Vec<Reservation>, Rejection> {
     roles::check(role, "role")?;
     let Some(info) = info else {
-        let plain = Reservation {
+        let static_reservation = Reservation {
             role: role.to_owned(),
             ..Reservation::default()
         };
-        return Ok(if role == roles::ANY { Vec::new() } else { vec![plain] });
+        return Ok(if role == roles::ANY {
+            Vec::new()
+        } else {
+            vec![static_reservation]
+        });
     };
     if role == roles::ANY {
         let problem = "is set for resources of the role `*`";
@@ -278,7 +285,7 @@ fn legacy_reservation(role: &str, info: Option<&ReservationInfo>) -> Result<Vec<
     }])
 }
 
-fn layer(info: &ReservationInfo, outer: Option<&Reservation>) -> Result<Reservation, Rejection> {
+fn parse_layer(info: &ReservationInfo, outer: Option<&Reservation>) -> Result<Reservation, Rejection> {
     let role = info.role.clone().ok_or_else(|| Rejection::missing("role"))?;
     roles::check(&role, "role")?;
     check_id(info)?;
@@ -331,7 +338,7 @@ fn labels(info: &ReservationInfo) -> Vec<(String, Option<String>)> {
     labels
 }
 
-fn message(entry: &Entry) -> v1::Resource {
+fn to_message(entry: &Entry) -> v1::Resource {
     let mut message = v1::Resource {
         name: entry.name().to_owned(),
         disk: entry.key.disk().cloned().map(Box::new),

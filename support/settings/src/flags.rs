@@ -17,9 +17,9 @@ pub(crate) const CONFIG: &str = "config";
 
 /// Returns the flags that a settings file may set.
 pub fn settings(command: &Command) -> impl Iterator<Item = &Arg> {
-    let others = [CONFIG, "help", "version"];
+    let excluded = [CONFIG, "help", "version"];
     let flags = command.get_arguments();
-    flags.filter(move |flag| flag.get_long().is_some_and(|name| !others.contains(&name)))
+    flags.filter(move |flag| flag.get_long().is_some_and(|name| !excluded.contains(&name)))
 }
 
 /// Finds the flag for a setting's name, alias or environment variable, ignoring case, dashes and underscores.
@@ -32,9 +32,9 @@ pub(crate) fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
 pub(crate) fn nearest(command: &Command, name: &str) -> Option<String> {
     let wanted = normalize(name);
     let names = settings(command).flat_map(|flag| flag.get_long_and_visible_aliases().unwrap_or_default());
-    let rated = names.map(|name| (strsim::jaro_winkler(&normalize(name), &wanted), name.to_owned()));
-    let best = rated.max_by(|(one, _), (other, _)| one.total_cmp(other));
-    best.filter(|(likeness, _)| *likeness > 0.8).map(|(_, name)| name)
+    let scored = names.map(|name| (strsim::jaro_winkler(&normalize(name), &wanted), name.to_owned()));
+    let best = scored.max_by(|(one, _), (other, _)| one.total_cmp(other));
+    best.filter(|(similarity, _)| *similarity > 0.8).map(|(_, name)| name)
 }
 
 fn names(flag: &Arg) -> impl Iterator<Item = String> {
@@ -70,27 +70,28 @@ pub(crate) fn accept_former_variable(flag: Arg) -> Arg {
 }
 
 fn normalize(name: &str) -> String {
-    let plain = name.chars().filter(|c| c.is_alphanumeric());
-    plain.flat_map(char::to_lowercase).collect()
+    let alphanumeric = name.chars().filter(|c| c.is_alphanumeric());
+    alphanumeric.flat_map(char::to_lowercase).collect()
 }
 
 /// Converts a setting's value to the flag's command-line values.
 pub(crate) fn values(command: &Command, flag: &Arg, value: Value) -> Result<Vec<String>, String> {
-    let form = ListSyntax::of(flag);
+    let syntax = ListSyntax::of(flag);
     match value {
         Value::One(text) => Ok(vec![text]),
         Value::List(items) => {
-            let items: Option<Vec<String>> = items.into_iter().map(one).collect();
+            let items: Option<Vec<String>> = items.into_iter().map(into_scalar).collect();
             let items = items.ok_or("expected an array of strings or numbers")?;
-            form.join(flag, items)
+            syntax
+                .join(flag, items)
                 .ok_or_else(|| "expected one value, not an array".to_owned())
         }
         Value::Table { is_section, entries } => {
-            let pair = form.pair.ok_or("this setting does not take a table")?;
-            let lost = entries
+            let pair = syntax.pair.ok_or("this setting does not take a table")?;
+            let misplaced = entries
                 .iter()
                 .find(|(name, _)| is_section && find(command, name).is_some());
-            if let Some((name, _)) = lost {
+            if let Some((name, _)) = misplaced {
                 let section = flag.get_long().unwrap_or_default();
                 return Err(format!(
                     "`{name}` is a top-level setting but is inside [{section}]; move it above that line"
@@ -98,15 +99,16 @@ pub(crate) fn values(command: &Command, flag: &Arg, value: Value) -> Result<Vec<
             }
             let mut items = Vec::new();
             for (name, value) in entries {
-                form.entry(&name, pair, value, &mut items)?;
+                syntax.entry(&name, pair, value, &mut items)?;
             }
-            form.join(flag, items)
+            syntax
+                .join(flag, items)
                 .ok_or_else(|| "this setting does not take a table".to_owned())
         }
     }
 }
 
-fn one(value: Value) -> Option<String> {
+fn into_scalar(value: Value) -> Option<String> {
     match value {
         Value::One(text) => Some(text),
         _ => None,
@@ -144,12 +146,12 @@ impl ListSyntax {
     /// Appends the items for a table entry: `ports = ["1-5", "8-9"]` becomes `ports:[1-5,8-9]`. If items are separated
     /// by commas, `fpgas = ["/dev/a", "/dev/b"]` becomes one item for each element.
     fn entry(&self, name: &str, pair: char, value: Value, items: &mut Vec<String>) -> Result<(), String> {
-        let refused = || format!("`{name}` must be a string, a number, or an array of them");
+        let invalid = || format!("`{name}` must be a string, a number, or an array of them");
         match value {
             Value::One(value) => items.push(format!("{name}{pair}{value}")),
             Value::List(values) => {
-                let values: Option<Vec<String>> = values.into_iter().map(one).collect();
-                let values = values.ok_or_else(refused)?;
+                let values: Option<Vec<String>> = values.into_iter().map(into_scalar).collect();
+                let values = values.ok_or_else(invalid)?;
                 if self.separator == Some(',') {
                     items.extend(values.iter().map(|value| format!("{name}{pair}{value}")));
                 } else if values
@@ -161,7 +163,7 @@ impl ListSyntax {
                     items.push(format!("{name}{pair}{{{}}}", values.join(",")));
                 }
             }
-            Value::Table { .. } => return Err(refused()),
+            Value::Table { .. } => return Err(invalid()),
         }
         Ok(())
     }
@@ -170,7 +172,7 @@ impl ListSyntax {
 /// Validates values with the flag's own parser.
 pub(crate) fn check(flag: &Arg, values: &[String]) -> Result<(), String> {
     let parser: ValueParser = flag.get_value_parser().clone();
-    let alone = Arg::new("value")
+    let probe_flag = Arg::new("value")
         .long("value")
         .action(ArgAction::Append)
         .value_parser(parser)
@@ -179,12 +181,12 @@ pub(crate) fn check(flag: &Arg, values: &[String]) -> Result<(), String> {
     let command = Command::new("value")
         .no_binary_name(true)
         .disable_help_flag(true)
-        .arg(alone);
+        .arg(probe_flag);
     let checked = command.try_get_matches_from(values.iter().map(|value| format!("--value={value}")));
-    checked.map(drop).map_err(|error| problem(&error))
+    checked.map(drop).map_err(|error| describe_error(&error))
 }
 
-fn problem(error: &clap::Error) -> String {
+fn describe_error(error: &clap::Error) -> String {
     if let Some(source) = error.source() {
         return source.to_string();
     }

@@ -153,11 +153,11 @@ pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, O
     };
     let mut defaults = BTreeMap::new();
     for setting in check(&command, path)? {
-        let is_decided = matches!(
+        let is_overridden = matches!(
             matches.value_source(&setting.id),
             Some(ValueSource::CommandLine | ValueSource::EnvVariable)
         );
-        if !is_decided {
+        if !is_overridden {
             origins.lines.insert(setting.name, setting.line);
         }
         defaults.insert(setting.id, setting.values);
@@ -220,7 +220,7 @@ pub fn count_known_settings(command: &Command, path: &Path) -> usize {
         .count()
 }
 
-fn setting(command: &Command, entry: Entry, before: &[Setting]) -> Result<Setting, String> {
+fn setting(command: &Command, entry: Entry, earlier: &[Setting]) -> Result<Setting, String> {
     let Entry { name, line, value } = entry;
     let Some(flag) = flags::find(command, &name) else {
         return Err(match flags::nearest(command, &name) {
@@ -229,12 +229,12 @@ fn setting(command: &Command, entry: Entry, before: &[Setting]) -> Result<Settin
         });
     };
     let long = flag.get_long().unwrap_or_default();
-    if let Some(twice) = before.iter().find(|setting| setting.name == long) {
-        return Err(format!("`{long}` is already set in line {}", twice.line));
+    if let Some(duplicate) = earlier.iter().find(|setting| setting.name == long) {
+        return Err(format!("`{long}` is already set in line {}", duplicate.line));
     }
     let conflicts = command.get_arg_conflicts_with(flag);
     let is_conflict = |setting: &&Setting| conflicts.iter().any(|other| other.get_id() == setting.id.as_str());
-    if let Some(other) = before.iter().find(is_conflict) {
+    if let Some(other) = earlier.iter().find(is_conflict) {
         return Err(format!("`{long}` and `{}` cannot both be set", other.name));
     }
     let values = flags::values(command, flag, value).map_err(|problem| format!("{long}: {problem}"))?;
@@ -386,7 +386,7 @@ mod tests {
             line 10: resources: `size` is a top-level setting but is inside [resources]; move it above that line";
         let refused = with(text, &[]).unwrap_err();
         assert_eq!(refused, expected, "{refused}");
-        let twice = with("kill-grace = '1s'\nkill_grace = '2s'", &[]).unwrap_err();
-        assert_eq!(twice, "line 2: `kill-grace` is already set in line 1");
+        let duplicate = with("kill-grace = '1s'\nkill_grace = '2s'", &[]).unwrap_err();
+        assert_eq!(duplicate, "line 2: `kill-grace` is already set in line 1");
     }
 }
