@@ -71,8 +71,8 @@ pub(crate) fn renumber(claimed: &Claimed, before: &ServiceSpec, after: &ServiceS
         let all = spec.ports.iter().flat_map(|port| claims(&port.name, label));
         all.map(|claim| claim.key()).collect()
     };
-    let known = keys(before);
-    let number = |key: &String| match known.contains(key) {
+    let previous_keys = keys(before);
+    let number = |key: &String| match previous_keys.contains(key) {
         true => claimed.get(key).copied(),
         false => Some(next),
     };

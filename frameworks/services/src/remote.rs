@@ -58,7 +58,7 @@ pub struct Remote {
     role: String,
     cluster_cache: Arc<ClusterCache>,
     /// The caller whose permissions limit every request.
-    asker: Caller,
+    caller: Caller,
 }
 
 /// The last cluster snapshot and its expiry, for clients that poll a pending service.
@@ -68,9 +68,9 @@ struct ClusterCache(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>
 /// The timeout for fetching a cluster snapshot.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a change waits for the scheduler to subscribe, and the retry interval.
+/// The time that a change waits for the scheduler to subscribe, and the retry interval.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Remote {
     /// Creates a handle with all permissions. `role` is the scheduler's default role.
@@ -88,20 +88,20 @@ impl Remote {
             masters,
             role,
             cluster_cache: Arc::default(),
-            asker: Caller::unrestricted(),
+            caller: Caller::unrestricted(),
         }
     }
 
     /// Makes requests with the permissions of a caller. Only the subscriptions, such as [`watch`](Self::watch), stay unfiltered.
-    pub(crate) fn on_behalf_of(&self, asker: Caller) -> Self {
-        Self { asker, ..self.clone() }
+    pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
+        Self { caller, ..self.clone() }
     }
 
     /// Sends a message and waits for the reply.
     async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, RequestError> {
-        let (answer, answered) = oneshot::channel();
-        self.sender.send(message(answer)).map_err(|_| RequestError::Ended)?;
-        answered.await.map_err(|_| RequestError::Ended)
+        let (reply, response) = oneshot::channel();
+        self.sender.send(message(reply)).map_err(|_| RequestError::Ended)?;
+        response.await.map_err(|_| RequestError::Ended)
     }
 
     /// Like [`Self::call`], but retries while the scheduler has no master and so cannot authorize the request.
@@ -115,12 +115,12 @@ impl Remote {
                 Err(ChangeError::NoMaster) if Instant::now() < deadline => {}
                 result => return Ok(result?),
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     fn scope<'a>(&self, role: &'a str) -> Scope<'a> {
-        Scope::new(role, |role| self.asker.lists_in(role))
+        Scope::new(role, |role| self.caller.lists_in(role))
     }
 
     /// Creates or updates a service.
@@ -150,15 +150,15 @@ impl Remote {
             change: change.clone(),
             expected,
             author: author.clone(),
-            asker: self.asker.clone(),
+            caller: self.caller.clone(),
         };
-        self.call_authorized(|answer| Message::Change(request(), answer)).await
+        self.call_authorized(|reply| Message::Change(request(), reply)).await
     }
 
     /// Performs a dry run of a specification.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
-        let admit = |answer| Message::Admit(self.asker.clone(), Box::new(spec.clone()), answer);
+        let admit = |reply| Message::Admit(self.caller.clone(), Box::new(spec.clone()), reply);
         let (Change::Spec(spec), versions) = self.call_authorized(admit).await? else {
             unreachable!("admission keeps the kind of a change")
         };
@@ -170,8 +170,11 @@ impl Remote {
         };
         let scope = self.scope(spec.role_or(&self.role));
         let mut preview = preview::preview(versions.as_ref(), &spec, &self.catalogue(), &cluster, scope);
-        if !self.asker.lists_in(ALL) {
-            preview.recalls.iter_mut().for_each(|recall| recall.tasks.clear());
+        if !self.caller.lists_in(ALL) {
+            preview
+                .recalls
+                .iter_mut()
+                .for_each(|preemption| preemption.tasks.clear());
         }
         Ok(preview)
     }
@@ -187,16 +190,19 @@ impl Remote {
             false => Some(Arc::default()),
         };
         if let Some(outage) = &status.outage {
-            let waits = format!(
+            let reasons = format!(
                 "{} of {} agents with instances are unresponsive; replacements are postponed until they return",
                 outage.silent, outage.agents
             );
-            let missing = status.instances.iter_mut().filter(|one| !one.ready || one.silent);
-            missing.for_each(|instance| instance.waits_for = Some(waits.clone()));
+            let missing = status
+                .instances
+                .iter_mut()
+                .filter(|instance| !instance.ready || instance.silent);
+            missing.for_each(|instance| instance.waits_for = Some(reasons.clone()));
         } else if let Some(cluster) = cluster {
-            let mut waits = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);
+            let mut reasons = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);
             for instance in &mut status.instances {
-                instance.waits_for = waits.remove(&instance.index);
+                instance.waits_for = reasons.remove(&instance.index);
             }
         }
         Some(status)
@@ -227,13 +233,13 @@ impl Remote {
 
     /// Returns the version history of a service.
     pub async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
-        let versions = self.call(|answer| Message::Versions(id.to_owned(), answer)).await?;
-        Ok(versions.and_then(|versions| versions.seen_by(&self.asker, &self.role)))
+        let versions = self.call(|reply| Message::Versions(id.to_owned(), reply)).await?;
+        Ok(versions.and_then(|versions| versions.seen_by(&self.caller, &self.role)))
     }
 
     /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.
     pub async fn remove(&self, id: &str) -> Result<bool, RequestError> {
-        let remove = |answer| Message::Remove(self.asker.clone(), id.to_owned(), answer);
+        let remove = |reply| Message::Remove(self.caller.clone(), id.to_owned(), reply);
         match self.call(remove).await? {
             Ok(()) => Ok(true),
             Err(ChangeError::Unknown(_)) => Ok(false),
@@ -244,7 +250,7 @@ impl Remote {
 
     /// The current catalogue, filtered for the caller.
     pub fn catalogue(&self) -> Catalogue {
-        self.catalogue.borrow().seen_by(&self.asker)
+        self.catalogue.borrow().seen_by(&self.caller)
     }
 
     /// Returns true if the scheduler is subscribed to a master.
@@ -262,10 +268,10 @@ impl Remote {
         self.directory.clone()
     }
 
-    /// Waits until the catalogue satisfies `wanted`. Fails if the scheduler stops first.
-    pub async fn wait_for(&self, wanted: impl FnMut(&Catalogue) -> bool) -> Result<Catalogue, RequestError> {
+    /// Waits until the catalogue satisfies `predicate`. Fails if the scheduler stops first.
+    pub async fn wait_for(&self, predicate: impl FnMut(&Catalogue) -> bool) -> Result<Catalogue, RequestError> {
         let mut catalogue = self.catalogue.clone();
-        let found = catalogue.wait_for(wanted).await.map_err(|_| RequestError::Ended)?;
+        let found = catalogue.wait_for(predicate).await.map_err(|_| RequestError::Ended)?;
         Ok(found.clone())
     }
 }

@@ -69,7 +69,7 @@ pub struct Services {
     /// Tasks that were removed from discovery and will be killed after their drain period.
     draining: HashSet<String>,
     /// Effects from before the subscription.
-    early: Vec<Effect>,
+    queued_effects: Vec<Effect>,
     /// Effects that need an asynchronous write, and so wait until the current step is complete.
     deferred: VecDeque<Effect>,
     inverse_offers: InverseOffers,
@@ -81,7 +81,7 @@ pub struct Services {
     check_outputs: CheckOutputs,
     /// The offer constraints last sent to the master.
     constraints: Option<OfferConstraints>,
-    alarm: Option<(Millis, AbortHandle)>,
+    timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
     /// The time of the plan's last step. Anything due later has not been processed yet.
     stepped_at: Millis,
@@ -105,33 +105,33 @@ impl Services {
         let launches = launches.map(|launch| (&launch.instance.service, launch.version));
         let mut highest_versions = BTreeMap::new();
         for (service, version) in services.chain(launches) {
-            let greatest = highest_versions.entry(service.clone()).or_insert(version);
-            *greatest = version.max(*greatest);
+            let highest = highest_versions.entry(service.clone()).or_insert(version);
+            *highest = version.max(*highest);
         }
-        let (mut plan, mut early) = (Plan::new(seed), Vec::new());
+        let (mut plan, mut queued_effects) = (Plan::new(seed), Vec::new());
         let mut versions = BTreeMap::new();
-        for known in recovered.services {
-            plan.step(now, Input::Put(Box::new(desired_service(&known))), &mut early);
-            versions.insert(known.current.spec.id.clone(), known);
+        for stored in recovered.services {
+            plan.step(now, Input::Put(Box::new(desired_service(&stored))), &mut queued_effects);
+            versions.insert(stored.current.spec.id.clone(), stored);
         }
         for (service, restarts) in recovered.restarts {
-            plan.step(now, Input::Restarted { service, restarts }, &mut early);
+            plan.step(now, Input::Restarted { service, restarts }, &mut queued_effects);
         }
         for volume_set in recovered.volume_sets {
-            plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut early);
+            plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut queued_effects);
         }
-        let mut known = Vec::new();
+        let mut known_tasks = Vec::new();
         // If an instance has two tasks, the older one was abandoned, so the newer one gets the slot.
         for launch in recovered.launches.into_iter().rev() {
             let agent_id = launch.agent_id();
-            known.extend(
+            known_tasks.extend(
                 launch
                     .task_ids()
                     .map(|task_id| KnownTask::new(task_id.into(), agent_id.map(Into::into))),
             );
-            plan.step(now, Input::Recovered(launch), &mut early);
+            plan.step(now, Input::Recovered(launch), &mut queued_effects);
         }
-        plan.step(now, Input::Tick, &mut early);
+        plan.step(now, Input::Tick, &mut queued_effects);
         // Publish now, so that clients see the services even before a master is connected.
         let counts = SchedulerStats::default();
         catalogue.send_replace(Catalogue::build(
@@ -155,7 +155,7 @@ impl Services {
             placed: HashMap::new(),
             failed_ports: FailedPorts::default(),
             draining: HashSet::new(),
-            early,
+            queued_effects,
             deferred: VecDeque::new(),
             inverse_offers: InverseOffers::new(),
             roles,
@@ -163,12 +163,12 @@ impl Services {
             sends_constraints: true,
             check_outputs: CheckOutputs::default(),
             constraints: None,
-            alarm: None,
+            timer: None,
             published_at: 0,
             stepped_at: now,
             registered: false,
         };
-        (services, known)
+        (services, known_tasks)
     }
 
     fn step(&mut self, context: &mut Context<Message>, input: Input) {
@@ -190,18 +190,18 @@ impl Services {
     fn step_after(&mut self, context: &mut Context<Message>, now: Millis, stall: Option<Millis>, input: Input) {
         let mut effects = Vec::new();
         self.stepped_at = now;
-        let before = self.plan.outage().is_some();
+        let had_outage = self.plan.outage().is_some();
         if let Some(gap) = stall {
             self.plan.step(now, Input::Stalled(gap), &mut effects);
         }
         self.plan.step(now, input, &mut effects);
         match self.plan.outage() {
-            Some(outage) if !before => tracing::warn!(
+            Some(outage) if !had_outage => tracing::warn!(
                 silent = outage.silent,
                 agents = outage.agents,
                 "most agents with instances are unresponsive; keeping their endpoints and postponing replacements"
             ),
-            None if before => tracing::info!("most agents with instances are responsive again"),
+            None if had_outage => tracing::info!("most agents with instances are responsive again"),
             _ => {}
         }
         self.apply_effects(context, effects);
@@ -218,7 +218,7 @@ impl Services {
 
     fn apply_effects(&mut self, context: &mut Context<Message>, mut effects: Vec<Effect>) {
         if !self.registered {
-            self.early.append(&mut effects);
+            self.queued_effects.append(&mut effects);
         }
         for effect in effects {
             match effect {
@@ -283,11 +283,11 @@ impl Services {
     /// Returns true if the error means that another scheduler is active. This one then stops and leaves the tasks
     /// running.
     fn is_overtaken(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
-        let overtaken = matches!(error, StoreError::Overtaken(_));
-        if overtaken {
+        let is_fenced = matches!(error, StoreError::Fenced(_));
+        if is_fenced {
             context.step_down();
         }
-        overtaken
+        is_fenced
     }
 }
 
@@ -306,12 +306,12 @@ impl Scheduler for Services {
             return context.stop();
         }
         self.registered = true;
-        let early = std::mem::take(&mut self.early);
+        let queued_effects = std::mem::take(&mut self.queued_effects);
         // Only the last revive or suppress matters.
-        let demand = early
+        let demand = queued_effects
             .iter()
             .rposition(|effect| matches!(effect, Effect::Revive | Effect::Suppress));
-        let effects = early
+        let effects = queued_effects
             .into_iter()
             .enumerate()
             .filter(|(index, effect)| !matches!(effect, Effect::Revive | Effect::Suppress) || Some(*index) == demand);
@@ -340,12 +340,12 @@ impl Scheduler for Services {
 
     async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
         self.undrain_offered_agents(context, &offers);
-        let answer = self.place(&offers);
-        if answer.placed.is_empty() {
-            return self.accept(context, answer);
+        let decisions = self.place(&offers);
+        if decisions.placed.is_empty() {
+            return self.accept(context, decisions);
         }
-        let launches: Vec<_> = answer.placed.iter().map(|placed| placed.launch.clone()).collect();
-        if let Err(error) = self.save_launches(&answer, &launches).await {
+        let launches: Vec<_> = decisions.placed.iter().map(|placed| placed.launch.clone()).collect();
+        if let Err(error) = self.save_launches(&decisions, &launches).await {
             if self.is_overtaken(context, &error) {
                 return;
             }
@@ -361,17 +361,17 @@ impl Scheduler for Services {
             return;
         }
         let now = Instant::now();
-        for placed in &answer.placed {
+        for placed in &decisions.placed {
             self.counts.launched += 1;
             self.placed.insert(placed.launch.task_id.clone(), now);
             if let Some((volume_set, _)) = &placed.volumes {
                 self.step(context, Input::VolumeSet(Box::new(volume_set.clone())));
             }
         }
-        let more = answer.more;
-        self.accept(context, answer);
+        let is_truncated = decisions.is_truncated;
+        self.accept(context, decisions);
         self.step(context, Input::Launched(launches));
-        if more {
+        if is_truncated {
             self.request_offers(context);
         }
         self.finish(context).await;
@@ -413,25 +413,25 @@ impl Scheduler for Services {
 
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
-            Message::Versions(id, answer) => drop(answer.send(self.versions.get(&id).cloned())),
-            Message::Change(request, answer) => {
+            Message::Versions(id, reply) => drop(reply.send(self.versions.get(&id).cloned())),
+            Message::Change(request, reply) => {
                 let result = self.change(context, request).await;
                 // Publish first, so that the caller finds its change in the catalogue.
                 self.publish(context);
-                let _ = answer.send(result);
+                let _ = reply.send(result);
             }
-            Message::Admit(asker, spec, answer) => {
+            Message::Admit(caller, spec, reply) => {
                 let id = spec.id.clone();
-                let _ = answer.send(self.admit(context, &asker, &id, Change::Spec(spec)).await);
+                let _ = reply.send(self.admit(context, &caller, &id, Change::Spec(spec)).await);
             }
-            Message::Remove(asker, id, answer) => {
-                let result = self.remove(context, &asker, id).await;
+            Message::Remove(caller, id, reply) => {
+                let result = self.remove(context, &caller, id).await;
                 self.publish(context);
-                let _ = answer.send(result);
+                let _ = reply.send(result);
             }
             Message::Drained { task_id, grace_ms } => self.drained(context, &task_id, grace_ms),
             Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
-            Message::AgentLiveness(heard) => self.step(context, Input::AgentLiveness(heard)),
+            Message::AgentLiveness(liveness) => self.step(context, Input::AgentLiveness(liveness)),
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {
                 self.heartbeat(context);

@@ -62,7 +62,7 @@ pub enum StoreError {
     },
     /// Another scheduler has written this key.
     #[error("another scheduler is now active: it has changed `{0}` in the masters' state")]
-    Overtaken(String),
+    Fenced(String),
     /// A specification exceeds the masters' size limit for a value.
     #[error("the specification has {bytes} bytes as JSON, but the masters store at most {max}")]
     TooLong { bytes: usize, max: usize },
@@ -79,7 +79,7 @@ impl From<LeadershipError> for StoreError {
     fn from(error: LeadershipError) -> Self {
         let key = LEADER.to_owned();
         match error {
-            LeadershipError::Overtaken => Self::Overtaken(key),
+            LeadershipError::Fenced => Self::Fenced(key),
             LeadershipError::State { action, source } => Self::State { action, key, source },
         }
     }

@@ -105,12 +105,12 @@ async fn render_once(services: &SchedulerArgs, args: &RenderArgs, template: Temp
     .await?;
     if args.out == Path::new("-") {
         let rendered = template.make(&directory).map_err(|error| template_failure(&error))?;
-        OmissionReporter::default().report(rendered.left_out);
+        OmissionReporter::default().report(rendered.warnings);
         return print(&rendered.text);
     }
     let mut renderer = renderer(args, template);
     let updated = renderer.update(&directory).await;
-    OmissionReporter::default().report(renderer.left_out());
+    OmissionReporter::default().report(renderer.warnings());
     if updated.map_err(render_failure)? == Installed::Changed {
         print(&format!("{} changed\n", args.out.display()))?;
     }
@@ -125,7 +125,7 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
     renderer.require_reload();
     let mut is_up_to_date = false;
     let mut errors = ErrorDeduplicator::default();
-    let mut left_out = OmissionReporter::default();
+    let mut warnings = OmissionReporter::default();
     loop {
         let wait = if is_up_to_date {
             POLL_TIMEOUT
@@ -147,7 +147,7 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
         }
         index = found;
         let rendered = renderer.update(&directory).await.map_err(render_failure);
-        left_out.report(renderer.left_out());
+        warnings.report(renderer.warnings());
         is_up_to_date = rendered.is_ok() && !renderer.wants_retry();
         match rendered {
             Ok(Installed::Same) => errors.reset(),

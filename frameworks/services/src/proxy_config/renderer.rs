@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Installed, Output, OutputError, Rendered, Template, TemplateError, Workers, listener};
 
-/// How long a proxy may take to start new workers.
+/// The time that a proxy may take to start new workers.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The initial and maximum delay before quarantined labels are retried.
@@ -33,7 +33,7 @@ pub struct Renderer {
     /// The labels in `loaded`, by service.
     accepted: BTreeMap<String, Labels>,
     quarantined: BTreeMap<String, Quarantine>,
-    left_out: Vec<String>,
+    warnings: Vec<String>,
     /// True if a skipped listener may become available.
     awaits_listener: bool,
 }
@@ -86,7 +86,7 @@ impl Renderer {
             needs_reload: false,
             accepted: BTreeMap::new(),
             quarantined: BTreeMap::new(),
-            left_out: Vec::new(),
+            warnings: Vec::new(),
             awaits_listener: false,
         }
     }
@@ -97,10 +97,10 @@ impl Renderer {
     }
 
     /// Warnings about everything that the last update skipped.
-    pub fn left_out(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let quarantined = self.quarantined.iter();
-        let quarantined = quarantined.map(|(id, one)| format!("{id}: ignoring its new labels: {}", one.reason));
-        self.left_out.iter().cloned().chain(quarantined).collect()
+        let quarantined = quarantined.map(|(id, entry)| format!("{id}: ignoring its new labels: {}", entry.reason));
+        self.warnings.iter().cloned().chain(quarantined).collect()
     }
 
     /// Returns true if a retry may succeed with the same directory.
@@ -114,13 +114,13 @@ impl Renderer {
     /// The update fails even without the services' new labels.
     pub async fn update(&mut self, directory: &Value) -> Result<Installed, RenderError> {
         let current = |id: &str| Labels::of(&directory["services"][id]);
-        self.quarantined.retain(|id, one| one.labels == current(id));
+        self.quarantined.retain(|id, entry| entry.labels == current(id));
         // Retry one service at a time, so that a failure identifies it.
         let due = self
             .quarantined
             .iter()
-            .filter(|(_, one)| one.retry_at <= Instant::now());
-        let retried = due.min_by_key(|(_, one)| one.retry_at).map(|(id, _)| id);
+            .filter(|(_, entry)| entry.retry_at <= Instant::now());
+        let retried = due.min_by_key(|(_, entry)| entry.retry_at).map(|(id, _)| id);
         let mut held: Vec<String> = self
             .quarantined
             .keys()
@@ -146,8 +146,8 @@ impl Renderer {
             if suspects.is_empty() || !is_running {
                 return Err(error);
             }
-            let (without, _) = self.install(directory, &[held.as_slice(), &suspects].concat()).await?;
-            if self.reload(&without).await.is_err() {
+            let (fallback, _) = self.install(directory, &[held.as_slice(), &suspects].concat()).await?;
+            if self.reload(&fallback).await.is_err() {
                 self.install(directory, &held).await?;
                 return Err(error);
             }
@@ -170,30 +170,30 @@ impl Renderer {
     }
 
     /// Renders the directory, with the last accepted labels for the services in `held`.
-    fn make(&mut self, directory: &Value, held: &[String]) -> Result<Rendered, TemplateError> {
+    fn render(&mut self, directory: &Value, held: &[String]) -> Result<Rendered, TemplateError> {
         let mut directory = directory.clone();
         for id in held {
             let service = &mut directory["services"][id];
             Labels(service["labels"], service["claimed"]) = self.accepted_of(id);
         }
         let installed = std::fs::read_to_string(&self.output.path).unwrap_or_default();
-        let is_own = |address| listener::is_in(&installed, address) || listener::is_in(&self.loaded, address);
+        let is_held_by_proxy = |address| listener::is_in(&installed, address) || listener::is_in(&self.loaded, address);
         let (probes, mut awaits_listener) = (self.template.probes(), false);
         let mut probe = |address| match probes.then(|| listener::probe(address)) {
-            Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_own(address) => {
+            Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_held_by_proxy(address) => {
                 awaits_listener = true;
                 Err(format!("failed to bind it on this host: {error}"))
             }
             _ => Ok(()),
         };
-        let rendered = self.template.make_with(&directory, &mut probe)?;
+        let rendered = self.template.render_with_probe(&directory, &mut probe)?;
         self.awaits_listener = awaits_listener;
-        self.left_out.clone_from(&rendered.left_out);
+        self.warnings.clone_from(&rendered.warnings);
         Ok(rendered)
     }
 
     async fn install(&mut self, directory: &Value, held: &[String]) -> Result<(Rendered, Installed), RenderError> {
-        let rendered = self.make(directory, held)?;
+        let rendered = self.render(directory, held)?;
         let installed = self.output.install(&rendered.text).await?;
         self.needs_reload |= installed == Installed::Changed;
         Ok((rendered, installed))
@@ -235,7 +235,7 @@ impl Renderer {
 
     /// Returns the reason if the check rejects the rendered file.
     async fn refusal(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
-        let text = match self.make(directory, held) {
+        let text = match self.render(directory, held) {
             Ok(rendered) => rendered.text,
             // A template may require labels.
             Err(error) => return Ok(Some(error.to_string())),
@@ -251,7 +251,7 @@ impl Renderer {
         let backoff = self
             .quarantined
             .get(&id)
-            .map_or(BACKOFF.0, |known| BACKOFF.1.min(known.backoff * 2));
+            .map_or(BACKOFF.0, |previous| BACKOFF.1.min(previous.backoff * 2));
         let quarantine = Quarantine {
             labels: Labels::of(&directory["services"][&id]),
             reason: reason.to_owned(),

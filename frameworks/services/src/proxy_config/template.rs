@@ -45,7 +45,7 @@ pub struct Template {
 pub struct Rendered {
     pub text: String,
     /// Warnings about skipped claims and instances.
-    pub left_out: Vec<String>,
+    pub warnings: Vec<String>,
     /// The listeners of services, each with the id of its service.
     pub(super) listeners: Vec<(String, SocketAddr)>,
 }
@@ -73,7 +73,7 @@ pub enum TemplateError {
 impl Template {
     /// Loads a built-in template or a file.
     pub fn open(name: &str, params: BTreeMap<String, String>) -> Result<Self, TemplateError> {
-        let built_in = BUILT_IN.iter().find(|(known, _)| *known == name);
+        let built_in = BUILT_IN.iter().find(|(built_in_name, _)| *built_in_name == name);
         let source = match built_in {
             Some((_, source)) => (*source).to_owned(),
             None => std::fs::read_to_string(Path::new(name)).map_err(|source| TemplateError::Read {
@@ -95,7 +95,7 @@ impl Template {
 
     /// Like [`Self::render`], and also returns warnings.
     pub fn make(&self, directory: &serde_json::Value) -> Result<Rendered, TemplateError> {
-        self.make_with(directory, &mut |_| Ok(()))
+        self.render_with_probe(directory, &mut |_| Ok(()))
     }
 
     /// Returns true if listeners are probed on this host: the parameter `probe`, on by default for built-in templates.
@@ -106,11 +106,11 @@ impl Template {
     }
 
     fn is_built_in(&self) -> bool {
-        BUILT_IN.iter().any(|(known, _)| *known == self.name)
+        BUILT_IN.iter().any(|(built_in_name, _)| *built_in_name == self.name)
     }
 
     /// Like [`Self::make`], but skips the listeners that `probe` rejects.
-    pub(super) fn make_with(
+    pub(super) fn render_with_probe(
         &self,
         directory: &serde_json::Value,
         probe: &mut dyn FnMut(SocketAddr) -> Result<(), String>,
@@ -142,17 +142,17 @@ impl Template {
             ports: port_range(ports).ok_or_else(|| TemplateError::Ports(ports.to_owned()))?,
             probe,
         };
-        let mut left_out = claims::assign_claims(&mut services, rules);
-        left_out.extend(services.iter().flat_map(without_address));
+        let mut warnings = claims::assign_claims(&mut services, rules);
+        warnings.extend(services.iter().flat_map(unresolved_warnings));
         // Custom templates apply their own rules.
         if !self.is_built_in() {
-            left_out.clear();
+            warnings.clear();
         }
         let listeners = services.iter().flat_map(listeners).collect();
         self.fill(&services, directory["index"].as_u64())
             .map(|text| Rendered {
                 text,
-                left_out,
+                warnings,
                 listeners,
             })
             .map_err(|error| TemplateError::Render {
@@ -196,15 +196,15 @@ fn listeners(service: &serde_json::Value) -> impl Iterator<Item = (String, Socke
 }
 
 /// Warnings for the instances whose hosts did not resolve.
-fn without_address(service: &serde_json::Value) -> Vec<String> {
+fn unresolved_warnings(service: &serde_json::Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let lost = instances.filter(|instance| text(&instance["address"]).parse::<IpAddr>().is_err());
-    let lost = lost.map(|instance| {
+    let unresolved = instances.filter(|instance| text(&instance["address"]).parse::<IpAddr>().is_err());
+    let unresolved = unresolved.map(|instance| {
         let (id, index, host) = (text(&service["id"]), &instance["index"], text(&instance["host"]));
         format!("skipping {id}.{index}: its host {host:?} has no address")
     });
-    lost.collect()
+    unresolved.collect()
 }
 
 fn endpoint(instance: Value, port: String) -> Result<String, Error> {

@@ -15,19 +15,19 @@ use crate::versions::{Change, Versions};
 /// The instance limit for each top-level role with its descendants, and in total. Each instance uses memory, even if it
 /// never starts.
 const INSTANCES_MAX: Limit = Limit {
-    of_team: 200_000,
-    of_all: 500_000,
+    per_team: 200_000,
+    total: 500_000,
 };
 
 /// The limit on roles in use.
 const ROLES_MAX: Limit = Limit {
-    of_team: 100,
-    of_all: 1_000,
+    per_team: 100,
+    total: 1_000,
 };
 
 struct Limit {
-    of_team: u64,
-    of_all: u64,
+    per_team: u64,
+    total: u64,
 }
 
 impl Limit {
@@ -39,17 +39,17 @@ impl Limit {
         amounts: impl Iterator<Item = (&'a str, u64)>,
     ) -> Result<(), Rejection> {
         let team = top_level(role);
-        let (mut of_team, mut of_all) = (0, 0);
+        let (mut per_team, mut total) = (0, 0);
         for (role, amount) in amounts {
-            of_team += if top_level(role) == team { amount } else { 0 };
-            of_all += amount;
+            per_team += if top_level(role) == team { amount } else { 0 };
+            total += amount;
         }
-        let accepted = match (of_team > self.of_team, of_all > self.of_all) {
-            (true, _) => format!("up to {} in the role {team} and below it", self.of_team),
-            (_, true) => format!("up to {} in one scheduler", self.of_all),
+        let accepted = match (per_team > self.per_team, total > self.total) {
+            (true, _) => format!("up to {} in the role {team} and below it", self.per_team),
+            (_, true) => format!("up to {} in one scheduler", self.total),
             _ => return Ok(()),
         };
-        Err(Rejection::new(field, "exceeds a limit", accepted))
+        Err(Rejection::new(field, "exceeds the scheduler's limit", accepted))
     }
 }
 
@@ -76,48 +76,48 @@ impl Services {
     }
 
     /// Checks that the caller may change or remove an existing service. One that it may not list is unknown.
-    pub(super) fn require_run(&self, asker: &Caller, id: &str) -> Result<(), ChangeError> {
+    pub(super) fn require_run(&self, caller: &Caller, id: &str) -> Result<(), ChangeError> {
         let role = self
             .owner(id)
-            .filter(|role| self.versions.contains_key(id) && asker.lists_in(role));
+            .filter(|role| self.versions.contains_key(id) && caller.lists_in(role));
         let role = role.ok_or_else(|| ChangeError::Unknown(id.to_owned()))?;
-        Ok(asker.require(Right::Run, role)?)
+        Ok(caller.require(Right::Run, role)?)
     }
 
     /// Authorizes a change. Returns it with the defaults filled in, and the versions to apply it to.
     pub(super) async fn admit(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Caller,
+        caller: &Caller,
         id: &str,
         mut change: Change,
     ) -> Result<(Change, Option<Versions>), ChangeError> {
-        let mut known = self.versions.get(id).cloned();
+        let mut stored = self.versions.get(id).cloned();
         if let Change::Spec(spec) = &mut change {
-            self.fill_in_role(asker, spec)?;
-            self.check_role(asker, spec)?;
-            self.fill_in_user(context, asker, spec).await?;
-            self.check_affinities(asker, spec)?;
+            self.fill_in_role(caller, spec)?;
+            self.check_role(caller, spec)?;
+            self.fill_in_user(context, caller, spec).await?;
+            self.check_affinities(caller, spec)?;
             spec.check_expansion()?;
-            if let Some(known) = &mut known {
-                marathon::same_application(&known.current.spec, spec)?;
+            if let Some(stored) = &mut stored {
+                marathon::same_application(&stored.current.spec, spec)?;
                 if spec.role.is_some() {
-                    known.pin_role(self.roles.own());
+                    stored.pin_role(self.roles.own());
                 }
             }
             self.check_totals(spec)?;
             self.check_credential(spec).await?;
-            return Ok((change, known));
+            return Ok((change, stored));
         }
-        self.require_run(asker, id)?;
+        self.require_run(caller, id)?;
         // A rollback without a target fails later, with a list of the available versions.
-        if let Some(current) = &known
+        if let Some(current) = &stored
             && let Some(after) = current.after(change.clone(), u64::MAX, 0)
         {
             let spec = &after.current.spec;
-            self.check_role(asker, spec)?;
-            if let Some(user) = self.host_user(context, asker, spec).await? {
-                asker.run_as(spec.role_or(self.roles.own()), Some(&user), Some(&user))?;
+            self.check_role(caller, spec)?;
+            if let Some(user) = self.host_user(context, caller, spec).await? {
+                caller.run_as(spec.role_or(self.roles.own()), Some(&user), Some(&user))?;
             }
             self.check_totals(spec)?;
             if spec.instances > current.current.spec.instances {
@@ -128,24 +128,24 @@ impl Services {
                 self.check_credential(spec).await?;
             }
         }
-        Ok((change, known))
+        Ok((change, stored))
     }
 
     /// The scheduler's own role is stored only if it was named, so that older schedulers can read the service.
-    fn fill_in_role(&self, asker: &Caller, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
+    fn fill_in_role(&self, caller: &Caller, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let owner = self.owner(&spec.id);
-        let visible = owner.filter(|role| asker.lists_in(role));
+        let visible = owner.filter(|role| caller.lists_in(role));
         let role = spec
             .role
             .as_deref()
             .or(visible)
-            .unwrap_or_else(|| asker.default_role(default));
-        asker.require(Right::Run, role)?;
+            .unwrap_or_else(|| caller.default_role(default));
+        caller.require(Right::Run, role)?;
         if owner != visible {
             return Err(ChangeError::Taken(spec.id.clone()));
         }
-        let current = self.versions.get(&spec.id).map(|known| &known.current.spec);
+        let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
         if role != default || current.is_some_and(|current| current.role.is_some()) {
             spec.role = Some(role.to_owned());
         }
@@ -153,12 +153,12 @@ impl Services {
     }
 
     /// Moving a service to another role needs `run` for both roles, and is impossible with persistent volumes.
-    fn check_role(&self, asker: &Caller, spec: &ServiceSpec) -> Result<(), ChangeError> {
+    fn check_role(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let role = spec.role_or(default);
-        asker.require(Right::Run, role)?;
+        caller.require(Right::Run, role)?;
         if let Some(owner) = self.owner(&spec.id).filter(|owner| *owner != role) {
-            asker.require(Right::Run, owner)?;
+            caller.require(Right::Run, owner)?;
             let mut volume_sets = self.plan.volume_sets().of_service(&spec.id);
             if let Some(volume_set) = volume_sets.find(|volume_set| volume_set.role_or(default) != role) {
                 let reserved = volume_set.role_or(default);
@@ -184,15 +184,15 @@ impl Services {
     async fn fill_in_user(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Caller,
+        caller: &Caller,
         spec: &mut ServiceSpec,
     ) -> Result<(), ChangeError> {
-        let Some(user) = self.host_user(context, asker, spec).await? else {
+        let Some(user) = self.host_user(context, caller, spec).await? else {
             return Ok(());
         };
-        let named = spec.user_of(None);
-        let granted = asker.run_as(spec.role_or(self.roles.own()), named, Some(&user))?;
-        if named.is_none() {
+        let requested_user = spec.user_of(None);
+        let granted = caller.run_as(spec.role_or(self.roles.own()), requested_user, Some(&user))?;
+        if requested_user.is_none() {
             let has_image = spec.images().any(|image| image.is_some());
             let field = if has_image { &mut spec.host_user } else { &mut spec.user };
             *field = granted.user;
@@ -204,7 +204,7 @@ impl Services {
     async fn host_user(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Caller,
+        caller: &Caller,
         spec: &ServiceSpec,
     ) -> Result<Option<String>, ChangeError> {
         if spec.images().all(|image| image.is_some()) {
@@ -214,7 +214,7 @@ impl Services {
             Some(user) => Ok(Some(user.to_owned())),
             // The administrator, and any caller if authentication is not required, may use every user. So skip the
             // request to the masters.
-            None if asker.name().is_none() => Ok(Some(ROOT.to_owned())),
+            None if caller.name().is_none() => Ok(Some(ROOT.to_owned())),
             None => self
                 .roles
                 .user(context)
@@ -225,14 +225,14 @@ impl Services {
     }
 
     /// An affinity counts only instances of the same role, because it would reveal where others run.
-    fn check_affinities(&self, asker: &Caller, spec: &ServiceSpec) -> Result<(), Rejection> {
+    fn check_affinities(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), Rejection> {
         let role = spec.role_or(self.roles.own());
         for (index, affinity) in spec.affinity.iter().enumerate() {
             if let AffinityTo::Service { service } = &affinity.to
                 && *service != spec.id
                 && let Some(other) = self
                     .owner(service)
-                    .filter(|other| *other != role && asker.lists_in(other))
+                    .filter(|other| *other != role && caller.lists_in(other))
             {
                 let problem = format!("is {service:?}, which has the role {other}");
                 let accepted = format!("a service of the role {role}");
@@ -250,16 +250,16 @@ impl Services {
         if roles.insert(role) {
             ROLES_MAX.check("role", role, roles.into_iter().map(|role| (role, 1)))?;
         }
-        let current = self.versions.get(&spec.id).map(|known| &known.current.spec);
+        let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
         if current.is_some_and(|current| current.role_or(default) == role && current.instances >= spec.instances) {
             return Ok(());
         }
-        let others = self.versions.values().map(|known| &known.current.spec);
+        let others = self.versions.values().map(|stored| &stored.current.spec);
         let all = others.filter(|other| other.id != spec.id).chain([spec]);
         INSTANCES_MAX.check(
             "instances",
             role,
-            all.map(|one| (one.role_or(default), one.instances.into())),
+            all.map(|service| (service.role_or(default), service.instances.into())),
         )
     }
 

@@ -56,33 +56,33 @@ pub(crate) fn poll_interval(agents: usize) -> Duration {
 /// Polls the masters and sends changes in agent liveness to the scheduler, until that stops.
 pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
-    let mut missed: HashMap<String, Instant> = HashMap::new();
+    let mut missing_since: HashMap<String, Instant> = HashMap::new();
     let mut last = None;
     loop {
-        let mut pause = INTERVAL;
+        let mut interval = INTERVAL;
         let endpoints = endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
         let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
-                    pause = poll_interval(agents.agents.len());
+                    interval = poll_interval(agents.agents.len());
                     let used = machines(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;
                     }
-                    let heard = assess_liveness(&agents, &endpoints, &mut missed).await;
-                    if last.as_ref() != Some(&heard) {
-                        if sender.send(Message::AgentLiveness(heard.clone())).is_err() {
+                    let liveness = assess_liveness(&agents, &endpoints, &mut missing_since).await;
+                    if last.as_ref() != Some(&liveness) {
+                        if sender.send(Message::AgentLiveness(liveness.clone())).is_err() {
                             return;
                         }
-                        last = Some(heard);
+                        last = Some(liveness);
                     }
                 }
                 Err(error) => tracing::debug!(%error, "failed to fetch the agent list from the masters"),
             }
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -95,9 +95,9 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
     let instances = catalogue.services.values().flat_map(|service| &service.instances);
     for instance in instances {
         let Some(agent) = &instance.agent_id else { continue };
-        let known = endpoints.entry(agent.clone()).or_default();
-        if known.is_none() && instance.running_since_ms.is_some() {
-            *known = instance
+        let endpoint = endpoints.entry(agent.clone()).or_default();
+        if endpoint.is_none() && instance.running_since_ms.is_some() {
+            *endpoint = instance
                 .ports
                 .first()
                 .map(|port| (instance.host_for_endpoints(), port.port));
@@ -109,7 +109,10 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
 /// The agents with persistent volumes.
 fn volume_agents(catalogue: &Catalogue) -> BTreeSet<String> {
     let volumes = catalogue.services.values().flat_map(|service| {
-        let used = service.instances.iter().filter_map(|one| one.volumes.as_ref());
+        let used = service
+            .instances
+            .iter()
+            .filter_map(|instance| instance.volumes.as_ref());
         used.chain(&service.kept_volumes)
     });
     volumes.map(|volumes| volumes.agent_id.clone()).collect()
@@ -125,37 +128,37 @@ fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
 async fn assess_liveness(
     agents: &GetAgents,
     endpoints: &Endpoints,
-    missed: &mut HashMap<String, Instant>,
+    missing_since: &mut HashMap<String, Instant>,
 ) -> AgentLiveness {
     let now = Instant::now();
     let id = |info: &proffer_proto::v1::AgentInfo| info.id.clone().unwrap_or_default().value;
-    let abandoned: BTreeSet<String> = agents
+    let unreachable: BTreeSet<String> = agents
         .unreachable_agents
         .iter()
         .map(|agent| id(&agent.agent_info))
         .collect();
     let recovered: BTreeSet<String> = agents.recovered_agents.iter().map(id).collect();
     // A deactivated or draining agent is inactive, but not lost.
-    let is_heard = |agent: &&proffer_proto::v1::master::response::get_agents::Agent| {
+    let is_connected = |agent: &&proffer_proto::v1::master::response::get_agents::Agent| {
         agent.active || agent.deactivated() || agent.drain_info.is_some()
     };
-    let heard: BTreeSet<String> = agents
+    let connected_agents: BTreeSet<String> = agents
         .agents
         .iter()
-        .filter(is_heard)
+        .filter(is_connected)
         .map(|agent| id(&agent.agent_info))
         .collect();
-    missed.retain(|agent, _| endpoints.contains_key(agent) && !heard.contains(agent));
+    missing_since.retain(|agent, _| endpoints.contains_key(agent) && !connected_agents.contains(agent));
     let mut away = BTreeSet::new();
     let mut suspects = Vec::new();
-    for (agent, endpoint) in endpoints.iter().filter(|(agent, _)| !heard.contains(*agent)) {
-        let since = *missed.entry(agent.clone()).or_insert(now);
+    for (agent, endpoint) in endpoints.iter().filter(|(agent, _)| !connected_agents.contains(*agent)) {
+        let since = *missing_since.entry(agent.clone()).or_insert(now);
         let grace = if recovered.contains(agent) {
             ELECTION_GRACE
         } else {
             DISCONNECT_GRACE
         };
-        let is_away = abandoned.contains(agent) || now.duration_since(since) >= grace;
+        let is_away = unreachable.contains(agent) || now.duration_since(since) >= grace;
         if is_away {
             away.insert(agent.clone());
         }
@@ -176,7 +179,7 @@ async fn assess_liveness(
         silent: silent.filter(|agent| !answering.contains(agent)).collect(),
         answering,
         away,
-        any: !heard.is_empty(),
+        any: !connected_agents.is_empty(),
     }
 }
 

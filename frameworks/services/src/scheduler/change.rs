@@ -37,7 +37,7 @@ impl Services {
                         );
                     }
                 }
-                Effect::Settled { service, version } => self.settled(context, &service, version).await,
+                Effect::Settled { service, version } => self.on_update_done(context, &service, version).await,
                 Effect::Stuck {
                     service,
                     reason,
@@ -105,18 +105,18 @@ impl Services {
     }
 
     /// Marks a version as stable, and so as a rollback target, after all its instances were ready.
-    async fn settled(&mut self, context: &mut Context<Message>, id: &str, version: u64) {
+    async fn on_update_done(&mut self, context: &mut Context<Message>, id: &str, version: u64) {
         let Some(versions) = self.versions.get_mut(id) else {
             return;
         };
         tracing::info!(service = id, version, "all instances are ready");
         // A failover or maintenance is not a deployment, and a version without instances is untested.
-        let is_untried = versions.current.spec.instances == 0 && !versions.is_stable();
-        if versions.current.version != version || versions.stable == Some(version) || is_untried {
+        let is_untested = versions.current.spec.instances == 0 && !versions.is_stable();
+        if versions.current.version != version || versions.stable == Some(version) || is_untested {
             return;
         }
         let previous = versions.history.last().map(|past| past.instance_version);
-        let deploys = !versions.is_stable() || previous != Some(versions.current.instance_version);
+        let is_deployment = !versions.is_stable() || previous != Some(versions.current.instance_version);
         let updated = versions.settled();
         match self.store.save_service(&updated).await {
             Ok(()) => *versions = updated,
@@ -126,7 +126,7 @@ impl Services {
                 "failed to store the stable version"
             ),
         }
-        if deploys {
+        if is_deployment {
             context.report("deployed", id, &format!("version {version}"));
         }
     }
@@ -145,7 +145,7 @@ impl Services {
             change: Change::Revert(reason),
             expected: None,
             author: None,
-            asker: Caller::unrestricted(),
+            caller: Caller::unrestricted(),
         };
         match self.change(context, request).await {
             Ok(accepted) => {
@@ -191,11 +191,11 @@ impl Services {
             change,
             expected,
             author,
-            asker,
+            caller,
         } = request;
-        let (change, known) = self.admit(context, &asker, &id, change).await?;
-        let known = known.as_ref();
-        let found = known.map_or(0, |versions| versions.current.version);
+        let (change, stored) = self.admit(context, &caller, &id, change).await?;
+        let stored = stored.as_ref();
+        let found = stored.map_or(0, |versions| versions.current.version);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(ChangeError::Conflict { id, expected, found });
         }
@@ -205,34 +205,34 @@ impl Services {
         );
         // A stored specification is not rejected by a newer release's stricter rules, unless they concern the change
         // itself.
-        let is_checked = match &change {
+        let needs_validation = match &change {
             Change::Spec(_) => true,
             Change::Scale(instances) if *instances > INSTANCES_MAX => true,
-            Change::Scale(_) => known.is_some_and(|known| known.current.spec.validate().is_ok()),
+            Change::Scale(_) => stored.is_some_and(|stored| stored.current.spec.validate().is_ok()),
             Change::Restart | Change::Rollback(_) | Change::Revert(_) => false,
         };
-        let again = known.and_then(|known| known.target(&change));
+        let again = stored.and_then(|stored| stored.target(&change));
         let all = self.versions.values();
         let sequences = all.flat_map(|versions| versions.claimed.values().chain([&versions.created]));
         let sequence = sequences.max().map_or(1, |last| last + 1);
-        let mut versions = match (known, change) {
+        let mut versions = match (stored, change) {
             (None, Change::Spec(spec)) => Versions::first(*spec, version, sequence, now),
             (None, _) => return Err(ChangeError::Unknown(id)),
-            (Some(known), change) => {
-                let after = known.after(change, version, now);
+            (Some(stored), change) => {
+                let after = stored.after(change, version, now);
                 after.ok_or_else(|| {
-                    let numbers: Vec<_> = known.numbers().iter().map(ToString::to_string).collect();
+                    let numbers: Vec<_> = stored.numbers().iter().map(ToString::to_string).collect();
                     let accepted = format!("a version in the history: {}", numbers.join(", "));
                     Rejection::new("version", "is not available for a rollback", accepted)
                 })?
             }
         };
         versions.current.by = author;
-        if let Some(known) = known {
+        if let Some(stored) = stored {
             versions.claimed =
-                proxy_labels::renumber(&known.claimed, &known.current.spec, &versions.current.spec, sequence);
+                proxy_labels::renumber(&stored.claimed, &stored.current.spec, &versions.current.spec, sequence);
         }
-        if is_checked {
+        if needs_validation {
             versions.current.spec.validate()?;
         }
         if let Err(error) = self.store.save_service(&versions).await {
@@ -249,7 +249,7 @@ impl Services {
         let accepted = Accepted {
             version,
             instance_version: versions.current.instance_version,
-            created: known.is_none(),
+            created: stored.is_none(),
             again,
         };
         tracing::info!(
@@ -260,7 +260,7 @@ impl Services {
             instance_version = accepted.instance_version,
             "service updated"
         );
-        let put = desired_service(&versions);
+        let desired = desired_service(&versions);
         let role = versions.current.spec.role_or(self.roles.own());
         let has_moved = self.owner(&id).is_some_and(|owner| owner != role);
         if has_moved {
@@ -268,7 +268,7 @@ impl Services {
         }
         self.versions.insert(id, versions);
         self.sends_constraints = true;
-        self.step(context, Input::Put(Box::new(put)));
+        self.step(context, Input::Put(Box::new(desired)));
         self.update_roles(context).await;
         if has_moved {
             // Instances that were missing already need offers for the new role.
@@ -280,10 +280,10 @@ impl Services {
     pub(super) async fn remove(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Caller,
+        caller: &Caller,
         id: String,
     ) -> Result<(), ChangeError> {
-        self.require_run(asker, &id)?;
+        self.require_run(caller, &id)?;
         if let Err(error) = self.store.delete_service(&id).await {
             self.is_overtaken(context, &error);
             return Err(error.into());

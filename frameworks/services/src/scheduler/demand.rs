@@ -19,7 +19,7 @@ impl Services {
         // Volumes pin a role to particular agents, so it sends no constraints or demand.
         let obsolete = self.plan.volume_sets().obsolete();
         let mut with_volumes: BTreeSet<&str> = obsolete
-            .map(|volume_set| volume_set.role_or(self.roles.own()))
+            .map(|volume_set| volume_set.role_or(self.roles.of_role()))
             .collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
@@ -29,9 +29,9 @@ impl Services {
         missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
         let mut constraints: Option<OfferConstraints> = None;
         for (role, specs) in missing.iter().filter(|_| self.sends_constraints) {
-            if let Some(own) = placement::constraints(role, specs.iter().map(|(spec, _)| *spec)) {
+            if let Some(of_role) = placement::constraints(role, specs.iter().map(|(spec, _)| *spec)) {
                 let all = constraints.get_or_insert_default();
-                all.role_constraints.extend(own.role_constraints);
+                all.role_constraints.extend(of_role.role_constraints);
             }
         }
         // Declared demand applies to the whole framework: a role without any would get no offers.
@@ -62,10 +62,10 @@ impl Services {
         if self.active_roles.is_empty() || self.roles_in_use().len() == 1 {
             return;
         }
-        let in_need = self.roles_in_need();
-        let idle: Vec<String> = self.active_roles.difference(&in_need).cloned().collect();
+        let needing_offers = self.roles_in_need();
+        let idle: Vec<String> = self.active_roles.difference(&needing_offers).cloned().collect();
         if !idle.is_empty() {
-            self.active_roles.retain(|role| in_need.contains(role));
+            self.active_roles.retain(|role| needing_offers.contains(role));
             context.suppress_roles(idle);
         }
     }
@@ -78,7 +78,7 @@ impl Services {
             .plan
             .volume_sets()
             .obsolete()
-            .map(|volume_set| volume_set.role_or(self.roles.own()));
+            .map(|volume_set| volume_set.role_or(self.roles.of_role()));
         let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(obsolete).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()

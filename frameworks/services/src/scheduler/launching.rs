@@ -21,7 +21,7 @@ use crate::spec::ServiceSpec;
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
 
 /// The id prefix of operations that destroy volumes.
-const DESTROY: &str = "destroy.";
+const DESTROY_PREFIX: &str = "destroy.";
 
 /// A placed instance that is ready to launch.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(super) struct PlacedInstance {
 pub(super) struct OfferDecisions {
     pub(super) placed: Vec<PlacedInstance>,
     /// True if placements were dropped to respect the call size limit.
-    pub(super) more: bool,
+    pub(super) is_truncated: bool,
     /// Offers with the operations that destroy their obsolete volumes.
     pub(super) destroyed: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
 }
@@ -48,14 +48,14 @@ pub(super) struct OfferDecisions {
 impl OfferDecisions {
     /// Drops placements beyond the call size limit of each agent, but never the first.
     fn fit(mut self) -> Self {
-        let mut taken: HashMap<String, usize> = HashMap::new();
+        let mut used_bytes: HashMap<String, usize> = HashMap::new();
         let before = self.placed.len();
         self.placed.retain(|placed| {
-            let taken = taken.entry(placed.placement.agent_id.value.clone()).or_default();
-            *taken += placed.bytes;
-            *taken <= LAUNCH_BYTES_MAX || *taken == placed.bytes
+            let used_bytes = used_bytes.entry(placed.placement.agent_id.value.clone()).or_default();
+            *used_bytes += placed.bytes;
+            *used_bytes <= LAUNCH_BYTES_MAX || *used_bytes == placed.bytes
         });
-        self.more = self.placed.len() < before;
+        self.is_truncated = self.placed.len() < before;
         self
     }
 }
@@ -66,58 +66,61 @@ impl Services {
         let mut by_role: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers.iter() {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
-            by_role.entry(role.unwrap_or(self.roles.own())).or_default().push(offer);
+            by_role
+                .entry(role.unwrap_or(self.roles.of_role()))
+                .or_default()
+                .push(offer);
         }
-        let mut answer = OfferDecisions::default();
+        let mut result = OfferDecisions::default();
         let is_one_role = by_role.len() == 1;
-        for (role, own) in by_role {
+        for (role, of_role) in by_role {
             match is_one_role {
-                true => self.find_places(role, offers, &mut answer),
-                false => self.find_places(role, &own.into_iter().cloned().collect::<Vec<_>>(), &mut answer),
+                true => self.find_places(role, offers, &mut result),
+                false => self.find_places(role, &of_role.into_iter().cloned().collect::<Vec<_>>(), &mut result),
             }
         }
-        answer.fit()
+        result.fit()
     }
 
-    fn find_places(&self, role: &str, offers: &[Offer], answer: &mut OfferDecisions) {
+    fn find_places(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions) {
         let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
-        let leaving = offers.iter().any(|offer| !self.is_preferred(offer));
-        if !stateful && !leaving && self.plan.volume_sets().obsolete().next().is_none() {
-            return self.place_stateless(role, offers, answer, false);
+        let avoided = offers.iter().any(|offer| !self.is_preferred(offer));
+        if !stateful && !avoided && self.plan.volume_sets().obsolete().next().is_none() {
+            return self.place_stateless(role, offers, result, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers {
             agents.entry(&offer.agent_id.value).or_default().push(offer);
         }
-        self.destroy(role, &mut agents, answer);
-        self.place_stateful(role, &mut agents, answer);
-        let left = agents.into_values().flatten().cloned();
-        let (staying, leaving): (Vec<Offer>, Vec<Offer>) = left.partition(|offer| self.is_preferred(offer));
-        self.place_stateless(role, &staying, answer, false);
-        self.place_stateless(role, &leaving, answer, true);
+        self.destroy(role, &mut agents, result);
+        self.place_stateful(role, &mut agents, result);
+        let remaining = agents.into_values().flatten().cloned();
+        let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
+        self.place_stateless(role, &preferred, result, false);
+        self.place_stateless(role, &avoided, result, true);
     }
 
     /// Places instances without persistent volumes. With `last_resort`, the offers are from draining or recently
     /// unresponsive agents, and are used only for unplaced instances that are needed to reach the desired count.
-    fn place_stateless(&self, role: &str, offers: &[Offer], answer: &mut OfferDecisions, last_resort: bool) {
+    fn place_stateless(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions, last_resort: bool) {
         if offers.is_empty() {
             return;
         }
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
         for (service, mut indices) in self.missing_in(role).filter(|(service, _)| !service.spec.is_stateful()) {
             if last_resort {
-                let placed = answer.placed.iter().map(|placed| &placed.launch.instance);
+                let placed = result.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed
                     .filter(|instance| instance.service == service.spec.id)
                     .map(|instance| instance.index)
                     .collect();
                 indices.retain(|index| !placed.contains(index));
-                let there = service.alive() as usize + placed.len();
-                indices.truncate((service.wanted() as usize).saturating_sub(there));
+                let live_count = service.alive() as usize + placed.len();
+                indices.truncate((service.wanted() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
             let decisions = round.decide(&service.spec, &shape, indices, machines(service), self.neighbours(role));
-            answer.placed.extend(launches(service, decisions));
+            result.placed.extend(launches(service, decisions));
         }
     }
 
@@ -155,55 +158,58 @@ impl Services {
     fn neighbours(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
         move |id, machine| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
-            other.is_some_and(|other| machines(other).any(|known| known.agent_id == machine.agent_id))
+            other.is_some_and(|other| machines(other).any(|agent| agent.agent_id == machine.agent_id))
         }
     }
 
-    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut OfferDecisions) {
+    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, result: &mut OfferDecisions) {
         let obsolete = self.plan.volume_sets().obsolete();
-        for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
+        for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.of_role()) == role) {
             let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
                 continue;
             };
             let mut operations = volume_affinity::destroy_operations(offers, volume_set);
             let Some(last) = operations.pop() else { continue };
             let unique = uuid::Uuid::new_v4().simple().to_string();
-            operations.push(operations::named(last, &format!("{DESTROY}{}.{unique}", volume_set.id)));
-            answer.destroyed.push((volume_affinity::ids(offers), operations));
+            operations.push(operations::named(
+                last,
+                &format!("{DESTROY_PREFIX}{}.{unique}", volume_set.id),
+            ));
+            result.destroyed.push((volume_affinity::ids(offers), operations));
             agents.remove(volume_set.machine.agent_id.as_str());
         }
     }
 
     /// Places instances with persistent volumes: on the agent of their volumes, or on the best agent if they have none
     /// yet.
-    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut OfferDecisions) {
+    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, result: &mut OfferDecisions) {
         for (service, indices) in self.missing_in(role).filter(|(service, _)| service.spec.is_stateful()) {
             let spec = &service.spec;
             let shape = task::shape(spec);
-            let mut fresh = Vec::new();
+            let mut new_instances = Vec::new();
             for index in indices {
                 let instance = InstanceId {
                     service: spec.id.clone(),
                     index,
                 };
                 let Some(volume_set) = self.plan.volume_sets().of(&instance) else {
-                    fresh.push(instance);
+                    new_instances.push(instance);
                     continue;
                 };
                 let offers = agents.get(volume_set.machine.agent_id.as_str());
-                let resides = offers.and_then(|offers| {
+                let with_volumes = offers.and_then(|offers| {
                     volume_affinity::place_with_volumes(offers, spec, &shape, &instance, Some(volume_set), role)
                 });
-                match resides {
+                match with_volumes {
                     Some(volumes) => {
                         agents.remove(volume_set.machine.agent_id.as_str());
-                        answer.placed.extend(launch_with_volumes(service, index, volumes));
+                        result.placed.extend(launch_with_volumes(service, index, volumes));
                     }
                     None if volume_set.exists => {}
-                    None => fresh.push(instance),
+                    None => new_instances.push(instance),
                 }
             }
-            self.place_fresh(service, fresh, agents, answer);
+            self.place_fresh(service, new_instances, agents, result);
         }
     }
 
@@ -211,52 +217,57 @@ impl Services {
     fn place_fresh(
         &self,
         service: &Service,
-        fresh: Vec<InstanceId>,
+        new_instances: Vec<InstanceId>,
         agents: &mut BTreeMap<&str, Vec<&Offer>>,
-        answer: &mut OfferDecisions,
+        result: &mut OfferDecisions,
     ) {
         let (spec, role) = (&service.spec, self.role_of(service));
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
-        let whole = volume_affinity::shape_with(&shape, volumes_mib);
-        let mut here: Vec<AgentMetadata> = machines(service).cloned().collect();
-        for instance in fresh {
+        let shape_with_volumes = volume_affinity::shape_with(&shape, volumes_mib);
+        let mut placed_agents: Vec<AgentMetadata> = machines(service).cloned().collect();
+        for instance in new_instances {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
-            let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) =
+            let (preferred, avoided): (Vec<&Offer>, Vec<&Offer>) =
                 all.into_iter().partition(|offer| self.is_preferred(offer));
-            let decision = [staying, leaving].into_iter().find_map(|offers| {
+            let decision = [preferred, avoided].into_iter().find_map(|offers| {
                 let offers = volume_affinity::without_reserved_disk(&offers);
-                let decided =
-                    PlacementRound::new(&offers).decide(spec, &whole, [instance.index], &here, self.neighbours(role));
+                let decided = PlacementRound::new(&offers).decide(
+                    spec,
+                    &shape_with_volumes,
+                    [instance.index],
+                    &placed_agents,
+                    self.neighbours(role),
+                );
                 decided.into_iter().next()
             });
             let Some(decision) = decision else {
                 return;
             };
             let agent = decision.machine.agent_id.as_str();
-            let resides = agents
+            let with_volumes = agents
                 .get(agent)
                 .and_then(|offers| volume_affinity::place_with_volumes(offers, spec, &shape, &instance, None, role));
             agents.remove(agent);
-            if let Some(volumes) = resides {
-                answer
+            if let Some(volumes) = with_volumes {
+                result
                     .placed
                     .extend(launch_with_volumes(service, instance.index, volumes));
             }
-            here.push(decision.machine);
+            placed_agents.push(decision.machine);
         }
     }
 
     /// Accepts offers with the decided operations.
-    pub(super) fn accept(&mut self, context: &mut Context<Message>, answer: OfferDecisions) {
-        let again = || {
+    pub(super) fn accept(&mut self, context: &mut Context<Message>, result: OfferDecisions) {
+        let no_filter = || {
             Some(Filters {
                 refuse_seconds: Some(0.0),
             })
         };
-        for (offers, operations) in answer.destroyed {
+        for (offers, operations) in result.destroyed {
             tracing::info!(agent_offers = offers.len(), "destroying persistent volumes");
-            context.accept(offers, operations, again());
+            context.accept(offers, operations, no_filter());
         }
         for PlacedInstance {
             placement,
@@ -264,7 +275,7 @@ impl Services {
             launch,
             volumes,
             ..
-        } in answer.placed
+        } in result.placed
         {
             tracing::info!(
                 task_id = launch.task_id,
@@ -276,7 +287,7 @@ impl Services {
                 None => task.launch(context, placement),
                 Some((_, mut operations)) => {
                     operations.extend(task.at(&placement));
-                    context.accept(placement.offer_ids, operations, again());
+                    context.accept(placement.offer_ids, operations, no_filter());
                 }
             }
         }
@@ -285,7 +296,7 @@ impl Services {
     /// Handles the status of an operation that destroys volumes.
     pub(super) fn forget_destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
         let id = status.operation_id.as_ref().map(|id| id.value.as_str());
-        let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY)?.split_once('.')) else {
+        let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY_PREFIX)?.split_once('.')) else {
             return;
         };
         match status.state() {
@@ -309,13 +320,13 @@ impl Services {
     /// The missing instances of one role.
     fn missing_in(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
         let services = self.plan.services().values();
-        let own = services.filter(move |service| self.role_of(service) == role);
-        let missing = own.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
+        let of_role = services.filter(move |service| self.role_of(service) == role);
+        let missing = of_role.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
     pub(super) fn role_of<'a>(&'a self, service: &'a Service) -> &'a str {
-        service.spec.role_or(self.roles.own())
+        service.spec.role_or(self.roles.of_role())
     }
 }
 
@@ -337,16 +348,16 @@ fn launch_with_volumes(
         machine: volumes.volume_set.machine.clone(),
     };
     let mut placed = launches(service, vec![decision]);
-    let mut one = placed.pop()?;
-    one.volumes = Some((volumes.volume_set, volumes.operations));
-    Some(one)
+    let mut instance = placed.pop()?;
+    instance.volumes = Some((volumes.volume_set, volumes.operations));
+    Some(instance)
 }
 
 /// Pins the image to the digest that instances of this version have used, because the tag may have moved.
 fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
     let spec = &service.spec;
-    let known = { service.slots.values() }.find_map(|slot| slot.image_of(service.instance_version));
-    match (&spec.image, known) {
+    let digest = { service.slots.values() }.find_map(|slot| slot.image_of(service.instance_version));
+    match (&spec.image, digest) {
         (Some(image), Some(digest)) if !image.contains('@') => {
             let image = Some(format!("{image}@{digest}"));
             Cow::Owned(ServiceSpec { image, ..spec.clone() })
@@ -377,19 +388,21 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedI
             (decision.placement, launch)
         })
         .collect();
-    let fresh: HashSet<u32> = launches.iter().map(|(_, launch)| launch.instance.index).collect();
+    let new_instances: HashSet<u32> = launches.iter().map(|(_, launch)| launch.instance.index).collect();
     let others = service
         .slots
         .iter()
-        .filter(|(index, _)| !fresh.contains(index) && fresh.iter().all(|one| Service::same_side(*one, **index)))
+        .filter(|(index, _)| {
+            !new_instances.contains(index) && new_instances.iter().all(|other| Service::same_side(*other, **index))
+        })
         .filter_map(|(index, slot)| Some((*index, slot.task.as_ref()?)));
-    let fresh = launches.iter().map(|(_, launch)| (launch.instance.index, launch));
-    let peers: BTreeMap<u32, &Launch> = others.chain(fresh).collect();
+    let new_instances = launches.iter().map(|(_, launch)| (launch.instance.index, launch));
+    let peers: BTreeMap<u32, &Launch> = others.chain(new_instances).collect();
     let peers: Vec<(u32, &str, &[PortAssignment])> = peers
         .into_iter()
         .map(|(index, peer)| (index, peer.machine.hostname.as_str(), peer.ports.as_slice()))
         .collect();
-    // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that `fit`
+    // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that `truncate_to_call_limit`
     // notices that there are more.
     let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
     let tasks: Vec<_> = launches
@@ -399,7 +412,7 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedI
             if *count > 1 && *total > LAUNCH_BYTES_MAX {
                 return None;
             }
-            let facts = InstanceContext {
+            let context = InstanceContext {
                 service: &spec.id,
                 version: service.version,
                 task: &launch.task_id,
@@ -409,7 +422,7 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedI
                 ports: &launch.ports,
                 peers: &peers,
             };
-            let (task, bytes) = task::build(spec, &facts);
+            let (task, bytes) = task::build(spec, &context);
             (*count, *total) = (*count + 1, *total + bytes);
             Some((task, bytes))
         })

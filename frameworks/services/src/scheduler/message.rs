@@ -54,7 +54,7 @@ pub struct Request {
     /// The author, for the version history.
     pub author: Option<String>,
     /// The caller to authorize.
-    pub asker: Caller,
+    pub caller: Caller,
 }
 
 /// An authorized change, and the versions to which it applies.

@@ -62,19 +62,19 @@ impl Services {
     }
 
     fn set_alarm(&mut self, context: &mut Context<Message>, now: Millis, wake_at: Millis) {
-        if let Some((set_to, alarm)) = &self.alarm {
+        if let Some((set_to, timer)) = &self.timer {
             if *set_to <= wake_at && *set_to > now {
                 return;
             }
-            alarm.abort();
+            timer.abort();
         }
         let sender = context.sender();
         let wait = Duration::from_millis(wake_at.saturating_sub(now));
-        let alarm = tokio::spawn(async move {
+        let timer = tokio::spawn(async move {
             tokio::time::sleep(wait).await;
             let _ = sender.send(Message::Wake);
         });
-        self.alarm = Some((wake_at, alarm.abort_handle()));
+        self.timer = Some((wake_at, timer.abort_handle()));
     }
 
     pub(super) fn note_latency(&mut self, status: &TaskStatus) {

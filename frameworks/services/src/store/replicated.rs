@@ -173,7 +173,7 @@ impl Replicated {
         match set.await.map_err(failed("set", FRAMEWORK_ID))?.settle(&value) {
             Outcome::Done { version } => (self.written.id, self.written.id_version) = (id.to_owned(), version),
             Outcome::Conflict { .. } | Outcome::Unknown { .. } => {
-                return Err(StoreError::Overtaken(FRAMEWORK_ID.to_owned()));
+                return Err(StoreError::Fenced(FRAMEWORK_ID.to_owned()));
             }
         }
         Ok(self.fence.check().await?)
@@ -193,7 +193,7 @@ impl Replicated {
         match outcome.map_err(failed("set", &key))?.settle(&value) {
             Outcome::Done { version } => {
                 let checked = self.fence.check().await.map_err(StoreError::from);
-                if let Err(StoreError::Overtaken(_)) = checked
+                if let Err(StoreError::Fenced(_)) = checked
                     && expected == 0
                 {
                     // The new active scheduler has not seen this service, so undo the write.
@@ -210,7 +210,7 @@ impl Replicated {
                 }
                 checked
             }
-            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Overtaken(key)),
+            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Fenced(key)),
         }
     }
 
@@ -230,7 +230,7 @@ impl Replicated {
                 }
                 Ok(self.fence.check().await?)
             }
-            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Overtaken(key)),
+            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Fenced(key)),
         }
     }
 

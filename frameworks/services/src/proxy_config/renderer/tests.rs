@@ -53,8 +53,8 @@ impl Bench {
     }
 
     /// The services with warnings.
-    fn left_out(&self) -> Vec<String> {
-        let warnings = self.renderer.left_out();
+    fn warnings(&self) -> Vec<String> {
+        let warnings = self.renderer.warnings();
         let mut ids: Vec<_> = warnings
             .iter()
             .map(|text| text.split(':').next().unwrap().to_owned())
@@ -134,7 +134,7 @@ async fn labels_cannot_hijack_traffic_or_break_the_proxy() {
         });
         let text = bench.update(&services).await;
         let expected = ["case", "flag", "in-use", "mapped", "missing", "overlap", "wildcard"];
-        assert_eq!(bench.left_out(), expected, "{name}");
+        assert_eq!(bench.warnings(), expected, "{name}");
         let run = format!("exec {}", bench.run);
         let _proxy = Running(Command::new("sh").args(["-c", &run]).spawn().unwrap());
         assert!(get(shared, "Shop.test").await.ends_with("shop"), "{name}");
@@ -184,19 +184,19 @@ async fn a_service_whose_labels_fail_the_check_keeps_its_old_ones_and_the_others
     services["d"] = service(4, "host", &long[1..], 4);
     services["e"] = service(5, "host", "e.test", 5);
     let text = bench.update(&services).await;
-    assert_eq!(bench.left_out(), ["a", "d"]);
+    assert_eq!(bench.warnings(), ["a", "d"]);
     for part in ["a.test", ":1001;", "b.test", "c.test", "e.test"] {
         assert!(text.contains(part), "{part}: {text}");
     }
     services["a"] = service(1, "host", "new.test", 1);
     assert!(bench.update(&services).await.contains("new.test"));
-    assert_eq!(bench.left_out(), ["d"]);
+    assert_eq!(bench.warnings(), ["d"]);
 
     bench.renderer.output.check = Some("false".to_owned());
     services["b"] = service(2, "host", "other.test", 2);
     assert!(bench.renderer.update(&json!({ "services": services })).await.is_err());
     assert_eq!(
-        bench.left_out(),
+        bench.warnings(),
         ["d"],
         "a check that always fails is no service's fault"
     );
@@ -220,5 +220,5 @@ async fn a_listener_that_fails_the_reload_is_left_out() {
         text.contains(":1001\n") && !text.contains(&format!(":{taken}\n")),
         "{text}"
     );
-    assert!(bench.left_out() == ["b"] && bench.renderer.wants_retry());
+    assert!(bench.warnings() == ["b"] && bench.renderer.wants_retry());
 }

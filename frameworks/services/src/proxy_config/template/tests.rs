@@ -133,12 +133,12 @@ fn nginx_accepts_the_rendered_template() {
 fn skipped_items_produce_warnings() {
     for (name, _) in BUILT_IN {
         let template = Template::open(name, BTreeMap::new()).unwrap();
-        let left_out = template.make(&directory()).unwrap().left_out;
+        let warnings = template.make(&directory()).unwrap().warnings;
         let host = "skipping evil.1: its host \"h\" has no address";
-        assert!(left_out.iter().any(|text| text == host), "{left_out:?}");
+        assert!(warnings.iter().any(|text| text == host), "{warnings:?}");
         assert!(
-            left_out.iter().any(|text| text.contains("\"bad;name\"")),
-            "{left_out:?}"
+            warnings.iter().any(|text| text.contains("\"bad;name\"")),
+            "{warnings:?}"
         );
     }
 }
