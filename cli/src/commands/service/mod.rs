@@ -332,11 +332,11 @@ async fn exec_in(
     let task = match &tasks.iter().collect::<Vec<_>>()[..] {
         [(_, task)] => *task,
         several => {
-            let selector: Vec<_> = several
+            let names: Vec<_> = several
                 .iter()
                 .map(|(index, _)| format!("{}.{index}", selector.service))
                 .collect();
-            let text = format!("the service has several instances; name one of {}", selector.join(", "));
+            let text = format!("the service has several instances; name one of {}", names.join(", "));
             return Err(Failure::not_found(text));
         }
     };

@@ -252,6 +252,6 @@ fn template_failure(error: &TemplateError) -> Failure {
 fn render_failure(error: RenderError) -> Failure {
     match error {
         RenderError::Template(error) => template_failure(&error),
-        error => Failure::render_failure(with_causes(&error)),
+        error => Failure::failed(with_causes(&error)),
     }
 }

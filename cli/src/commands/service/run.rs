@@ -39,7 +39,7 @@ pub(super) async fn change(
 
 /// Waits for an update, and fails unless it completes. The version's minimum ready time extends the timeout.
 async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
-    let started = Instant::current();
+    let started = Instant::now();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
     loop {
