@@ -66,7 +66,7 @@ enum NameKind {
 }
 
 pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> Result<(), Failure> {
-    let Some((prefix, before)) = args.names.split_last() else {
+    let Some((prefix, preceding)) = args.names.split_last() else {
         let mut script = Vec::new();
         clap_complete::generate(args.shell, &mut command, "proffer", &mut script);
         let script = String::from_utf8_lossy(&script);
@@ -77,7 +77,7 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
             _ => script.into_owned(),
         })?);
     };
-    let Some((kind, matches)) = at_cursor(command, before).filter(|_| !prefix.starts_with('-')) else {
+    let Some((kind, matches)) = at_cursor(command, preceding).filter(|_| !prefix.starts_with('-')) else {
         return Ok(());
     };
     let names = tokio::time::timeout(TIMEOUT, names(kind, &matches)).await;
@@ -89,11 +89,11 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
     Ok(())
 }
 
-/// Returns the kind of the word that follows `before`, and the parsed arguments of its subcommand.
-fn at_cursor(command: clap::Command, before: &[String]) -> Option<(NameKind, ArgMatches)> {
+/// Returns the kind of the word that follows `preceding`, and the parsed arguments of its subcommand.
+fn at_cursor(command: clap::Command, preceding: &[String]) -> Option<(NameKind, ArgMatches)> {
     // Bash splits `--master=n1:5050` into five words.
     let mut words: Vec<String> = Vec::new();
-    for word in before.iter().map(String::as_str).chain([CURSOR]) {
+    for word in preceding.iter().map(String::as_str).chain([CURSOR]) {
         match words.last_mut() {
             Some(last) if matches!(word, ":" | "=") || last.ends_with([':', '=']) => last.push_str(word),
             _ => words.push(word.to_owned()),
@@ -106,7 +106,7 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(NameKind, Arg
         None => {}
     }
     let (top, matches) = matches.subcommand()?;
-    let matches = matches.subcommand().map_or(matches, |(_, below)| below);
+    let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
     let has_cursor = |id: &&str| {
         matches
             .try_get_raw(id)
@@ -124,7 +124,7 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(NameKind, Arg
         ("service", "instance") => NameKind::Instance,
         // `stream run --name` is for a new job.
         #[cfg(feature = "streaming")]
-        ("stream", "name" | "worker") if before.last()? != "--name" => NameKind::Job,
+        ("stream", "name" | "worker") if preceding.last()? != "--name" => NameKind::Job,
         ("why", "target") => NameKind::Target,
         _ => return None,
     };
@@ -141,8 +141,8 @@ async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>>
             .map(|context| context.name)
             .collect(),
         NameKind::Agent => {
-            let known = operator()?.get_agents().await.ok()?;
-            agents::all(&known).map(|agent| agent.hostname.clone()).collect()
+            let listed = operator()?.get_agents().await.ok()?;
+            agents::all(&listed).map(|agent| agent.hostname.clone()).collect()
         }
         NameKind::Task => {
             let tasks = all_tasks(operator()?.get_tasks().await.ok()?).into_iter();
@@ -158,7 +158,7 @@ async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>>
                     instances
                         .into_iter()
                         .flatten()
-                        .map(|one| format!("{id}.{}", one["index"])),
+                        .map(|instance| format!("{id}.{}", instance["index"])),
                 );
                 names.insert(id);
             }
@@ -186,7 +186,7 @@ async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>>
 #[cfg(any(feature = "services", feature = "streaming"))]
 async fn list(scheduler: &SchedulerArgs, path: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
     let client = SchedulerClient::find_registered(scheduler).await.ok()?;
-    serde_json::from_value(client.ask("GET", path, None).await.ok()?).ok()
+    serde_json::from_value(client.request("GET", path, None).await.ok()?).ok()
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ impl Context {
     }
 
     pub(crate) fn has_any_address(&self, addresses: &[String]) -> bool {
-        self.addresses.iter().any(|own| addresses.contains(own))
+        self.addresses.iter().any(|address| addresses.contains(address))
     }
 
     /// Updates the addresses from the masters' current membership.
@@ -93,9 +93,9 @@ impl Context {
         if members.is_empty() {
             return;
         }
-        let former = std::mem::replace(&mut self.members, members.clone());
+        let previous_members = std::mem::replace(&mut self.members, members.clone());
         self.addresses
-            .retain(|address| members.contains(address) || !former.contains(address));
+            .retain(|address| members.contains(address) || !previous_members.contains(address));
         for member in members {
             if !self.addresses.contains(&member) {
                 self.addresses.push(member);
@@ -250,14 +250,14 @@ pub(crate) fn pin(token: &str) -> Option<Pin> {
 }
 
 /// Replaces a token, if it is in the file.
-pub(crate) fn replace(before: &str, after: &str) -> Result<(), Failure> {
-    let has_it = |context: &Context| context.token.as_deref() == Some(before);
-    if before == after || !Contexts::load().is_ok_and(|contexts| contexts.all.iter().any(has_it)) {
+pub(crate) fn replace(old: &str, new: &str) -> Result<(), Failure> {
+    let has_token = |context: &Context| context.token.as_deref() == Some(old);
+    if old == new || !Contexts::load().is_ok_and(|contexts| contexts.all.iter().any(has_token)) {
         return Ok(());
     }
     Contexts::update(|contexts| {
-        for context in contexts.all.iter_mut().filter(|context| has_it(context)) {
-            context.token = Some(after.to_owned());
+        for context in contexts.all.iter_mut().filter(|context| has_token(context)) {
+            context.token = Some(new.to_owned());
         }
         Ok(())
     })
@@ -269,12 +269,12 @@ pub(crate) fn age() -> Option<Duration> {
 }
 
 pub(crate) fn file() -> Option<PathBuf> {
-    let of = |name: &str| {
+    let path_from_env = |name: &str| {
         std::env::var_os(name)
             .filter(|value| !value.is_empty())
             .map(PathBuf::from)
     };
-    let directory = of("XDG_CONFIG_HOME").or_else(|| of("HOME").map(|home| home.join(".config")));
+    let directory = path_from_env("XDG_CONFIG_HOME").or_else(|| path_from_env("HOME").map(|home| home.join(".config")));
     Some(directory?.join("proffer/credentials"))
 }
 

@@ -145,7 +145,7 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut lost = BTreeSet::new();
+    let mut exited = BTreeSet::new();
     loop {
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
@@ -157,26 +157,32 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
         }
         let masters = cluster.master_addresses().len();
         for index in 0..masters {
-            if !cluster.master_at(index).is_running() && lost.insert(index) {
+            if !cluster.master_at(index).is_running() && exited.insert(index) {
                 eprintln!(
                     "master {index} exited; its log is {}",
                     cluster.master_at(index).log_file().display()
                 );
             }
             // The remaining masters have no quorum.
-            if (masters - lost.len()) * 2 <= masters {
-                return Err(ended(&format!("master {index}"), &cluster.master_at(index).log_tail()));
+            if (masters - exited.len()) * 2 <= masters {
+                return Err(exit_failure(
+                    &format!("master {index}"),
+                    &cluster.master_at(index).log_tail(),
+                ));
             }
         }
         for index in 0..cluster.agent_addresses().len() {
             if !cluster.agent(index).is_running() {
-                return Err(ended(&format!("agent {index}"), &cluster.agent(index).log_tail()));
+                return Err(exit_failure(
+                    &format!("agent {index}"),
+                    &cluster.agent(index).log_tail(),
+                ));
             }
         }
     }
 }
 
-fn ended(what: &str, log: &str) -> Failure {
+fn exit_failure(what: &str, log: &str) -> Failure {
     Failure::failed(format!("{what} exited unexpectedly; the end of its log:\n{log}"))
 }
 

@@ -72,18 +72,18 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Tasks
 
 /// Returns the host name of each agent.
 fn hosts(agents: &GetAgents) -> BTreeMap<AgentId, String> {
-    let known = agents::all(agents).filter_map(|info| Some((info.id.clone()?, info.hostname.clone())));
-    known.collect()
+    let hosts = agents::all(agents).filter_map(|info| Some((info.id.clone()?, info.hostname.clone())));
+    hosts.collect()
 }
 
 /// Returns the status message, with a check's output if the caller may see it.
 fn message(status: &TaskStatus) -> String {
-    let is_of_check = matches!(
+    let is_check_update = matches!(
         status.reason(),
         Reason::TaskCheckStatusUpdated | Reason::TaskHealthCheckStatusUpdated
     );
     match status.data() {
-        output @ [_, ..] if is_of_check => format!("{}: {}", status.message(), String::from_utf8_lossy(output)),
+        output @ [_, ..] if is_check_update => format!("{}: {}", status.message(), String::from_utf8_lossy(output)),
         _ => status.message().to_owned(),
     }
 }

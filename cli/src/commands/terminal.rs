@@ -11,38 +11,40 @@ use crate::exit::Failure;
 /// Keeps the terminal in raw mode until it is dropped. A panic also restores the terminal.
 #[derive(Debug)]
 pub(crate) struct RawTerminal {
-    before: Option<Termios>,
+    original: Option<Termios>,
 }
 
 impl RawTerminal {
     /// Does nothing if standard input is not a terminal.
     pub(crate) fn new() -> Result<Self, Failure> {
         if !std::io::stdin().is_terminal() {
-            return Ok(RawTerminal { before: None });
+            return Ok(RawTerminal { original: None });
         }
-        let before = tcgetattr(std::io::stdin()).map_err(std::io::Error::from)?;
-        let mut raw = before.clone();
+        let original = tcgetattr(std::io::stdin()).map_err(std::io::Error::from)?;
+        let mut raw = original.clone();
         raw.make_raw();
-        let (kept, hook) = (before.clone(), std::panic::take_hook());
+        let (saved, hook) = (original.clone(), std::panic::take_hook());
         std::panic::set_hook(Box::new(move |panic| {
-            restore(&kept);
+            restore(&saved);
             hook(panic);
         }));
         tcsetattr(std::io::stdin(), OptionalActions::Now, &raw).map_err(std::io::Error::from)?;
-        Ok(RawTerminal { before: Some(before) })
+        Ok(RawTerminal {
+            original: Some(original),
+        })
     }
 }
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        if let Some(before) = &self.before {
-            restore(before);
+        if let Some(original) = &self.original {
+            restore(original);
         }
     }
 }
 
-fn restore(before: &Termios) {
-    let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
+fn restore(original: &Termios) {
+    let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, original);
 }
 
 /// Returns the window size, which is unset without a terminal.

@@ -105,7 +105,7 @@ impl Row for VolumeRow {
 
 /// Lists or changes volumes.
 pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
-    let (cluster, wanted) = match &command {
+    let (cluster, target) = match &command {
         VolumesCommand::Ls { cluster, output } => return list(cluster, output).await,
         VolumesCommand::Create { cluster, volume, .. }
         | VolumesCommand::Destroy { cluster, volume }
@@ -114,20 +114,20 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     };
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
-    let agent_id = agents::find(&agents, &wanted.agent)?;
-    let here = agents
+    let agent_id = agents::find(&agents, &target.agent)?;
+    let agent = agents
         .agents
         .iter()
         .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_id));
-    let volume = || find(here, wanted);
+    let volume = || find(agent, target);
     let mut call = Call::default();
     match &command {
         VolumesCommand::Create { size, path, .. } => {
-            let disk = reserved_disk(here, &wanted.role, *size)?;
+            let disk = reserved_disk(agent, &target.role, *size)?;
             call.set_type(Type::CreateVolumes);
             call.create_volumes = Some(CreateVolumes {
                 agent_id,
-                volumes: vec![operations::volume(disk, &wanted.volume, path)],
+                volumes: vec![operations::volume(disk, &target.volume, path)],
             });
         }
         VolumesCommand::Destroy { .. } => {
@@ -168,17 +168,17 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
 /// Returns a disk resource of this size from the role's static or dynamic reservations.
 fn reserved_disk(agent: Option<&Agent>, role: &str, mebibytes: f64) -> Result<Resource, Failure> {
     let total = agent.and_then(|agent| Resources::from_wire(&agent.total_resources).ok());
-    let fixed = total.unwrap_or_default().unallocate().filter(|entry| {
+    let static_disk = total.unwrap_or_default().unallocate().filter(|entry| {
         entry.key().reservation_role() == Some(role)
             && entry.key().volume_id().is_none()
             && entry.key().disk().is_none()
     });
-    let all = reserved(agent, role, None) + fixed.filter(|entry| !entry.key().is_converted());
-    let enough = |resource: &Resource| {
+    let all = reserved(agent, role, None) + static_disk.filter(|entry| !entry.key().is_converted());
+    let is_large_enough = |resource: &Resource| {
         let size = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         resource.name == "disk" && size >= mebibytes
     };
-    let found = all.to_wire().into_iter().find(enough);
+    let found = all.to_wire().into_iter().find(is_large_enough);
     let scalar = Some(value::Scalar { value: mebibytes });
     found.map(|disk| Resource { scalar, ..disk }).ok_or_else(|| {
         let id = agent.and_then(|agent| agent.agent_info.id.as_ref());
@@ -201,14 +201,14 @@ fn role_of(resource: &Resource) -> &str {
     resource.reservations.last().map_or("", |layer| layer.role())
 }
 
-fn find(agent: Option<&Agent>, wanted: &VolumeArgs) -> Result<Resource, Failure> {
-    let named =
-        |volume: &&Resource| operations::volume_id(volume) == Some(&wanted.volume) && role_of(volume) == wanted.role;
-    let found = agent.into_iter().flat_map(volumes).find(named);
+fn find(agent: Option<&Agent>, target: &VolumeArgs) -> Result<Resource, Failure> {
+    let is_target =
+        |volume: &&Resource| operations::volume_id(volume) == Some(&target.volume) && role_of(volume) == target.role;
+    let found = agent.into_iter().flat_map(volumes).find(is_target);
     found.cloned().ok_or_else(|| {
         let text = format!(
             "the role `{}` has no volume `{}` on that agent; `proffer volumes ls` lists them",
-            wanted.role, wanted.volume
+            target.role, target.volume
         );
         Failure::not_found(text)
     })

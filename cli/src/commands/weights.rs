@@ -66,8 +66,8 @@ pub(crate) async fn run(command: WeightsCommand) -> Result<(), Failure> {
             Ok(output::print(output.output, &rows)?)
         }
         WeightsCommand::Set { cluster, weights } => {
-            let done = cluster.operator().update_weights(weights).await;
-            done.map_err(|error| cluster.failure(error))
+            let result = cluster.operator().update_weights(weights).await;
+            result.map_err(|error| cluster.failure(error))
         }
     }
 }

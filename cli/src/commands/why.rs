@@ -60,9 +60,9 @@ impl Row for ReasonRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let known = operator.get_frameworks().await;
-    let known = known.map_err(|error| cluster.failure(error))?;
-    let framework = frameworks::find(&known, &args.target)?;
+    let listed = operator.get_frameworks().await;
+    let listed = listed.map_err(|error| cluster.failure(error))?;
+    let framework = frameworks::find(&listed, &args.target)?;
     let role = match &framework {
         Some(_) => args.role.clone(),
         None => Some(args.target.clone()),

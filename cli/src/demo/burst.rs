@@ -7,14 +7,14 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task};
 
-use super::{failed, is_success, with_deadline};
+use super::{failed, is_success, with_timeout};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent launches.
 const IN_FLIGHT_MAX: usize = 2;
 
 struct Burst {
-    missing: usize,
+    unlaunched: usize,
     unfinished: usize,
     sent: BTreeMap<TaskId, Instant>,
     launch_us: std::sync::mpsc::Sender<Result<u64, String>>,
@@ -24,7 +24,7 @@ struct Burst {
 pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Failure> {
     let (launch_us, measured) = std::sync::mpsc::channel();
     let burst = Burst {
-        missing: tasks,
+        unlaunched: tasks,
         unfinished: tasks,
         sent: BTreeMap::new(),
         launch_us,
@@ -33,7 +33,7 @@ pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Fail
         .user("nobody")
         .failover_timeout(Duration::ZERO);
     let options = Options::new(masters, framework);
-    with_deadline("the short tasks", proffer_sdk::run(burst, options))
+    with_timeout("the short tasks", proffer_sdk::run(burst, options))
         .await?
         .map_err(|error| failed("run the short tasks", error))?;
     measured
@@ -50,12 +50,12 @@ impl Scheduler for Burst {
         offers.refuse_for(Duration::from_secs(60));
         let mut matcher = Matcher::new(&offers);
         // Limit concurrency, so that the launch is measured and not the queue on a small machine.
-        while self.missing > 0 && self.sent.len() < IN_FLIGHT_MAX {
+        while self.unlaunched > 0 && self.sent.len() < IN_FLIGHT_MAX {
             let task = Task::command("burst", "exec true").cpus(0.1).mem(32.0);
             let Some(place) = matcher.place(task.shape()) else {
                 return;
             };
-            self.missing -= 1;
+            self.unlaunched -= 1;
             let id = context.launch(place, task);
             self.sent.insert(id, Instant::now());
         }

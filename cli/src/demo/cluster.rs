@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
-use super::{SERVICE, announce, failed, with_deadline};
+use super::{SERVICE, announce, failed, with_timeout};
 use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all};
 
@@ -46,14 +46,14 @@ impl DemoCluster {
             directory.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/proffer-demo-{}", std::process::id())));
         // Tasks run as another user and must be able to execute the program, wherever it was built.
         let program = directory.join("bin").join("proffer");
-        let copied = std::env::current_exe().and_then(|own| copy_for_all(&own, &program));
+        let copied = std::env::current_exe().and_then(|executable| copy_for_all(&executable, &program));
         copied.map_err(|error| failed(&format!("copy the program to {}", program.display()), error))?;
         let image = Image::build(program.clone(), &directory)?;
         let first_port = free_ports(AGENTS * PORTS_PER_AGENT)?;
         let agents = (0..AGENTS)
             .map(|index| agent(first_port + index * PORTS_PER_AGENT, &directory))
             .collect();
-        let began = Instant::now();
+        let started = Instant::now();
         let cluster = LocalCluster::start(ClusterOptions {
             program: program.clone(),
             directory: directory.clone(),
@@ -68,7 +68,7 @@ impl DemoCluster {
         .await?;
         announce(format!(
             "{MASTERS} masters and {AGENTS} agents are up after {} ms; their files are in {}",
-            began.elapsed().as_millis(),
+            started.elapsed().as_millis(),
             directory.display()
         ));
         Ok(DemoCluster {
@@ -119,7 +119,7 @@ impl DemoCluster {
             .await
             .map_err(|error| failed("deploy the service", error))?;
         let settled = remote.wait_for(|catalogue| catalogue.services.get(SERVICE).is_some_and(|web| web.is_settled()));
-        let catalogue = with_deadline("the service", settled)
+        let catalogue = with_timeout("the service", settled)
             .await?
             .map_err(|error| failed("wait", error))?;
         announce(format!(
@@ -189,35 +189,35 @@ impl DemoCluster {
     /// Stops everything, and returns any leaked processes and cgroups.
     pub(crate) async fn tear_down(mut self, remove: bool) -> Result<Vec<String>, Failure> {
         if let Some(streaming) = self.streaming.take() {
-            let torn_down = with_deadline("the streaming framework to stop", streaming.teardown()).await?;
+            let torn_down = with_timeout("the streaming framework to stop", streaming.teardown()).await?;
             torn_down.map_err(|error| failed("stop the streaming framework", error))?;
         }
         if let Some(services) = self.services.take() {
-            let torn_down = with_deadline("the service framework to stop", services.teardown()).await?;
+            let torn_down = with_timeout("the service framework to stop", services.teardown()).await?;
             torn_down.map_err(|error| failed("stop the service framework", error))?;
         }
         let (directory, program) = (self.directory.clone(), self.program.clone());
         let cgroups = self.cluster.cgroup_prefix();
         self.cluster.stop().await;
-        let left = left_behind(&program, &cgroups);
-        if remove && left.is_empty() {
+        let leaked = leaked_resources(&program, &cgroups);
+        if remove && leaked.is_empty() {
             std::fs::remove_dir_all(&directory)
                 .map_err(|error| failed(&format!("remove {}", directory.display()), error))?;
         }
-        Ok(left)
+        Ok(leaked)
     }
 }
 
 /// Lists the demo's leaked processes and cgroups.
-fn left_behind(program: &Path, cgroups: &str) -> Vec<String> {
+fn leaked_resources(program: &Path, cgroups: &str) -> Vec<String> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut left: Vec<String> = processes
+    let mut leaked: Vec<String> = processes
         .filter(|entry| std::fs::read_link(entry.path().join("exe")).is_ok_and(|exe| exe == *program))
         .map(|entry| format!("process {}", entry.file_name().to_string_lossy()))
         .collect();
     let groups = cgroups_left(cgroups);
-    left.extend(groups.iter().map(|group| format!("cgroup {}", group.display())));
-    left
+    leaked.extend(groups.iter().map(|group| format!("cgroup {}", group.display())));
+    leaked
 }
 
 fn agent(first_port: u16, directory: &Path) -> AgentOptions {

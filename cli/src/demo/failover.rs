@@ -8,7 +8,7 @@ use proffer_sdk::operator::OperatorClient;
 
 use super::cluster::DemoCluster;
 use super::update_tracker::UpdateTracker;
-use super::{DEADLINE, announce, failed, with_deadline};
+use super::{STEP_TIMEOUT, announce, failed, with_timeout};
 use crate::commands::{all_tasks, is_active};
 use crate::exit::Failure;
 
@@ -18,7 +18,7 @@ pub(crate) const TRACKED_TASKS: usize = 8;
 /// Measurements of a master failover.
 pub(crate) struct FailoverReport {
     /// From the kill until another master answered a call.
-    pub(crate) calls_ms: f64,
+    pub(crate) api_gap_ms: f64,
     /// Requests that the service answered meanwhile.
     pub(crate) requests_answered: u64,
     /// Requests whose response was lost meanwhile.
@@ -28,90 +28,90 @@ pub(crate) struct FailoverReport {
     /// Tasks whose terminal status update never arrived.
     pub(crate) updates_lost: u64,
     /// From the start of the killed master until it served again.
-    pub(crate) back_ms: f64,
+    pub(crate) rejoin_ms: f64,
 }
 
 /// Kills the leader, waits for the next, and starts the killed one again.
-pub(crate) async fn kill_the_leader(demo: &mut DemoCluster, load: &Load) -> Result<FailoverReport, Failure> {
+pub(crate) async fn kill_leader(demo: &mut DemoCluster, load: &Load) -> Result<FailoverReport, Failure> {
     let masters = demo.masters();
-    let mut operator = OperatorClient::new(masters.clone()).timeout(DEADLINE);
+    let mut operator = OperatorClient::new(masters.clone()).timeout(STEP_TIMEOUT);
     let mut tracker = UpdateTracker::start(masters, TRACKED_TASKS);
-    with_deadline(
+    with_timeout(
         "the tracked tasks to start",
-        tracker.wait_for(|counts| counts.began == TRACKED_TASKS),
+        tracker.wait_for(|counts| counts.started == TRACKED_TASKS),
     )
     .await?;
-    let ran = running(&mut operator, "demo-witness").await?;
-    let leader = demo.cluster().leader(DEADLINE).await?;
+    let running_before = running(&mut operator, "demo-witness").await?;
+    let leader = demo.cluster().leader(STEP_TIMEOUT).await?;
 
     let before = load.progress();
     announce(format!("kill -9 of the leader, master {leader}"));
     demo.cluster().kill_master(leader);
     let killed = Instant::now();
     let answered = operator.get_master().await;
-    let calls_ms = killed.elapsed().as_secs_f64() * 1e3;
+    let api_gap_ms = killed.elapsed().as_secs_f64() * 1e3;
     answered.map_err(|error| failed("find another leading master", error))?;
     let after = load.progress();
     let next = operator.leader().unwrap_or_default().to_owned();
     announce(format!(
-        "the master at {next} leads after {calls_ms:.0} ms; {} requests were answered meanwhile",
+        "the master at {next} leads after {api_gap_ms:.0} ms; {} requests were answered meanwhile",
         after.answered - before.answered
     ));
 
-    let began = Instant::now();
+    let started = Instant::now();
     demo.cluster().restart_master(leader).await?;
-    let back_ms = began.elapsed().as_secs_f64() * 1e3;
+    let rejoin_ms = started.elapsed().as_secs_f64() * 1e3;
     // A task without a terminal update at the timeout counts as lost.
-    let ended = with_deadline(
+    let ended = with_timeout(
         "the tracked tasks to finish",
         tracker.wait_for(|counts| counts.ended == TRACKED_TASKS),
     )
     .await;
     let counts = *tracker.counts.borrow();
     if ended.is_ok() {
-        let torn_down = with_deadline("the tracking framework to stop", tracker.running).await?;
+        let torn_down = with_timeout("the tracking framework to stop", tracker.running).await?;
         let torn_down = torn_down.map_err(|error| failed("stop the tracking framework", error))?;
         torn_down.map_err(|error| failed("stop the tracking framework", error))?;
     }
-    let missing = missing(&mut operator, &ran).await?;
-    let gap = FailoverReport {
-        calls_ms,
+    let missing = missing(&mut operator, &running_before).await?;
+    let report = FailoverReport {
+        api_gap_ms,
         requests_answered: after.answered - before.answered,
         requests_failed: after.ambiguous - before.ambiguous,
         tasks_lost: missing + counts.failed_count as u64,
         updates_lost: (TRACKED_TASKS - counts.ended) as u64,
-        back_ms,
+        rejoin_ms,
     };
     announce(format!(
-        "master {leader} is back after {back_ms:.0} ms; {} tasks lost, {} updates lost",
-        gap.tasks_lost, gap.updates_lost
+        "master {leader} is back after {rejoin_ms:.0} ms; {} tasks lost, {} updates lost",
+        report.tasks_lost, report.updates_lost
     ));
-    Ok(gap)
+    Ok(report)
 }
 
-/// Returns the ids of the active tasks, except those of the framework named `without`.
-async fn running(operator: &mut OperatorClient, without: &str) -> Result<BTreeSet<String>, Failure> {
-    let asked = |error| failed("list the tasks", error);
-    let frameworks = operator.get_frameworks().await.map_err(asked)?;
-    let left_out: BTreeSet<String> = frameworks
+/// Returns the ids of the active tasks, except those of the framework named `excluded_name`.
+async fn running(operator: &mut OperatorClient, excluded_name: &str) -> Result<BTreeSet<String>, Failure> {
+    let list_failure = |error| failed("list the tasks", error);
+    let frameworks = operator.get_frameworks().await.map_err(list_failure)?;
+    let excluded: BTreeSet<String> = frameworks
         .frameworks
         .into_iter()
-        .filter(|framework| framework.framework_info.name == without)
+        .filter(|framework| framework.framework_info.name == excluded_name)
         .filter_map(|framework| framework.framework_info.id.map(|id| id.value))
         .collect();
-    let tasks = all_tasks(operator.get_tasks().await.map_err(asked)?);
+    let tasks = all_tasks(operator.get_tasks().await.map_err(list_failure)?);
     let counted = tasks
         .into_iter()
-        .filter(|task| is_active(task) && !left_out.contains(&task.framework_id.value));
+        .filter(|task| is_active(task) && !excluded.contains(&task.framework_id.value));
     Ok(counted.map(|task| task.task_id.value).collect())
 }
 
 /// Counts the tasks that are no longer running, after giving agents time to reregister.
-async fn missing(operator: &mut OperatorClient, ran: &BTreeSet<String>) -> Result<u64, Failure> {
-    let began = Instant::now();
+async fn missing(operator: &mut OperatorClient, running_before: &BTreeSet<String>) -> Result<u64, Failure> {
+    let started = Instant::now();
     loop {
-        let missing = ran.difference(&running(operator, "").await?).count() as u64;
-        if missing == 0 || began.elapsed() > DEADLINE {
+        let missing = running_before.difference(&running(operator, "").await?).count() as u64;
+        if missing == 0 || started.elapsed() > STEP_TIMEOUT {
             return Ok(missing);
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -7,15 +7,17 @@ use proffer_http::client::Request;
 use super::failed;
 use crate::exit::Failure;
 
-const DEADLINE: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Sends a GET request and parses the response as JSON.
 pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Value, Failure> {
-    let request = Request::get(address, path).within(DEADLINE).up_to(ANSWER_BYTES_MAX);
-    let answer = request.send().await;
-    let answer = answer.map_err(|error| failed(&format!("send a request to {address}"), error))?;
-    answer
+    let request = Request::get(address, path)
+        .within(REQUEST_TIMEOUT)
+        .up_to(RESPONSE_BYTES_MAX);
+    let response = request.send().await;
+    let response = response.map_err(|error| failed(&format!("send a request to {address}"), error))?;
+    response
         .json()
         .map_err(|error| failed(&format!("read the response to {path}"), error))
 }

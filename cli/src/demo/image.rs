@@ -7,7 +7,7 @@ use proffer_services::spec::{PortSpec, Probe, ReadinessCheck, Run};
 use proffer_services::{Remote, ServiceSpec};
 use tokio::task::JoinHandle;
 
-use super::{announce, failed, http, with_deadline};
+use super::{announce, failed, http, with_timeout};
 use crate::exit::Failure;
 use crate::local::pack;
 
@@ -26,7 +26,7 @@ pub(super) struct ImageServiceReport {
     /// Time from deployment to readiness, including unpacking the image.
     pub(super) ready_ms: f64,
     /// True if the service responds and reports an image digest.
-    pub(super) holds: bool,
+    pub(super) is_healthy: bool,
 }
 
 /// Returns the agents' image directory.
@@ -59,16 +59,16 @@ impl Image {
                 path: "/health".to_owned(),
             })
         });
-        let began = Instant::now();
+        let started = Instant::now();
         let accepted = remote.put(spec).await;
         accepted.map_err(|error| failed("deploy the service from an image", error))?;
         let ready = remote.wait_for(|catalogue| !catalogue.addresses(NAME, "http").is_empty());
-        let catalogue = with_deadline("the service from an image", ready)
+        let catalogue = with_timeout("the service from an image", ready)
             .await?
             .map_err(|error| failed("wait", error))?;
-        let ready_ms = began.elapsed().as_secs_f64() * 1e3;
+        let ready_ms = started.elapsed().as_secs_f64() * 1e3;
         let address = catalogue.addresses(NAME, "http").remove(0);
-        let answer = http::get_json(&address, "/health").await?;
+        let response = http::get_json(&address, "/health").await?;
         let mut instances = catalogue.services[NAME].instances.iter();
         let digest = instances.find_map(|instance| instance.image.as_deref());
         announce(format!(
@@ -78,7 +78,7 @@ impl Image {
         Ok(ImageServiceReport {
             image_bytes,
             ready_ms,
-            holds: digest.is_some() && answer["healthy"] == true,
+            is_healthy: digest.is_some() && response["healthy"] == true,
         })
     }
 }

@@ -8,7 +8,7 @@ use proffer_sdk::Masters;
 use proffer_streaming::scheduler::{Change, Config, JobPhase, JobSpec, JobStatus, Outcome, Remote};
 use serde::Deserialize;
 
-use super::{SERVICE, announce, failed, with_deadline};
+use super::{SERVICE, announce, failed, with_timeout};
 use crate::exit::Failure;
 
 const NAME: &str = "access";
@@ -77,9 +77,9 @@ impl Job {
     pub(super) async fn start(remote: Remote, directory: &Path) -> Result<Job, Failure> {
         for name in [STORE, WINDOWS, LATE] {
             let path = directory.join(name);
-            let made = std::fs::create_dir_all(&path)
+            let created = std::fs::create_dir_all(&path)
                 .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o1777)));
-            made.map_err(|error| failed(&format!("create {}", path.display()), error))?;
+            created.map_err(|error| failed(&format!("create {}", path.display()), error))?;
         }
         let spec = JobSpec {
             workers: WORKERS,
@@ -87,7 +87,7 @@ impl Job {
             mem: 128.0,
             ..JobSpec::sql(NAME, script(directory))
         };
-        let began = std::time::Instant::now();
+        let started = std::time::Instant::now();
         let accepted = remote.change(NAME, Change::Run(Box::new(spec))).await;
         accepted
             .map_err(|error| failed("start the streaming job", error))?
@@ -102,7 +102,7 @@ impl Job {
         let workers = status.attempt.iter().flat_map(|attempt| &attempt.workers);
         announce(format!(
             "streaming job: {WORKERS} workers run after {} ms, data plane at {}",
-            began.elapsed().as_millis(),
+            started.elapsed().as_millis(),
             workers.map(|worker| worker.address()).collect::<Vec<_>>().join(" ")
         ));
         Ok(job)
@@ -114,16 +114,16 @@ impl Job {
     }
 
     /// Waits until the job meets the condition or has ended.
-    async fn wait(&self, what: &str, wanted: impl Fn(&JobStatus) -> bool) -> Result<JobStatus, Failure> {
+    async fn wait(&self, what: &str, condition: impl Fn(&JobStatus) -> bool) -> Result<JobStatus, Failure> {
         let waiting = self.remote.wait_for(|catalogue| {
             let job = catalogue.jobs.get(NAME);
-            job.is_some_and(|job| job.outcome.is_some() || wanted(job))
+            job.is_some_and(|job| job.outcome.is_some() || condition(job))
         });
-        let found = with_deadline(what, waiting).await?;
+        let found = with_timeout(what, waiting).await?;
         found.map_err(|error| failed("wait for the streaming job", error))?;
         let status = self
             .status()
-            .ok_or_else(|| failed("find the streaming job", "it is gone"))?;
+            .ok_or_else(|| failed("find the streaming job", "the scheduler no longer lists it"))?;
         match &status.outcome {
             Some(Outcome::Failed(reason)) => Err(failed("run the streaming job", reason)),
             _ => Ok(status),
@@ -145,21 +145,21 @@ impl Job {
     pub(super) fn worker(&self) -> Result<(u64, String), Failure> {
         let attempt = self.status().and_then(|status| status.attempt);
         let found = attempt.and_then(|attempt| Some((attempt.number, attempt.workers.last()?.task_id.clone())));
-        found.ok_or_else(|| failed("find a worker of the job", "there is none"))
+        found.ok_or_else(|| failed("find a worker of the job", "the job has no running worker"))
     }
 
     /// Waits until a later attempt runs, and returns the downtime in milliseconds.
-    pub(super) async fn runs_after(&self, attempt: u64) -> Result<u64, Failure> {
-        let is_later = |job: &JobStatus| job.attempt.as_ref().is_some_and(|one| one.number > attempt);
-        let wanted = |job: &JobStatus| job.phase == JobPhase::Running && is_later(job);
-        let status = self.wait("the job to resume", wanted).await?;
+    pub(super) async fn wait_for_restart(&self, attempt: u64) -> Result<u64, Failure> {
+        let is_later = |job: &JobStatus| job.attempt.as_ref().is_some_and(|item| item.number > attempt);
+        let condition = |job: &JobStatus| job.phase == JobPhase::Running && is_later(job);
+        let status = self.wait("the job to resume", condition).await?;
         Ok(status.last_gap_ms.unwrap_or_default())
     }
 
     /// Drains the job and waits for it to finish.
     pub(super) async fn drain(&self) -> Result<JobResult, Failure> {
-        let asked = self.remote.change(NAME, Change::Drain).await;
-        asked
+        let requested = self.remote.change(NAME, Change::Drain).await;
+        requested
             .map_err(|error| failed("drain the streaming job", error))?
             .map_err(|error| failed("drain the streaming job", error))?;
         let rejected = self.status().and_then(|status| status.report);

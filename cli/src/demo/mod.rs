@@ -34,7 +34,7 @@ use summary::Summary;
 /// Name of the web service under load.
 const SERVICE: &str = "web";
 /// Timeout of each step.
-const DEADLINE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -99,9 +99,9 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         summary::percentile(&mut launch_us, 0.5)
     ));
     let web = demo.deploy_web().await?;
-    let served = demo.deploy_image().await?;
+    let image_service = demo.deploy_image().await?;
     let job = demo.start_job().await?;
-    let began = Instant::now();
+    let started = Instant::now();
     let prefix = format!("demo-{}", std::process::id());
     let mut config = load::Config::requests(args.requests, &prefix);
     // At least ten seconds of traffic, so that there are several windows and the failures happen under load.
@@ -109,17 +109,17 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
     let load = Load::start(config, web.addresses.clone());
 
     progress_until(&load, &job, args.requests / 4).await?;
-    let gap = failover::kill_the_leader(demo, &load).await?;
+    let failover_report = failover::kill_leader(demo, &load).await?;
     progress_until(&load, &job, args.requests / 2).await?;
-    let victim = kill_an_instance(demo).await?;
+    let victim = kill_instance(demo).await?;
     progress_until(&load, &job, args.requests * 5 / 8).await?;
-    let worker_gap_ms = kill_a_worker(demo, &job).await?;
+    let worker_gap_ms = kill_worker(demo, &job).await?;
     progress_until(&load, &job, args.requests * 3 / 4).await?;
-    let replacement_ms = replaced(demo, &victim).await?;
+    let replacement_ms = wait_for_replacement(demo, &victim).await?;
     let denied = try_forbidden_ports(demo).await?;
     progress_until(&load, &job, args.requests).await?;
     let report = load.finish().await;
-    let elapsed = began.elapsed();
+    let elapsed = started.elapsed();
 
     announce("the load has finished; draining the streaming job");
     let ended = job.drain().await?;
@@ -135,9 +135,9 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         requests_logged: ids.len() as u64,
         requests_counted: counted.requests,
         logs_agree: comparison.equal(),
-        image_bytes: served.image_bytes,
-        image_ready_ms: served.ready_ms,
-        image_service_answers: served.holds,
+        image_bytes: image_service.image_bytes,
+        image_ready_ms: image_service.ready_ms,
+        image_service_answers: image_service.is_healthy,
         late: counted.late,
         malformed: ended.rejected,
         windows: counted.windows,
@@ -146,12 +146,12 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         job_restarts: ended.restarts,
         worker_gap_ms,
         masters: cluster::MASTERS as u64,
-        leader_gap_ms: gap.calls_ms,
-        gap_requests_answered: gap.requests_answered,
-        gap_requests_failed: gap.requests_failed,
-        gap_tasks_lost: gap.tasks_lost,
-        gap_updates_lost: gap.updates_lost,
-        master_back_ms: gap.back_ms,
+        leader_gap_ms: failover_report.api_gap_ms,
+        gap_requests_answered: failover_report.requests_answered,
+        gap_requests_failed: failover_report.requests_failed,
+        gap_tasks_lost: failover_report.tasks_lost,
+        gap_updates_lost: failover_report.updates_lost,
+        master_back_ms: failover_report.rejoin_ms,
         tasks_launched: (BURST_TASKS + failover::TRACKED_TASKS) as u64 + catalogue.counts.launched + ended.launched,
         launch_p50_ms: summary::percentile(&mut launch_us, 0.50) as f64 / 1e3,
         launch_p99_ms: summary::percentile(&mut launch_us, 0.99) as f64 / 1e3,
@@ -171,7 +171,7 @@ const BURST_TASKS: usize = 50;
 
 /// Prints progress until `answered` requests have completed.
 async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Failure> {
-    let mut shown = Instant::now();
+    let mut last_printed = Instant::now();
     let (mut last, mut last_change) = (0, Instant::now());
     loop {
         let progress = load.progress();
@@ -180,16 +180,16 @@ async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Fai
         }
         if progress.answered != last {
             (last, last_change) = (progress.answered, Instant::now());
-        } else if last_change.elapsed() > DEADLINE {
-            return Err(Failure::failed(format!("no request was answered for {DEADLINE:?}")));
+        } else if last_change.elapsed() > STEP_TIMEOUT {
+            return Err(Failure::failed(format!("no request was answered for {STEP_TIMEOUT:?}")));
         }
-        if shown.elapsed() >= PROGRESS_INTERVAL {
-            let (read, given) = job.progress();
+        if last_printed.elapsed() >= PROGRESS_INTERVAL {
+            let (read, window_rows) = job.progress();
             announce(format!(
-                "{} requests answered, {read} read by the stream, {given} rows of windows",
+                "{} requests answered, {read} read by the stream, {window_rows} rows of windows",
                 progress.answered
             ));
-            shown = Instant::now();
+            last_printed = Instant::now();
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -203,7 +203,7 @@ struct Victim {
 }
 
 /// Kills the process of an instance, as a crash would.
-async fn kill_an_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
+async fn kill_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
     let endpoint = demo
         .web_endpoints()
         .into_iter()
@@ -219,10 +219,10 @@ async fn kill_an_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
 }
 
 /// Kills a worker process of the streaming job, and returns the downtime in milliseconds.
-async fn kill_a_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> {
+async fn kill_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> {
     let (attempt, task_id) = job.worker()?;
     kill_task(demo, "a worker of the job", &task_id).await?;
-    let gap_ms = job.runs_after(attempt).await?;
+    let gap_ms = job.wait_for_restart(attempt).await?;
     announce(format!("the job resumed from its last snapshot after {gap_ms} ms"));
     Ok(gap_ms)
 }
@@ -242,9 +242,9 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
             .containers;
         let container = containers
             .iter()
-            .find(|one| one.executor_id.as_ref().is_some_and(|id| id.value == task_id));
+            .find(|item| item.executor_id.as_ref().is_some_and(|id| id.value == task_id));
         let pid = container
-            .and_then(|one| one.container_status.as_ref())
+            .and_then(|item| item.container_status.as_ref())
             .and_then(|status| status.executor_pid);
         if let Some(pid) = pid.and_then(|pid| rustix::process::Pid::from_raw(pid.cast_signed())) {
             let number = pid.as_raw_nonzero();
@@ -257,15 +257,15 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
 }
 
 /// Waits until the killed instance is replaced, and returns the milliseconds that it took, including backoff.
-async fn replaced(demo: &DemoCluster, victim: &Victim) -> Result<f64, Failure> {
-    let wanted = demo.remote().wait_for(|catalogue| {
+async fn wait_for_replacement(demo: &DemoCluster, victim: &Victim) -> Result<f64, Failure> {
+    let replacement = demo.remote().wait_for(|catalogue| {
         let web = catalogue.services.get(SERVICE);
         let instances = web.into_iter().flat_map(|service| &service.instances);
         instances
             .filter(|instance| instance.index == victim.index && instance.state == State::Running)
             .any(|instance| instance.task_id.as_deref() != Some(&victim.task_id))
     });
-    let catalogue = with_deadline("the instance to be replaced", wanted)
+    let catalogue = with_timeout("the instance to be replaced", replacement)
         .await?
         .map_err(|error| failed("wait", error))?;
     let instance = catalogue
@@ -306,9 +306,9 @@ async fn try_forbidden_ports(demo: &DemoCluster) -> Result<Binds, Failure> {
     for endpoint in &endpoints {
         for port in [80, 5050, endpoint.port ^ 1] {
             let address = format!("{}:{}", endpoint.host, endpoint.port);
-            let answer = http::get_json(&address, &format!("/bind?port={port}")).await?;
+            let response = http::get_json(&address, &format!("/bind?port={port}")).await?;
             binds.tried += 1;
-            let errno = answer["errno"].as_str().unwrap_or("none");
+            let errno = response["errno"].as_str().unwrap_or("none");
             binds.denied += u64::from(errno == "EPERM");
             if binds.tried == 1 {
                 announce(format!(
@@ -325,10 +325,10 @@ async fn try_forbidden_ports(demo: &DemoCluster) -> Result<Binds, Failure> {
     Ok(binds)
 }
 
-async fn with_deadline<T>(what: &str, future: impl Future<Output = T>) -> Result<T, Failure> {
-    tokio::time::timeout(DEADLINE, future)
+async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> Result<T, Failure> {
+    tokio::time::timeout(STEP_TIMEOUT, future)
         .await
-        .map_err(|_| Failure::failed(format!("timed out after {DEADLINE:?} waiting for {what}")))
+        .map_err(|_| Failure::failed(format!("timed out after {STEP_TIMEOUT:?} waiting for {what}")))
 }
 
 fn failed(what: &str, error: impl std::fmt::Display) -> Failure {

@@ -185,10 +185,13 @@ impl Summary {
     }
 
     fn rows(&self) -> Vec<StepRow> {
-        let row = |act, what, result| StepRow {
+        let row = |step, what, result| StepRow {
             what,
             result,
-            holds: self.checks().iter().all(|(of, holds, _)| *of != act || *holds),
+            holds: self
+                .checks()
+                .iter()
+                .all(|(check_step, holds, _)| *check_step != step || *holds),
         };
         let left = match &self.left_behind[..] {
             [] => "no process and no cgroup is left".to_owned(),

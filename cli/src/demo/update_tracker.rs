@@ -16,7 +16,7 @@ const TASK: &str = "exec sleep 0.8";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct UpdateCounts {
     /// Tasks that have started.
-    pub(crate) began: usize,
+    pub(crate) started: usize,
     /// Tasks with a terminal update.
     pub(crate) ended: usize,
     /// Tasks that ended in a state other than `TASK_FINISHED`.
@@ -35,9 +35,9 @@ impl UpdateTracker {
     pub(crate) fn start(masters: Masters, tasks: usize) -> Self {
         let (counts_sender, counts) = watch::channel(UpdateCounts::default());
         let observer = Observer {
-            missing: tasks,
+            unlaunched: tasks,
             tasks,
-            began: BTreeSet::new(),
+            started: BTreeSet::new(),
             ended: BTreeSet::new(),
             counts_sender,
         };
@@ -49,17 +49,17 @@ impl UpdateTracker {
     }
 
     /// Waits until the counts meet a condition.
-    pub(crate) async fn wait_for(&mut self, enough: impl FnMut(&UpdateCounts) -> bool) {
+    pub(crate) async fn wait_for(&mut self, condition: impl FnMut(&UpdateCounts) -> bool) {
         // If the framework stopped early, its join handle reports why.
-        let _ = self.counts.wait_for(enough).await;
+        let _ = self.counts.wait_for(condition).await;
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Observer {
-    missing: usize,
+    unlaunched: usize,
     tasks: usize,
-    began: BTreeSet<TaskId>,
+    started: BTreeSet<TaskId>,
     ended: BTreeSet<TaskId>,
     counts_sender: watch::Sender<UpdateCounts>,
 }
@@ -69,30 +69,30 @@ impl Scheduler for Observer {
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        while self.missing > 0 {
+        while self.unlaunched > 0 {
             let task = Task::command("witness", TASK).cpus(0.05).mem(16.0);
             let Some(place) = matcher.place(task.shape()) else {
                 return;
             };
             context.launch(place, task);
-            self.missing -= 1;
+            self.unlaunched -= 1;
         }
         context.suppress();
     }
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
         let state = status.state();
-        let bad = proffer_sdk::is_terminal(state) && !super::is_success(state);
+        let has_failed = proffer_sdk::is_terminal(state) && !super::is_success(state);
         if state == TaskState::TaskRunning || proffer_sdk::is_terminal(state) {
-            self.began.insert(status.task_id.clone());
+            self.started.insert(status.task_id.clone());
         }
         if proffer_sdk::is_terminal(state) {
             self.ended.insert(status.task_id);
         }
         self.counts_sender.send_modify(|counts| {
-            counts.began = self.began.len();
+            counts.started = self.started.len();
             counts.ended = self.ended.len();
-            counts.failed_count += usize::from(bad);
+            counts.failed_count += usize::from(has_failed);
         });
         if self.ended.len() == self.tasks {
             context.teardown();

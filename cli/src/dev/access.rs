@@ -19,11 +19,11 @@ pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>
     if !access.whoami().await.map_err(failed)?.closed {
         return Ok(names.iter().map(|_| String::new()).collect());
     }
-    let known = access.show().await.map_err(failed)?.principals;
+    let existing = access.show().await.map_err(failed)?.principals;
     let mut tokens = Vec::new();
     for name in names {
         // Replace the principal of an earlier run, which may have had other settings.
-        if known.iter().any(|principal| principal.name == *name) {
+        if existing.iter().any(|principal| principal.name == *name) {
             access.remove(name).await.map_err(failed)?;
         }
         tokens.push(access.add(name, grants(user), None).await.map_err(failed)?);

@@ -13,11 +13,11 @@ use crate::exit::Failure;
 use crate::local::{LocalProcess, ProcessSpec};
 
 /// How long a scheduler may take to subscribe.
-const READY_DEADLINE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval while waiting for the subscription.
 const INTERVAL: Duration = Duration::from_millis(10);
 /// How long a scheduler may take to exit.
-const STOP_DEADLINE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The subcommands that start the schedulers, which are also their framework names.
 const NAMES: &[&str] = &[
     #[cfg(feature = "services")]
@@ -33,7 +33,7 @@ struct Scheduler {
     name: &'static str,
     process: LocalProcess,
     address: String,
-    has_ended: bool,
+    has_exited: bool,
 }
 
 impl Schedulers {
@@ -61,24 +61,24 @@ impl Schedulers {
         }
         let mut schedulers = Vec::new();
         for (name, mut process) in started {
-            let address = process.address(READY_DEADLINE).await?;
+            let address = process.address(READY_TIMEOUT).await?;
             schedulers.push(Scheduler {
                 name,
                 process,
                 address,
-                has_ended: false,
+                has_exited: false,
             });
         }
         let mut schedulers = Schedulers(schedulers);
-        schedulers.subscribed(masters).await?;
+        schedulers.wait_until_subscribed(masters).await?;
         Ok(schedulers)
     }
 
-    async fn subscribed(&mut self, masters: &Masters) -> Result<(), Failure> {
+    async fn wait_until_subscribed(&mut self, masters: &Masters) -> Result<(), Failure> {
         let mut operator = OperatorClient::new(masters.clone());
-        let deadline = Instant::now() + READY_DEADLINE;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let frameworks = operator.get_frameworks().await.map(|known| known.frameworks);
+            let frameworks = operator.get_frameworks().await.map(|response| response.frameworks);
             let frameworks = frameworks.unwrap_or_default();
             let is_connected = |name: &str| {
                 let mut named = frameworks.iter();
@@ -107,8 +107,8 @@ impl Schedulers {
     /// Reports schedulers that have exited. The cluster keeps running without them.
     pub(super) fn check(&mut self) {
         for scheduler in &mut self.0 {
-            if !scheduler.has_ended && !scheduler.process.is_running() {
-                scheduler.has_ended = true;
+            if !scheduler.has_exited && !scheduler.process.is_running() {
+                scheduler.has_exited = true;
                 eprintln!(
                     "the `{}` scheduler exited; its log is {}",
                     scheduler.name,
@@ -124,7 +124,7 @@ impl Schedulers {
             scheduler.process.signal(Signal::TERM);
         }
         for scheduler in &mut self.0 {
-            scheduler.process.wait(STOP_DEADLINE).await;
+            scheduler.process.wait(STOP_TIMEOUT).await;
         }
     }
 }

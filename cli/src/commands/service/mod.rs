@@ -244,25 +244,31 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             let client = SchedulerClient::find(&services).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             let plan = client
-                .ask("POST", &format!("{}/plan", path(&spec.id)), Some(body))
+                .request("POST", &format!("{}/plan", path(&spec.id)), Some(body))
                 .await?;
             listing::plan(&output, &spec, &plan)
         }
         ServiceCommand::Ls { services, output } => {
             let all = SchedulerClient::find(&services)
                 .await?
-                .ask("GET", "/v1/services", None)
+                .request("GET", "/v1/services", None)
                 .await?;
             listing::services(&output, &all)
         }
         ServiceCommand::Show { services, output, id } => {
             let path = path(&id);
-            let service = SchedulerClient::find(&services).await?.ask("GET", &path, None).await?;
+            let service = SchedulerClient::find(&services)
+                .await?
+                .request("GET", &path, None)
+                .await?;
             listing::instances(&output, &service)
         }
         ServiceCommand::Versions { services, output, id } => {
             let path = format!("{}/versions", path(&id));
-            let versions = SchedulerClient::find(&services).await?.ask("GET", &path, None).await?;
+            let versions = SchedulerClient::find(&services)
+                .await?
+                .request("GET", &path, None)
+                .await?;
             listing::versions(&output, &versions)
         }
         ServiceCommand::Scale {
@@ -291,7 +297,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         }
         ServiceCommand::Stop { services, id } => {
             let client = SchedulerClient::find(&services).await?;
-            client.ask("DELETE", &path(&id), None).await?;
+            client.request("DELETE", &path(&id), None).await?;
             Ok(())
         }
         ServiceCommand::Render { services, args } => render::run(&services, &args).await,
@@ -315,10 +321,10 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         framework: "services".to_owned(),
         control: std::env::var("PROFFER_SERVICES").ok(),
         program: "proffer services",
-        what: "service",
+        noun: "service",
     };
     let client = SchedulerClient::find_registered(&services).await?;
-    listing::why(output, &client.ask("GET", &path(id), None).await?)
+    listing::why(output, &client.request("GET", &path(id), None).await?)
 }
 
 async fn exec_in(

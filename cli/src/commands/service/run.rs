@@ -25,7 +25,7 @@ pub(super) async fn change(
 ) -> Result<(), Failure> {
     let query = args.if_version.map(|version| format!("?version={version}"));
     let path = format!("{}{path_suffix}{}", path(id), query.unwrap_or_default());
-    let accepted = client.ask(method, &path, body).await?;
+    let accepted = client.request(method, &path, body).await?;
     let version = accepted["version"].as_u64().unwrap_or_default();
     let same_as = accepted["again"]
         .as_u64()
@@ -43,7 +43,7 @@ async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duratio
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
     loop {
-        let service = client.ask("GET", &path(id), None).await?;
+        let service = client.request("GET", &path(id), None).await?;
         let (current, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
         min_ready = update["min_ready_ms"].as_u64().map_or(min_ready, Duration::from_millis);
         let timeout = timeout.saturating_add(min_ready);

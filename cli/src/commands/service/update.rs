@@ -30,7 +30,7 @@ pub(crate) struct UpdateArgs {
 /// not lost.
 pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(), Failure> {
     let id = &args.id;
-    let current = client.ask("GET", &path(id), None).await?;
+    let current = client.request("GET", &path(id), None).await?;
     let mut change = args.change.clone();
     let spec = match &args.file {
         Some(file) => local::spec(file)?,

@@ -24,9 +24,9 @@ pub(super) fn accepted(name: &str, accepted: &Value) -> Result<(), Failure> {
 }
 
 /// Prints progress until the job ends, and fails if the job failed. An interrupt stops only the display, not the job.
-pub(super) async fn until_ended(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
+pub(super) async fn wait_for_end(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
     tokio::select! {
-        ended = show(client, name) => ended,
+        result = show_progress(client, name) => result,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted?;
             eprintln!("{name} keeps running; `proffer stream cancel {name}` ends it");
@@ -35,46 +35,46 @@ pub(super) async fn until_ended(client: &SchedulerClient, name: &str) -> Result<
     }
 }
 
-async fn show(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
-    let (mut shown, mut heard) = (String::new(), Instant::now());
+async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
+    let (mut last_line, mut last_response) = (String::new(), Instant::now());
     loop {
         let status = match status(client, name).await {
             Ok(status) => status,
             // A standby scheduler may be taking over.
-            Err(failure) if failure.kind != FailureKind::NotFound && heard.elapsed() < SCHEDULER_TIMEOUT => {
+            Err(failure) if failure.kind != FailureKind::NotFound && last_response.elapsed() < SCHEDULER_TIMEOUT => {
                 tokio::time::sleep(INTERVAL).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        heard = Instant::now();
+        last_response = Instant::now();
         let line = line(&status);
-        if line != shown {
+        if line != last_line {
             eprintln!("{}", printable(&line));
-            shown = line;
+            last_line = line;
         }
         if let Some(outcome) = &status.outcome {
-            return ended(name, outcome);
+            return report_outcome(name, outcome);
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
 /// Waits until a change has taken effect or the job has ended.
-pub(super) async fn until_done(
+pub(super) async fn wait_for_change(
     client: &SchedulerClient,
     name: &str,
-    answer: &Value,
+    response: &Value,
     timeout: Option<u64>,
 ) -> Result<(), Failure> {
-    accepted(name, answer)?;
+    accepted(name, response)?;
     let Some(timeout) = timeout else { return Ok(()) };
     let deadline = Instant::now() + Duration::from_secs(timeout);
     loop {
         let status = status(client, name).await;
         if let Ok(status) = &status {
             if let Some(outcome) = &status.outcome {
-                return ended(name, outcome);
+                return report_outcome(name, outcome);
             }
             if is_settled(status) {
                 let gap = status.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
@@ -99,11 +99,11 @@ pub(super) async fn until_done(
 /// Returns true if the current program version runs with all wanted workers and is not stopping.
 fn is_settled(status: &JobStatus) -> bool {
     let attempt = status.attempt.as_ref();
-    let present = attempt.is_some_and(|attempt| attempt.program_version == status.versions.program_version);
-    status.phase == JobPhase::Running && present && !status.ends && status.workers() == status.workers_wanted
+    let is_current_version = attempt.is_some_and(|attempt| attempt.program_version == status.versions.program_version);
+    status.phase == JobPhase::Running && is_current_version && !status.ends && status.workers() == status.workers_wanted
 }
 
-fn ended(name: &str, outcome: &Outcome) -> Result<(), Failure> {
+fn report_outcome(name: &str, outcome: &Outcome) -> Result<(), Failure> {
     let failed = |text: String| Err(Failure::failed(text));
     match outcome {
         Outcome::Finished => print(&format!("{name}: finished\n")),
@@ -116,7 +116,7 @@ fn ended(name: &str, outcome: &Outcome) -> Result<(), Failure> {
 }
 
 async fn status(client: &SchedulerClient, name: &str) -> Result<JobStatus, Failure> {
-    let value = client.ask("GET", &super::job_path(name), None).await?;
+    let value = client.request("GET", &super::job_path(name), None).await?;
     serde_json::from_value(value).map_err(|error| anyhow::Error::from(error).into())
 }
 
@@ -152,10 +152,15 @@ fn line(status: &JobStatus) -> String {
 /// Returns a job's current, possibly transient, problems, as reported by the scheduler and the workers.
 pub(super) fn troubles(status: &JobStatus) -> impl Iterator<Item = String> {
     // A job that has ended has no current problems.
-    let is_open = status.outcome.is_none();
-    let told = status.report.iter().flat_map(|report| &report.troubles);
-    let told = told.map(|trouble| format!("{} of worker {}: {}", trouble.place, trouble.worker, trouble.text));
-    status.trouble.iter().cloned().chain(told).filter(move |_| is_open)
+    let is_active = status.outcome.is_none();
+    let reported = status.report.iter().flat_map(|report| &report.troubles);
+    let reported = reported.map(|trouble| format!("{} of worker {}: {}", trouble.place, trouble.worker, trouble.text));
+    status
+        .trouble
+        .iter()
+        .cloned()
+        .chain(reported)
+        .filter(move |_| is_active)
 }
 
 /// Returns the display name of a phase.

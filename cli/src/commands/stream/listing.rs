@@ -58,19 +58,19 @@ impl Row for JobRow {
 
 /// Lists jobs.
 pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
-    let mut listed = Vec::new();
+    let mut job_rows = Vec::new();
     for value in all.as_object().into_iter().flat_map(|all| all.values()) {
         let job = read(value)?;
         let phase = match &job.outcome {
             None => follow::phase(job.phase).to_owned(),
-            Some(outcome) => outcome_word(outcome).to_owned(),
+            Some(outcome) => outcome_name(outcome).to_owned(),
         };
         let workers = match (job.workers(), job.workers_wanted) {
-            (there, wanted) if there == wanted || job.outcome.is_some() => there.to_string(),
-            (there, wanted) => format!("{there} of {wanted}"),
+            (running, wanted) if running == wanted || job.outcome.is_some() => running.to_string(),
+            (running, wanted) => format!("{running} of {wanted}"),
         };
         let lags = job.report.iter().flat_map(|report| &report.vertices);
-        listed.push(JobRow {
+        job_rows.push(JobRow {
             name: job.name().to_owned(),
             phase,
             workers: Dual::new(job.workers(), workers),
@@ -84,7 +84,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
             role: job.versions.spec.role.clone(),
         });
     }
-    Ok(rows(output.output, &listed)?)
+    Ok(rows(output.output, &job_rows)?)
 }
 
 /// Returns a job's problems, most important first.
@@ -103,7 +103,7 @@ fn epoch(job: &JobStatus) -> u64 {
     if job.committed == u64::MAX { 0 } else { job.committed }
 }
 
-fn outcome_word(outcome: &Outcome) -> &'static str {
+fn outcome_name(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Finished => "finished",
         Outcome::Stopped => "stopped",
@@ -143,7 +143,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     );
     match &job.outcome {
         Some(Outcome::Failed(reason)) => text.push_str(&format!(", failed: {reason}")),
-        Some(outcome) => text.push_str(&format!(", {}", outcome_word(outcome))),
+        Some(outcome) => text.push_str(&format!(", {}", outcome_name(outcome))),
         None => {}
     }
     let mut lines = vec![text];
@@ -212,7 +212,7 @@ pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     if reasons.is_empty() && output.output == Format::Table {
         let (name, workers, wanted) = (job.name(), job.workers(), job.workers_wanted);
         return print(&match &job.outcome {
-            Some(outcome) => format!("{name}: {}\n", outcome_word(outcome)),
+            Some(outcome) => format!("{name}: {}\n", outcome_name(outcome)),
             None => format!(
                 "{name}: {} with {workers} of {wanted} workers\n",
                 follow::phase(job.phase)

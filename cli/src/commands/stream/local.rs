@@ -21,7 +21,7 @@ use crate::output::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a problem may block all progress before the run is aborted.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(7);
+const STALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// A second SIGINT within this time is a duplicate: `timeout` and other wrappers signal both the process and its group.
 const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 
@@ -77,8 +77,8 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     }
     let mut local = Local::new(name_of(&args.file), usize::from(args.workers));
     local.store.clone_from(&args.store);
-    let ends = SourcesAndSinks::of(&plan);
-    if ends.sinks.is_empty() {
+    let endpoints = SourcesAndSinks::of(&plan);
+    if endpoints.sinks.is_empty() {
         eprintln!(
             "warning: the script writes nothing: a SELECT prints its rows, and INSERT INTO writes them to a sink"
         );
@@ -90,11 +90,14 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
         let graph = move || plan.graph().expect("the same plan produced a graph above");
         tokio::task::spawn_blocking(move || local.run(graph, &handle))
     };
-    let mut monitor = RunMonitor::new(&handle, &ends, args.store.is_some());
-    let ended = monitor.until_ended(running).await;
-    eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
-    match ended? {
-        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
+    let mut monitor = RunMonitor::new(&handle, &endpoints, args.store.is_some());
+    let result = monitor.wait_for_end(running).await;
+    eprint!(
+        "{}",
+        printable(&summary(&endpoints, &handle.measures(), &handle.losses()))
+    );
+    match result? {
+        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&endpoints, &handle.measures()) {
             Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
             None => Ok(()),
         },
@@ -107,7 +110,7 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
 /// Monitors a local run: prints problems, and stops the run when it is stuck.
 struct RunMonitor<'a> {
     handle: &'a Handle,
-    ends: &'a SourcesAndSinks,
+    endpoints: &'a SourcesAndSinks,
     /// True if a later run can resume from this one's snapshots.
     resumes: bool,
     reported: usize,
@@ -122,10 +125,10 @@ struct RunMonitor<'a> {
 }
 
 impl<'a> RunMonitor<'a> {
-    fn new(handle: &'a Handle, ends: &'a SourcesAndSinks, resumes: bool) -> RunMonitor<'a> {
+    fn new(handle: &'a Handle, endpoints: &'a SourcesAndSinks, resumes: bool) -> RunMonitor<'a> {
         RunMonitor {
             handle,
-            ends,
+            endpoints,
             resumes,
             reported: 0,
             troubles: BTreeMap::new(),
@@ -136,21 +139,21 @@ impl<'a> RunMonitor<'a> {
         }
     }
 
-    async fn until_ended(&mut self, mut running: JoinHandle<RunResult>) -> Result<RunResult, Failure> {
+    async fn wait_for_end(&mut self, mut running: JoinHandle<RunResult>) -> Result<RunResult, Failure> {
         let mut interrupts = signal(SignalKind::interrupt())?;
-        let mut look = tokio::time::interval(POLL_INTERVAL);
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
-                ended = &mut running => {
+                result = &mut running => {
                     self.report_problems();
-                    return Ok(ended.map_err(anyhow::Error::from)?);
+                    return Ok(result.map_err(anyhow::Error::from)?);
                 }
                 _ = interrupts.recv() => match self.interrupted {
                     None if !self.resumes => self.handle.drain(),
                     Some(first) if first.elapsed() < DUPLICATE_SIGNAL_WITHIN => {}
                     _ => self.handle.stop(),
                 },
-                _ = look.tick() => {
+                _ = ticker.tick() => {
                     self.report_problems();
                     self.stop_if_done_or_stuck();
                     continue;
@@ -172,12 +175,12 @@ impl<'a> RunMonitor<'a> {
                 );
                 continue;
             }
-            let (known, text) = match trouble {
+            let (previous, text) = match trouble {
                 Some(trouble) => (self.troubles.insert(step.clone(), trouble.clone()), trouble.as_str()),
                 None => (self.troubles.remove(step), "recovered"),
             };
             // An ongoing problem is reported repeatedly; print it once.
-            if known.as_deref() != trouble.as_deref() {
+            if previous.as_deref() != trouble.as_deref() {
                 eprintln!("{step}: {}", printable(text));
             }
         }
@@ -192,11 +195,13 @@ impl<'a> RunMonitor<'a> {
             .iter()
             .map(|(_, measures)| measures.rows_in + measures.rejected);
         let rows: u64 = rows.sum();
-        let written = |(sink, wanted): &(String, u64)| {
+        let written = |(sink, row_limits): &(String, u64)| {
             let found = measures.iter().find(|(name, _)| name == sink);
-            found.is_some_and(|(_, measures)| measures.rows_in >= *wanted)
+            found.is_some_and(|(_, measures)| measures.rows_in >= *row_limits)
         };
-        if !self.has_all_rows && self.ends.wanted.len() == self.ends.sinks.len() && self.ends.wanted.iter().all(written)
+        if !self.has_all_rows
+            && self.endpoints.row_limits.len() == self.endpoints.sinks.len()
+            && self.endpoints.row_limits.iter().all(written)
         {
             self.has_all_rows = true;
             self.handle.stop();
@@ -204,23 +209,23 @@ impl<'a> RunMonitor<'a> {
         if self.troubles.is_empty() || rows != self.progress.0 {
             self.progress = (rows, Instant::now());
         }
-        let has_begun = |step: &String| {
-            let is_source = self.ends.sources.contains(step);
+        let has_read_rows = |step: &String| {
+            let is_source = self.endpoints.sources.contains(step);
             let found = measures.iter().find(|(name, _)| name == step);
             is_source && found.is_some_and(|(_, measures)| measures.rows_in + measures.rejected > 0)
         };
-        let lasting = self.handle.lasting_trouble();
+        let permanent = self.handle.lasting_trouble();
         // An unbounded source may still recover.
-        let waits = || self.troubles.keys().any(|step| self.ends.endless.contains(step));
+        let may_recover = || self.troubles.keys().any(|step| self.endpoints.endless.contains(step));
         let stuck = || {
             let is_interrupted = self.interrupted.is_some();
-            let is_long = self.progress.1.elapsed() >= GIVE_UP_AFTER && (is_interrupted || !waits());
+            let is_overdue = self.progress.1.elapsed() >= STALL_TIMEOUT && (is_interrupted || !may_recover());
             let mut troubles = self.troubles.iter();
-            let stuck = troubles.find(|(step, _)| is_long || is_interrupted && !has_begun(step));
+            let stuck = troubles.find(|(step, _)| is_overdue || is_interrupted && !has_read_rows(step));
             stuck.map(|(step, trouble)| (step.clone(), trouble.clone()))
         };
         if self.fatal_problem.is_none()
-            && let Some((step, trouble)) = lasting.or_else(stuck)
+            && let Some((step, trouble)) = permanent.or_else(stuck)
         {
             self.fatal_problem = Some(format!("{step}: {trouble}"));
             self.handle.stop();
@@ -229,7 +234,7 @@ impl<'a> RunMonitor<'a> {
 
     /// Returns the reason that the run stopped early.
     fn failure(&self) -> Failure {
-        let why = self.fatal_problem.as_deref();
-        Failure::failed(why.unwrap_or("stopped before the input had ended"))
+        let reason = self.fatal_problem.as_deref();
+        Failure::failed(reason.unwrap_or("stopped before the input had ended"))
     }
 }

@@ -191,7 +191,7 @@ impl JobsArgs {
             framework: self.framework.clone(),
             control: self.control.clone(),
             program: "proffer streaming",
-            what: "job",
+            noun: "job",
         }
     }
 
@@ -200,7 +200,7 @@ impl JobsArgs {
     }
 
     async fn job(&self, name: &str) -> Result<Value, Failure> {
-        self.find().await?.ask("GET", &job_path(name), None).await
+        self.find().await?.request("GET", &job_path(name), None).await
     }
 }
 
@@ -210,17 +210,17 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             let spec = spec.read()?;
             let client = jobs.find().await?;
             let path = format!("{}?new=true", job_path(&spec.name));
-            let accepted = client.ask("PUT", &path, Some(json!(spec))).await?;
+            let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
             match detach {
                 true => follow::accepted(&spec.name, &accepted),
-                false => follow::until_ended(&client, &spec.name).await,
+                false => follow::wait_for_end(&client, &spec.name).await,
             }
         }
         StreamCommand::Plan { spec } => local::plan(&spec.read_unchecked()?),
         StreamCommand::Peek { file } => local::peek(&file),
         StreamCommand::Try { args } => local::run(&args).await,
         StreamCommand::Ls { jobs, output } => {
-            let all = jobs.find().await?.ask("GET", "/v1/jobs", None).await?;
+            let all = jobs.find().await?.request("GET", "/v1/jobs", None).await?;
             listing::jobs(&output, &all)
         }
         StreamCommand::Show { jobs, output, name } => listing::job(&output, &jobs.job(&name).await?),
@@ -259,8 +259,8 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             let spec = spec.read()?;
             let client = jobs.find().await?;
             let path = job_path(&spec.name);
-            let accepted = client.ask("PUT", &path, Some(json!(spec))).await?;
-            follow::until_done(&client, &spec.name, &accepted, wait.wait).await
+            let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
+            follow::wait_for_change(&client, &spec.name, &accepted, wait.wait).await
         }
         StreamCommand::Drain { jobs, name, wait } => change(&jobs, &name, "drain", None, &wait).await,
         StreamCommand::Stop { jobs, name, wait } => change(&jobs, &name, "stop", None, &wait).await,
@@ -268,8 +268,8 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             let client = jobs.find().await?;
             let path = job_path(&name);
             match forget {
-                true => client.ask("DELETE", &path, None).await?,
-                false => client.ask("POST", &format!("{path}/cancel"), None).await?,
+                true => client.request("DELETE", &path, None).await?,
+                false => client.request("POST", &format!("{path}/cancel"), None).await?,
             };
             Ok(())
         }
@@ -284,7 +284,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) 
         control: std::env::var("PROFFER_STREAMING").ok(),
     };
     let client = SchedulerClient::find_registered(&jobs.scheduler()).await?;
-    listing::why(output, &client.ask("GET", &job_path(name), None).await?)
+    listing::why(output, &client.request("GET", &job_path(name), None).await?)
 }
 
 /// The path of a job in the scheduler's API. The name is percent-encoded, so that it cannot name another route or job.
@@ -292,10 +292,18 @@ fn job_path(name: &str) -> String {
     format!("/v1/jobs/{}", crate::commands::workload::percent_encoded(name))
 }
 
-async fn change(jobs: &JobsArgs, name: &str, what: &str, body: Option<Value>, wait: &WaitArgs) -> Result<(), Failure> {
+async fn change(
+    jobs: &JobsArgs,
+    name: &str,
+    action: &str,
+    body: Option<Value>,
+    wait: &WaitArgs,
+) -> Result<(), Failure> {
     let client = jobs.find().await?;
-    let accepted = client.ask("POST", &format!("{}/{what}", job_path(name)), body).await?;
-    follow::until_done(&client, name, &accepted, wait.wait).await
+    let accepted = client
+        .request("POST", &format!("{}/{action}", job_path(name)), body)
+        .await?;
+    follow::wait_for_change(&client, name, &accepted, wait.wait).await
 }
 
 #[cfg(test)]

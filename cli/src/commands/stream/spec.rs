@@ -76,14 +76,14 @@ impl SpecArgs {
         Ok(spec)
     }
 
-    fn rejected(&self, why: &dyn std::fmt::Display) -> Failure {
-        Failure::rejected(format!("{}: {why}", self.file.display()))
+    fn rejected(&self, reason: &dyn std::fmt::Display) -> Failure {
+        Failure::rejected(format!("{}: {reason}", self.file.display()))
     }
 
     /// Reads the file and applies the flags, without the cluster's limits: the planner accepts longer scripts.
     pub(super) fn read_unchecked(&self) -> Result<JobSpec, Failure> {
         let text = text(&self.file)?;
-        let rejected = |why: &dyn std::fmt::Display| self.rejected(why);
+        let rejected = |reason: &dyn std::fmt::Display| self.rejected(reason);
         let mut spec = match is_script(&self.file) {
             true => JobSpec::sql(name_of(&self.file), text),
             false => JobSpec::from_yaml(&text).map_err(|rejection| rejected(&rejection))?,
@@ -133,8 +133,8 @@ pub(super) fn text(file: &Path) -> Result<String, Failure> {
 /// Derives a valid job name from a script's file name.
 pub(super) fn name_of(file: &Path) -> String {
     let stem = file.file_stem().map(|stem| stem.to_string_lossy()).unwrap_or_default();
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
-    let name: String = stem.chars().map(plain).take(64).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+    let name: String = stem.chars().map(sanitize).take(64).collect();
     if name.chars().all(|c| c == '-') {
         "job".to_owned()
     } else {

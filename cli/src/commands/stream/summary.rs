@@ -14,21 +14,21 @@ pub(super) struct SourcesAndSinks {
     pub(super) endless: Vec<String>,
     pub(super) sinks: Vec<String>,
     /// The sinks with a row limit, and their limits.
-    pub(super) wanted: Vec<(String, u64)>,
+    pub(super) row_limits: Vec<(String, u64)>,
 }
 
 impl SourcesAndSinks {
     pub(super) fn of(plan: &Plan) -> SourcesAndSinks {
-        let names = |is: fn(&Kind) -> bool| {
-            let nodes = plan.nodes.iter().filter(|node| is(&node.kind));
+        let names = |predicate: fn(&Kind) -> bool| {
+            let nodes = plan.nodes.iter().filter(|node| predicate(&node.kind));
             nodes.map(|node| node.name.clone()).collect()
         };
-        let wanted = plan.nodes.iter().filter_map(|node| match &node.kind {
+        let row_limits = plan.nodes.iter().filter_map(|node| match &node.kind {
             Kind::Sink(spec) => Some((node.name.clone(), spec.rows_wanted()?)),
             _ => None,
         });
         SourcesAndSinks {
-            wanted: wanted.collect(),
+            row_limits: row_limits.collect(),
             sources: names(|kind| matches!(kind, Kind::Source(_))),
             endless: names(|kind| matches!(kind, Kind::Source(spec) if !has_end(&spec.options))),
             sinks: names(|kind| matches!(kind, Kind::Sink(_))),
@@ -37,14 +37,14 @@ impl SourcesAndSinks {
 }
 
 /// Returns a line for each source and sink, and one for each reason that rows were dropped.
-pub(super) fn summary(ends: &SourcesAndSinks, measures: &[(String, Measures)], losses: &[Loss]) -> String {
+pub(super) fn summary(endpoints: &SourcesAndSinks, measures: &[(String, Measures)], losses: &[Loss]) -> String {
     let mut text = String::new();
     for (step, measures) in measures {
-        if ends.sources.contains(step) {
+        if endpoints.sources.contains(step) {
             let _ = writeln!(text, "{step}: read {}", rows(measures.rows_in));
-        } else if ends.sinks.contains(step) {
-            let wanted = ends.wanted.iter().find(|(sink, _)| sink == step);
-            let written = wanted.map_or(u64::MAX, |(_, rows)| *rows).min(measures.rows_in);
+        } else if endpoints.sinks.contains(step) {
+            let row_limits = endpoints.row_limits.iter().find(|(sink, _)| sink == step);
+            let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(measures.rows_in);
             let _ = writeln!(text, "{step}: wrote {}", rows(written));
         }
         for loss in losses.iter().filter(|loss| loss.vertex == *step) {
@@ -66,8 +66,8 @@ pub(super) fn summary(ends: &SourcesAndSinks, measures: &[(String, Measures)], l
 }
 
 /// Returns a source that rejected all of its records.
-pub(super) fn all_rejected<'a>(ends: &SourcesAndSinks, measures: &'a [(String, Measures)]) -> Option<&'a str> {
-    let mut sources = measures.iter().filter(|(step, _)| ends.sources.contains(step));
+pub(super) fn all_rejected<'a>(endpoints: &SourcesAndSinks, measures: &'a [(String, Measures)]) -> Option<&'a str> {
+    let mut sources = measures.iter().filter(|(step, _)| endpoints.sources.contains(step));
     let found = sources.find(|(_, measures)| measures.rows_in == 0 && measures.rejected > 0);
     found.map(|(step, _)| step.as_str())
 }
@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn what_was_left_out_stands_behind_its_step_with_the_reason() {
-        let ends = SourcesAndSinks {
+        let endpoints = SourcesAndSinks {
             sources: vec!["orders".to_owned()],
             endless: Vec::new(),
             sinks: vec!["out".to_owned()],
-            wanted: vec![("out".to_owned(), 1)],
+            row_limits: vec![("out".to_owned(), 1)],
         };
         let measures = |rows_in| Measures {
             rows_in,
@@ -111,11 +111,11 @@ mod tests {
                         orders: 1 row rejected, not UTF-8, the first at /t.csv:7\n\
                         out.window: 2 rows too late, the first {\"id\":1}\n\
                         out: wrote 1 row\n";
-        assert_eq!(summary(&ends, &steps, &losses), expected);
+        assert_eq!(summary(&endpoints, &steps, &losses), expected);
         let rejecting = |rows_in| {
             let mut steps = [("orders".to_owned(), measures(rows_in))];
             steps[0].1.rejected = 2;
-            all_rejected(&ends, &steps).map(str::to_owned)
+            all_rejected(&endpoints, &steps).map(str::to_owned)
         };
         assert_eq!([rejecting(0), rejecting(1)], [Some("orders".to_owned()), None]);
     }

@@ -52,18 +52,18 @@ impl Row for Step {
 
 /// Refreshes the table on a terminal; prints it once otherwise.
 pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Option<&str>) -> Result<(), Failure> {
-    let again = output.output == Format::Table && std::io::stdout().is_terminal();
+    let is_live = output.output == Format::Table && std::io::stdout().is_terminal();
     loop {
         let path = name.map_or("/v1/jobs".to_owned(), super::job_path);
-        let value = client.ask("GET", &path, None).await?;
-        if again {
+        let value = client.request("GET", &path, None).await?;
+        if is_live {
             text(CLEAR)?;
         }
         match name {
             Some(_) => steps(output, &value)?,
             None => jobs(output, &value)?,
         }
-        if !again {
+        if !is_live {
             return Ok(());
         }
         tokio::time::sleep(INTERVAL).await;

@@ -78,14 +78,14 @@ impl SchedulerClient {
     }
 
     /// Sends a request. An empty response body becomes null.
-    pub(crate) async fn ask(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
+    pub(crate) async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
         self.request_with_timeout(REQUEST_TIMEOUT, method, path, body).await
     }
 
     /// Sends a request with a custom timeout.
     pub(crate) async fn request_with_timeout(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         method: &str,
         path: &str,
         body: Option<Value>,
@@ -94,18 +94,21 @@ impl SchedulerClient {
             return Err(Failure::rejected(distrust_reason));
         }
         let path = &with_author(method, path);
-        let answered = match &self.route {
+        let response = match &self.route {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.lock().await;
-                match through_masters(&mut operator, framework, deadline, method, path, body.as_ref()).await {
+                match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
                     // Another scheduler may be taking over.
-                    Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(deadline, path).await?,
-                    answered => answered.map_err(|error| self.args.cluster.failure(error))?,
+                    Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(timeout, path).await?,
+                    response => response.map_err(|error| self.args.cluster.failure(error))?,
                 }
             }
-            Route::Control(address) => self.at_control(address, deadline, method, path, body.as_ref()).await?,
+            Route::Control(address) => {
+                self.request_control_port(address, timeout, method, path, body.as_ref())
+                    .await?
+            }
         };
-        let (status, body) = answered;
+        let (status, body) = response;
         let kind = match status {
             200..300 => return Ok(body),
             400 | 401 | 403 | 409 | 413 => FailureKind::Rejected,
@@ -120,51 +123,51 @@ impl SchedulerClient {
     }
 
     /// Locates the scheduler again and repeats a GET request.
-    async fn relocate_and_get(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
-        let away = |failure: Failure| match failure.kind {
+    async fn relocate_and_get(&self, timeout: Duration, path: &str) -> Result<(u16, Value), Failure> {
+        let as_unreachable = |failure: Failure| match failure.kind {
             FailureKind::NotFound => Failure::unreachable(failure.message),
             _ => failure,
         };
-        match locate(&self.args, FAILOVER_TIMEOUT).await.map_err(away)?.0 {
+        match locate(&self.args, FAILOVER_TIMEOUT).await.map_err(as_unreachable)?.0 {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
-                let answered = through_masters(&mut operator, &framework, deadline, "GET", path, None).await;
-                answered.map_err(|error| self.args.cluster.failure(error))
+                let response = request_through_masters(&mut operator, &framework, timeout, "GET", path, None).await;
+                response.map_err(|error| self.args.cluster.failure(error))
             }
-            Route::Control(address) => self.at_control(&address, deadline, "GET", path, None).await,
+            Route::Control(address) => self.request_control_port(&address, timeout, "GET", path, None).await,
         }
     }
 
-    async fn at_control(
+    async fn request_control_port(
         &self,
         address: &str,
-        deadline: Duration,
+        timeout: Duration,
         method: &str,
         path: &str,
         body: Option<&Value>,
     ) -> Result<(u16, Value), Failure> {
         // The control port does not prove its identity, and may belong to another cluster than the current context.
-        let withholds = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
+        let withholds_token = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
         let ask = async |address: &str| {
             // The connection is not encrypted, so send the token only over loopback.
             let credential = self.args.cluster.master.credential().ok().flatten();
-            let credential = credential.filter(|_| is_loopback(address) && !withholds);
+            let credential = credential.filter(|_| is_loopback(address) && !withholds_token);
             let token = credential.map(|credential| credential.token());
-            request(deadline, address, token.as_deref(), method, path, body).await
+            request(timeout, address, token.as_deref(), method, path, body).await
         };
-        let mut answered = ask(address).await;
-        if let Ok((307, answer)) = &answered
-            && let Some(active) = answer["active"].as_str()
+        let mut response = ask(address).await;
+        if let Ok((307, reply)) = &response
+            && let Some(active) = reply["active"].as_str()
         {
             // A standby redirects to the active scheduler.
-            answered = ask(active).await;
+            response = ask(active).await;
         }
-        if withholds && matches!(answered, Ok((401, _))) {
+        if withholds_token && matches!(response, Ok((401, _))) {
             let text =
                 format!("the scheduler at {address} needs a token; name the context of its cluster with --context");
             return Err(Failure::rejected(text));
         }
-        answered.map_err(|why| Failure::unreachable(format!("the scheduler at {address} does not respond ({why})")))
+        response.map_err(|error| Failure::unreachable(format!("the scheduler at {address} does not respond ({error})")))
     }
 }
 
@@ -173,28 +176,30 @@ impl SchedulerClient {
 /// Also returns the reason to distrust it, if any.
 async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Option<String>), Failure> {
     let mut operator = args.cluster.operator();
-    let mut me = None;
+    let mut caller = None;
     // Both timers start at a response of the masters, so that the wait for a leader is not included.
-    let (mut asked, mut subscribed) = (None, None);
+    let (mut first_response, mut subscribed) = (None, None);
     let (framework, distrust_reason) = loop {
         let frameworks = operator.get_frameworks().await;
-        let mut named = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
-        named.retain(|framework| scheduler_choice::is_named(framework, &args.framework));
-        if me.is_none() && scheduler_choice::depends_on_caller(&named) {
-            me = Some(args.cluster.whoami().await?);
+        let mut candidates = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
+        candidates.retain(|framework| scheduler_choice::is_named(framework, &args.framework));
+        if caller.is_none() && scheduler_choice::depends_on_caller(&candidates) {
+            caller = Some(args.cluster.whoami().await?);
         }
-        let timeout = match named.iter().map(|framework| framework.recovered).max() {
+        let timeout = match candidates.iter().map(|framework| framework.recovered).max() {
             Some(true) => timeout.max(FAILOVER_TIMEOUT),
             Some(false) => timeout.max(STARTUP_TIMEOUT),
             None => timeout,
         };
-        let choice = scheduler_choice::choose(&named, &args.framework, me.as_ref())?;
+        let choice = scheduler_choice::choose(&candidates, &args.framework, caller.as_ref())?;
         let since = |start: &mut Option<Instant>| start.get_or_insert_with(Instant::now).elapsed();
         match choice.filter(|choice| choice.framework.connected) {
             Some(choice) if choice.framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT_TIMEOUT => {
                 break (choice.framework.clone(), choice.distrust_reason);
             }
-            None if since(&mut asked) >= timeout => return Err(missing(args, !named.is_empty()).await),
+            None if since(&mut first_response) >= timeout => {
+                return Err(no_scheduler_failure(args, !candidates.is_empty()).await);
+            }
             _ => tokio::time::sleep(INTERVAL).await,
         }
     };
@@ -204,10 +209,12 @@ async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Optio
     }
     // An older scheduler is reachable only at its control port.
     let Some(address) = info.webui_url.as_deref().and_then(|url| url.strip_prefix("http://")) else {
-        return Err(missing(args, true).await);
+        return Err(no_scheduler_failure(args, true).await);
     };
     let address = address.trim_end_matches('/');
-    if me.as_ref().is_some_and(|me| me.closed) && !scheduler_choice::may_get_token(&framework, me.as_ref()) {
+    if caller.as_ref().is_some_and(|caller| caller.closed)
+        && !scheduler_choice::may_get_token(&framework, caller.as_ref())
+    {
         let text = format!(
             "the scheduler `{}` of {} accepts requests only at its own port, where it could read your token; to use it anyway, add \
              --control {}",
@@ -222,10 +229,10 @@ async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Optio
 
 /// Builds the failure for when no scheduler is connected. A scheduler that serves only other roles is hidden from the
 /// caller.
-async fn missing(args: &SchedulerArgs, is_registered: bool) -> Failure {
+async fn no_scheduler_failure(args: &SchedulerArgs, is_registered: bool) -> Failure {
     let text = match args.cluster.whoami().await {
-        Ok(me) if !is_registered && !me.grants.may_all(Right::List) => {
-            scheduler_choice::unserved(&me, &args.framework, None)
+        Ok(caller) if !is_registered && !caller.grants.may_all(Right::List) => {
+            scheduler_choice::unserved_roles_message(&caller, &args.framework, None)
         }
         _ => {
             let is_default = args.program.rsplit(' ').next() == Some(&args.framework);
@@ -244,10 +251,10 @@ async fn missing(args: &SchedulerArgs, is_registered: bool) -> Failure {
     Failure::not_found(text)
 }
 
-async fn through_masters(
+async fn request_through_masters(
     operator: &mut OperatorClient,
     framework: &FrameworkId,
-    deadline: Duration,
+    timeout: Duration,
     method: &str,
     path: &str,
     body: Option<&Value>,
@@ -259,8 +266,8 @@ async fn through_masters(
         body: body.map(|body| body.to_string().into_bytes()),
         ..call::Ask::default()
     };
-    let answer = operator.ask(ask, deadline).await?;
-    let (status, body) = (answer.status, answer.body.unwrap_or_default());
+    let reply = operator.ask(ask, timeout).await?;
+    let (status, body) = (reply.status, reply.body.unwrap_or_default());
     let value = match serde_json::from_slice(&body) {
         Ok(value) => value,
         Err(_) if body.is_empty() => Value::Null,
@@ -297,7 +304,7 @@ fn author() -> Option<String> {
 }
 
 async fn request(
-    deadline: Duration,
+    timeout: Duration,
     address: &str,
     token: Option<&str>,
     method: &str,
@@ -305,7 +312,7 @@ async fn request(
     body: Option<&Value>,
 ) -> Result<(u16, Value), ClientError> {
     let mut request = Request::new(method, address, path)
-        .within(deadline)
+        .within(timeout)
         .up_to(RESPONSE_BYTES_MAX);
     if let Some(token) = token {
         request = request.token(token);
@@ -313,13 +320,13 @@ async fn request(
     if let Some(body) = body {
         request = request.json(body);
     }
-    let answer = request.send().await?;
-    let status = answer.status.as_u16();
-    let body = match answer.json() {
+    let reply = request.send().await?;
+    let status = reply.status.as_u16();
+    let body = match reply.json() {
         Ok(body) => body,
-        Err(_) if answer.body.is_empty() => Value::Null,
+        Err(_) if reply.body.is_empty() => Value::Null,
         // Errors of the HTTP server itself are plain text.
-        Err(_) if status >= 400 => json!({ "error": answer.text() }),
+        Err(_) if status >= 400 => json!({ "error": reply.text() }),
         Err(error) => return Err(error),
     };
     Ok((status, body))

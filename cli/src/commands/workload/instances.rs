@@ -49,7 +49,7 @@ pub(crate) struct MemberArgs {
 /// Returns the task of each selected instance by index: the active one, or else the most recent.
 pub(crate) async fn tasks(
     services: &SchedulerArgs,
-    named: &InstanceSelector,
+    selector: &InstanceSelector,
     member: &MemberArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
     let cluster = &services.cluster;
@@ -57,32 +57,35 @@ pub(crate) async fn tasks(
     let frameworks = operator.get_frameworks().await;
     let mut frameworks = frameworks.map_err(|error| cluster.failure(error))?.frameworks;
     frameworks.retain(|framework| scheduler_choice::is_named(framework, &services.framework));
-    let me = match scheduler_choice::depends_on_caller(&frameworks) {
+    let caller = match scheduler_choice::depends_on_caller(&frameworks) {
         true => Some(cluster.whoami().await?),
         false => None,
     };
     // Any team can create a framework with this name and these task ids, so choose a trusted one.
-    let choice = scheduler_choice::choose(&frameworks, &services.framework, me.as_ref())?;
+    let choice = scheduler_choice::choose(&frameworks, &services.framework, caller.as_ref())?;
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
-    let known = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
-    let known = known.into_iter().filter(|task| id == Some(&task.framework_id));
-    let found = latest(named, member, known);
+    let existing = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
+    let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
+    let found = latest(selector, member, existing);
     if found.is_empty() {
-        let what = match named.index {
-            Some(index) => format!("instance {index} of the {} `{}`", services.what, named.service),
-            None => format!("the {} `{}`", services.what, named.service),
+        let description = match selector.index {
+            Some(index) => format!("instance {index} of the {} `{}`", services.noun, selector.service),
+            None => format!("the {} `{}`", services.noun, selector.service),
         };
-        let what = match &member.member {
-            Some(name) => format!("the sidecar `{name}` of {what}"),
-            None => what,
+        let description = match &member.member {
+            Some(name) => format!("the sidecar `{name}` of {description}"),
+            None => description,
         };
-        let text = format!("no task found for {what} in the framework `{}`", services.framework);
+        let text = format!(
+            "no task found for {description} in the framework `{}`",
+            services.framework
+        );
         return Err(Failure::not_found(text));
     }
     Ok(found)
 }
 
-fn latest(named: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator<Item = Task>) -> BTreeMap<u32, Task> {
+fn latest(selector: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator<Item = Task>) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
         let last = task
@@ -96,14 +99,14 @@ fn latest(named: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator<It
         let Some((service, index, sidecar)) = parse_task_id(&task.task_id.value) else {
             continue;
         };
-        if service != named.service
-            || named.index.is_some_and(|wanted| wanted != index)
+        if service != selector.service
+            || selector.index.is_some_and(|wanted| wanted != index)
             || sidecar != member.member.as_deref()
         {
             continue;
         }
         match found.get(&index) {
-            Some(known) if rank(known) >= rank(&task) => {}
+            Some(existing) if rank(existing) >= rank(&task) => {}
             _ => drop(found.insert(index, task)),
         }
     }
@@ -151,11 +154,11 @@ mod tests {
             task("web.0.a.tail", TaskState::TaskKilled, 9.0),
         ];
         let found_beside = |text: &str, member: Option<&str>| {
-            let named: InstanceSelector = text.parse().unwrap();
+            let selector: InstanceSelector = text.parse().unwrap();
             let member = MemberArgs {
                 member: member.map(str::to_owned),
             };
-            let found = latest(&named, &member, tasks.iter().cloned());
+            let found = latest(&selector, &member, tasks.iter().cloned());
             found
                 .values()
                 .map(|task| task.task_id.value.clone())

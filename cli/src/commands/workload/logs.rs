@@ -22,24 +22,27 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 /// interrupted.
 pub(crate) async fn run(
     services: &SchedulerArgs,
-    named: &InstanceSelector,
+    selector: &InstanceSelector,
     member: &MemberArgs,
     part: &LogOptions,
 ) -> Result<(), Failure> {
-    let mut known = BTreeSet::new();
+    let mut seen_tasks = BTreeSet::new();
     let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
     let mut part = part.clone();
-    let mut found = tasks(services, named, member).await?;
+    let mut found = tasks(services, selector, member).await?;
     loop {
         for (index, task) in found {
-            if known.insert(task.task_id.value.clone()) {
+            if seen_tasks.insert(task.task_id.value.clone()) {
                 // With several instances, each line is prefixed with the instance's name.
-                let name = named.index.is_none().then(|| format!("{}.{index}", named.service));
-                copies.spawn(copy_one(services.clone(), task, part.clone(), name));
+                let name = selector
+                    .index
+                    .is_none()
+                    .then(|| format!("{}.{index}", selector.service));
+                copies.spawn(copy_task(services.clone(), task, part.clone(), name));
             }
         }
         if !part.follow {
-            return all(&mut copies).await;
+            return join_all(&mut copies).await;
         }
         // Tasks that start later are printed from their beginning.
         part.tail = None;
@@ -51,7 +54,7 @@ pub(crate) async fn run(
                 _ => {}
             }
         }
-        found = match tasks(services, named, member).await {
+        found = match tasks(services, selector, member).await {
             Ok(found) => found,
             Err(failure) => {
                 warn(failure);
@@ -62,7 +65,7 @@ pub(crate) async fn run(
 }
 
 /// Waits for all copies, and reports each failure.
-async fn all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure> {
+async fn join_all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure> {
     let mut last = None;
     while let Some(copied) = copies.join_next().await {
         if let Err(failure) = copied.map_err(anyhow::Error::from)?.or_else(CopyError::into_result)
@@ -74,7 +77,7 @@ async fn all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure>
     last.map_or(Ok(()), Err)
 }
 
-async fn copy_one(
+async fn copy_task(
     services: SchedulerArgs,
     task: Task,
     part: LogOptions,
@@ -97,36 +100,36 @@ async fn copy_one(
 /// Splits bytes into lines and prefixes each with a name.
 struct LinePrefixer {
     prefix: Vec<u8>,
-    rest: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl LinePrefixer {
     fn new(name: String) -> Self {
         Self {
             prefix: format!("{name} | ").into_bytes(),
-            rest: Vec::new(),
+            partial_line: Vec::new(),
         }
     }
 
     /// Adds bytes and returns the lines that are now complete.
     fn take(&mut self, bytes: &[u8]) -> Vec<u8> {
-        let mut whole = Vec::new();
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.rest.extend_from_slice(piece);
-            if piece.ends_with(b"\n") || self.rest.len() >= LINE_BYTES_MAX {
-                whole.append(&mut self.end());
+        let mut lines = Vec::new();
+        for segment in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.partial_line.extend_from_slice(segment);
+            if segment.ends_with(b"\n") || self.partial_line.len() >= LINE_BYTES_MAX {
+                lines.append(&mut self.end());
             }
         }
-        whole
+        lines
     }
 
     /// Flushes the incomplete line.
     fn end(&mut self) -> Vec<u8> {
-        if self.rest.is_empty() {
+        if self.partial_line.is_empty() {
             return Vec::new();
         }
-        let mut line = [&self.prefix[..], &self.rest].concat();
-        self.rest.clear();
+        let mut line = [&self.prefix[..], &self.partial_line].concat();
+        self.partial_line.clear();
         if !line.ends_with(b"\n") {
             line.push(b'\n');
         }
@@ -142,14 +145,14 @@ mod tests {
     fn every_line_has_its_name_however_it_came() {
         let mut lines = LinePrefixer::new("web.0".to_owned());
         let mut said = Vec::new();
-        for piece in ["one\ntw", "", "o\n\nthr", "ee"] {
-            said.extend(lines.take(piece.as_bytes()));
+        for segment in ["one\ntw", "", "o\n\nthr", "ee"] {
+            said.extend(lines.take(segment.as_bytes()));
         }
         said.extend(lines.end());
         said.extend(lines.end());
         let said = String::from_utf8(said).unwrap();
         assert_eq!(said, "web.0 | one\nweb.0 | two\nweb.0 | \nweb.0 | three\n");
         let long = lines.take(&vec![b'x'; 3 * LINE_BYTES_MAX]);
-        assert!(long.len() >= 3 * LINE_BYTES_MAX && lines.rest.is_empty());
+        assert!(long.len() >= 3 * LINE_BYTES_MAX && lines.partial_line.is_empty());
     }
 }

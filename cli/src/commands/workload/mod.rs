@@ -24,7 +24,7 @@ pub(crate) struct SchedulerArgs {
     pub(crate) program: &'static str,
     /// The noun for the scheduler's workloads, for error messages.
     #[arg(skip = "service")]
-    pub(crate) what: &'static str,
+    pub(crate) noun: &'static str,
 }
 
 /// Percent-encodes a name for a path segment or a query value.

@@ -29,16 +29,20 @@ pub(crate) fn depends_on_caller(named: &[Framework]) -> bool {
 }
 
 /// Returns true if the caller's token may be sent to the framework's control port.
-pub(crate) fn may_get_token(framework: &Framework, me: Option<&Me>) -> bool {
-    is_official(framework) || me.is_some_and(|me| me.name() == framework.framework_info.principal())
+pub(crate) fn may_get_token(framework: &Framework, caller: Option<&Me>) -> bool {
+    is_official(framework) || caller.is_some_and(|caller| caller.name() == framework.framework_info.principal())
 }
 
 /// Chooses among the frameworks that `text` names. The result may be disconnected: a trusted scheduler that restarts is not replaced
-/// with another one. `me` is needed only if [`depends_on_caller`].
+/// with another one. `caller` is needed only if [`depends_on_caller`].
 ///
 /// # Errors
 /// Several connected schedulers are equally suitable.
-pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) -> Result<Option<Choice<'a>>, Failure> {
+pub(crate) fn choose<'a>(
+    named: &'a [Framework],
+    text: &str,
+    caller: Option<&Me>,
+) -> Result<Option<Choice<'a>>, Failure> {
     let distrust_reason = None;
     if let Some(framework) = named.iter().find(|framework| id(framework) == text) {
         return Ok(Some(Choice {
@@ -46,8 +50,8 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
             distrust_reason,
         }));
     }
-    let is_usable = |framework: &Framework| me.is_none_or(|me| can_run(me, framework));
-    let is_trusted = |framework: &Framework| me.is_none_or(|me| trusts(me, framework));
+    let is_usable = |framework: &Framework| caller.is_none_or(|caller| can_run(caller, framework));
+    let is_trusted = |framework: &Framework| caller.is_none_or(|caller| trusts(caller, framework));
     let rank = |framework: &Framework| (is_usable(framework), is_trusted(framework), framework.connected);
     let best = named.iter().map(rank).max();
     let candidates: Vec<&Framework> = named.iter().filter(|framework| Some(rank(framework)) == best).collect();
@@ -59,10 +63,16 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
         }
         [first, ..] => first,
     };
-    let distrust_reason = match me {
-        Some(me) if me.grants.has(Right::Run) && !is_usable(framework) && !framework.served_roles.is_empty() => Some(
-            unserved(me, text, Some(framework).filter(|framework| is_official(framework))),
-        ),
+    let distrust_reason = match caller {
+        Some(caller)
+            if caller.grants.has(Right::Run) && !is_usable(framework) && !framework.served_roles.is_empty() =>
+        {
+            Some(unserved_roles_message(
+                caller,
+                text,
+                Some(framework).filter(|framework| is_official(framework)),
+            ))
+        }
         _ if is_trusted(framework) => None,
         _ => Some(format!(
             "the scheduler `{text}` belongs to another user, who could read what you send; to use it anyway, add:{}",
@@ -76,13 +86,13 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
 }
 
 /// The message for a caller whose roles no scheduler of this name serves. `official` is one that could serve them.
-pub(crate) fn unserved(me: &Me, name: &str, official: Option<&Framework>) -> String {
-    let right = if me.grants.has(Right::Run) {
+pub(crate) fn unserved_roles_message(caller: &Me, name: &str, official: Option<&Framework>) -> String {
+    let right = if caller.grants.has(Right::Run) {
         Right::Run
     } else {
         Right::List
     };
-    let mut roles: Vec<&str> = me.grants.roles(right).collect();
+    let mut roles: Vec<&str> = caller.grants.roles(right).collect();
     roles.sort_unstable();
     roles.dedup();
     let words: Vec<String> = roles.iter().map(|role| shell_word(role)).collect();
@@ -132,17 +142,21 @@ fn is_official(framework: &Framework) -> bool {
     serves_all(framework) || framework.framework_info.principal() == framework.framework_info.name
 }
 
-fn can_run(me: &Me, framework: &Framework) -> bool {
+fn can_run(caller: &Me, framework: &Framework) -> bool {
     let served = roles(framework);
-    let overlaps = |own: &str| served.iter().any(|role| covers(own, role) || covers(role, own));
-    serves_all(framework) || me.grants.roles(Right::Run).any(overlaps)
+    let overlaps = |caller_role: &str| {
+        served
+            .iter()
+            .any(|role| covers(caller_role, role) || covers(role, caller_role))
+    };
+    serves_all(framework) || caller.grants.roles(Right::Run).any(overlaps)
 }
 
-fn trusts(me: &Me, framework: &Framework) -> bool {
+fn trusts(caller: &Me, framework: &Framework) -> bool {
     let served = roles(framework);
-    let is_served = |own: &str| served.iter().any(|role| covers(role, own));
-    let is_of_team = me.grants.has(Right::Run) && me.grants.roles(Right::Run).all(is_served);
-    !me.closed || is_of_team || may_get_token(framework, Some(me))
+    let is_served = |caller_role: &str| served.iter().any(|role| covers(role, caller_role));
+    let is_team_scheduler = caller.grants.has(Right::Run) && caller.grants.roles(Right::Run).all(is_served);
+    !caller.closed || is_team_scheduler || may_get_token(framework, Some(caller))
 }
 
 #[cfg(test)]
@@ -173,7 +187,7 @@ mod tests {
             right: Right::Run.into(),
             roles: vec![role.to_owned()],
         }];
-        let me = Me {
+        let caller = Me {
             name: Some(caller.to_owned()),
             grants: Grants {
                 rights,
@@ -182,7 +196,7 @@ mod tests {
             closed: true,
             ..Me::default()
         };
-        match choose(named, text, Some(&me)).map(Option::unwrap) {
+        match choose(named, text, Some(&caller)).map(Option::unwrap) {
             Ok(Choice {
                 framework,
                 distrust_reason,
