@@ -205,10 +205,10 @@ impl Master {
         let Some((leader, mut step)) = self.parts(effects) else {
             return;
         };
-        framework_state::applied(leader, &mut step, index, change, &applied);
+        framework_state::on_applied(leader, &mut step, index, change, &applied);
         match &change.body {
-            Some(Body::SetAccess(_)) => credential_revocation::review(leader, &mut step, &[]),
-            Some(Body::SetPrincipals(set)) => credential_revocation::review(leader, &mut step, &set.removed),
+            Some(Body::SetAccess(_)) => credential_revocation::enforce(leader, &mut step, &[]),
+            Some(Body::SetPrincipals(set)) => credential_revocation::enforce(leader, &mut step, &set.removed),
             _ => {}
         }
         if let Some(pending) = proposal.and_then(|id| leader.pending.remove(&id)) {
@@ -317,7 +317,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             dialect,
             caller,
             mut call,
-        } => match authorization::subscribe(leader, step, &caller, &mut call) {
+        } => match authorization::authorize_subscribe(leader, step, &caller, &mut call) {
             Ok(()) => frameworks::subscribe(leader, step, request, (stream, dialect, caller), *call),
             Err(refusal) => step.effects.answer(request, refusal),
         },
@@ -345,9 +345,9 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             watch,
         } => framework_state::watch(leader, step, request, (&caller, stream), *watch),
         Input::Resumed => leader.resumed(step.now),
-        Input::WatchEnded { stream } => framework_state::ended(leader, stream),
-        Input::Readable { read } => framework_state::readable(leader, step, read),
-        Input::Unreadable { read } => framework_state::unreadable(leader, step, read),
+        Input::WatchEnded { stream } => framework_state::on_stream_closed(leader, stream),
+        Input::Readable { read } => framework_state::on_read_confirmed(leader, step, read),
+        Input::Unreadable { read } => framework_state::on_read_failed(leader, step, read),
         Input::Probe => leader.offer_clock.advance(step.config),
         Input::Tick => tick(leader, step),
         Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockSet => {}

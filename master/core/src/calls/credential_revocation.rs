@@ -10,7 +10,7 @@ use crate::state::effect::Effect;
 use crate::state::step::Step;
 
 /// Closes the streams that are no longer authorized. `removed` lists deleted principals.
-pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[String]) {
+pub(crate) fn enforce(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[String]) {
     let attached = leader
         .connections
         .sorted()
@@ -32,6 +32,6 @@ pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[S
     }
     for stream in revoked.watches {
         step.effects.push(Effect::CloseStream { stream });
-        framework_state::ended(leader, stream);
+        framework_state::on_stream_closed(leader, stream);
     }
 }

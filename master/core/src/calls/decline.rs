@@ -15,8 +15,8 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
 /// The default for a missing or negative `Filters.refuse_seconds`.
-const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
-const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const FILTER_DURATION_DEFAULT: Duration = Duration::from_secs(5);
+const FILTER_DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Handles DECLINE. An offer that has already ended is not an error.
 pub(crate) fn decline(
@@ -64,7 +64,7 @@ fn check_decline(
             OfferLookup::Open(number) => open.push(number),
             OfferLookup::Stale => {}
             OfferLookup::Unknown if is_lenient => {}
-            OfferLookup::Unknown => return Err(CallError::NoEffect(unknown(index, id))),
+            OfferLookup::Unknown => return Err(CallError::NoEffect(unknown_offer(index, id))),
         }
     }
     Ok((filter_duration, open))
@@ -73,19 +73,19 @@ fn check_decline(
 /// Returns how long declined resources are filtered.
 pub(crate) fn filter_duration(filters: Option<&v1::Filters>) -> Result<Duration, Rejection> {
     let Some(seconds) = filters.and_then(|filters| filters.refuse_seconds) else {
-        return Ok(REFUSE_DEFAULT);
+        return Ok(FILTER_DURATION_DEFAULT);
     };
     if seconds.is_nan() {
         return Err(Rejection::new("filters.refuse_seconds", "is NaN", "seconds"));
     }
     if seconds < 0.0 {
-        return Ok(REFUSE_DEFAULT);
+        return Ok(FILTER_DURATION_DEFAULT);
     }
-    Ok(Duration::try_from_secs_f64(seconds).map_or(REFUSE_MAX, |span| span.min(REFUSE_MAX)))
+    Ok(Duration::try_from_secs_f64(seconds).map_or(FILTER_DURATION_MAX, |span| span.min(FILTER_DURATION_MAX)))
 }
 
 /// Returns the rejection for an id that was never offered to this framework.
-pub(crate) fn unknown(index: usize, id: &v1::OfferId) -> Rejection {
+pub(crate) fn unknown_offer(index: usize, id: &v1::OfferId) -> Rejection {
     let problem = format!("is {:?}, which is not an offer to this framework", id.value);
     Rejection::new(
         format!("offer_ids[{index}]"),

@@ -33,10 +33,11 @@ pub(crate) fn explain(
     filter: VisibilityFilter<'_>,
     call: &Explain,
 ) -> Result<response::Explain, Rejection> {
-    let mut framework_roles = named(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
-    let omitted = leave_out(&mut framework_roles, leader.agents.iter().count());
+    let mut framework_roles =
+        select_roles(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
+    let omitted = truncate_to_limit(&mut framework_roles, leader.agents.iter().COUNT());
     let explained = |framework_role| {
-        let mut framework_role = framework_role_of(leader, framework_role, step.now);
+        let mut framework_role = explain_role(leader, framework_role, step.now);
         filter.explanation(&mut framework_role);
         framework_role
     };
@@ -47,21 +48,21 @@ pub(crate) fn explain(
 }
 
 /// Truncates the framework roles to the work limit, and returns the number omitted.
-fn leave_out<T>(framework_roles: &mut Vec<T>, agents: usize) -> Option<u32> {
-    let most = (EVALUATIONS_MAX / agents.max(1)).max(1);
-    let omitted = framework_roles.len().saturating_sub(most);
-    framework_roles.truncate(most);
+fn truncate_to_limit<T>(framework_roles: &mut Vec<T>, agents: usize) -> Option<u32> {
+    let limit = (EVALUATIONS_MAX / agents.max(1)).max(1);
+    let omitted = framework_roles.len().saturating_sub(limit);
+    framework_roles.truncate(limit);
     (omitted > 0).then(|| u32::try_from(omitted).unwrap_or(u32::MAX))
 }
 
 /// Returns the visible framework roles that the call selects.
-fn named(
+fn select_roles(
     leader: &LeaderState,
     step: &Step<'_>,
     filter: VisibilityFilter<'_>,
     call: &Explain,
 ) -> Result<Vec<FrameworkRoleSlot>, Rejection> {
-    let of_framework = |slot: FrameworkSlot| {
+    let visible_roles = |slot: FrameworkSlot| {
         let framework = &leader.frameworks[slot];
         let framework_roles = framework.framework_roles.iter();
         framework_roles
@@ -69,7 +70,7 @@ fn named(
     };
     let framework_roles: Vec<FrameworkRoleSlot> = match &call.framework_id {
         Some(id) => match frameworks::find(leader, step, id)? {
-            slot if filter.shows_id(id) => of_framework(slot).collect(),
+            slot if filter.shows_id(id) => visible_roles(slot).collect(),
             _ => return Err(frameworks::unknown(id)),
         },
         None if call.role.is_none() => {
@@ -79,14 +80,14 @@ fn named(
         None => leader
             .frameworks
             .iter()
-            .flat_map(|(slot, _)| of_framework(slot))
+            .flat_map(|(slot, _)| visible_roles(slot))
             .collect(),
     };
     let Some(role) = &call.role else {
         return Ok(framework_roles);
     };
-    let of_role = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].role == *role;
-    let framework_roles: Vec<FrameworkRoleSlot> = framework_roles.into_iter().filter(of_role).collect();
+    let has_role = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].role == *role;
+    let framework_roles: Vec<FrameworkRoleSlot> = framework_roles.into_iter().filter(has_role).collect();
     if framework_roles.is_empty() {
         let problem = format!("is {role:?}, which no selected framework has");
         return Err(Rejection::new(
@@ -98,7 +99,7 @@ fn named(
     Ok(framework_roles)
 }
 
-fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -> explain::Claim {
+fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -> explain::Claim {
     let framework_role = &leader.framework_roles[slot];
     let framework = &leader.frameworks[framework_role.framework];
     let (mut allocated, mut offered) = (Resources::new(), Resources::new());
@@ -129,7 +130,7 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
     let mut reasons: BTreeMap<Key, ReasonSummary> = BTreeMap::new();
     for (agent, _) in leader.agents.iter() {
         let (key, detail) = evaluate(leader, slot, agent);
-        reasons.entry(key).or_default().count(leader, agent, detail, now);
+        reasons.entry(key).or_default().record(leader, agent, detail, now);
     }
     explain::Claim {
         framework_id: framework.id.clone(),
@@ -139,7 +140,7 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
         offered: offered.to_wire(),
         reasons: reasons
             .into_iter()
-            .map(|(key, found)| found.into_wire(leader, key))
+            .map(|(key, summary)| summary.into_wire(leader, key))
             .collect(),
         penalized_until: leader.framework_allocations[framework_role.framework]
             .trust
@@ -160,21 +161,21 @@ struct Detail {
     holders: Vec<Holder>,
 }
 
-fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, Detail) {
-    let agent = &leader.agents[at];
+fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot) -> (Key, Detail) {
+    let agent = &leader.agents[agent_slot];
     let role = &leader.framework_roles[slot].role;
-    let free = leader.allocator().free(at).cloned().unwrap_or_default();
+    let free = leader.allocator().free(agent_slot).cloned().unwrap_or_default();
     let mut detail = Detail {
         resources: free.available_to(role),
         ..Detail::default()
     };
-    let kind = match leader.allocator().verdict(slot, at) {
+    let kind = match leader.allocator().verdict(slot, agent_slot) {
         Ok(resources) => {
             detail.resources = resources;
             Kind::Pending
         }
-        Err(Reason::AgentInactive) => why_agent(agent),
-        Err(Reason::FrameworkRoleInactive) => why_framework_role(leader, slot),
+        Err(Reason::AgentInactive) => inactive_agent_reason(agent),
+        Err(Reason::FrameworkRoleInactive) => inactive_role_reason(leader, slot),
         Err(Reason::Limit { role, resource }) => {
             return ((Kind::Limit as i32, Some((role, resource))), detail);
         }
@@ -186,26 +187,32 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Ke
         Err(Reason::Region) => Kind::Region,
         Err(Reason::Constraints) => Kind::Constraints,
         Err(Reason::Headroom) => Kind::Guarantees,
-        Err(reason) => held(leader, slot, at, &reason, &mut detail),
+        Err(reason) => find_holders(leader, slot, agent_slot, &reason, &mut detail),
     };
     ((kind as i32, None), detail)
 }
 
 /// Finds the reason when the free resources do not suffice. The rest may be offered, held for gangs or lent.
-fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &Reason, detail: &mut Detail) -> Kind {
-    let offers: Vec<&Offer> = leader.agent_usage[at]
+fn find_holders(
+    leader: &LeaderState,
+    slot: FrameworkRoleSlot,
+    agent_slot: AgentSlot,
+    reason: &Reason,
+    detail: &mut Detail,
+) -> Kind {
+    let offers: Vec<&Offer> = leader.agent_usage[agent_slot]
         .offers
         .iter()
         .map(|number| &leader.offers[number])
         .collect();
-    if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::has_copy(leader, slot, at) {
+    if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::has_copy(leader, slot, agent_slot) {
         return Kind::Offered;
     }
     let role = &leader.framework_roles[slot].role;
-    let open = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
-    let holders = offers.into_iter().filter(open);
-    let holders: Vec<Holder> = holders.map(Holder::of).collect();
-    let of_gangs = gangs::holders(leader, at)
+    let is_usable = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
+    let holders = offers.into_iter().filter(is_usable);
+    let holders: Vec<Holder> = holders.map(Holder::from_offer).collect();
+    let gang_holders = gangs::holders(leader, agent_slot)
         .into_iter()
         .map(|(framework_role, resources)| Holder {
             framework_role,
@@ -214,12 +221,12 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
             patient_until: None,
             deadline: None,
         });
-    let of_gangs: Vec<Holder> = of_gangs.collect();
-    let loans = revocable::loans_on(leader, at);
-    let behind = leader.agent_usage[at].backing.available_to(role);
+    let gang_holders: Vec<Holder> = gang_holders.collect();
+    let loans = revocable::loans_on(leader, agent_slot);
+    let backing = leader.agent_usage[agent_slot].backing.available_to(role);
     let lent = |(framework_role, _): (FrameworkRoleSlot, Resources)| Holder {
         framework_role,
-        resources: behind.clone(),
+        resources: backing.clone(),
         since: None,
         patient_until: None,
         deadline: loans.until,
@@ -228,22 +235,22 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         .borrowers
         .into_iter()
         .map(lent)
-        .take(usize::from(!behind.is_empty()))
+        .take(usize::from(!backing.is_empty()))
         .collect();
     let mut with_offers = None;
-    for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, of_gangs), (Kind::Lent, lent)] {
-        let mut with_them = detail.resources.clone();
+    for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, gang_holders), (Kind::Lent, lent)] {
+        let mut combined = detail.resources.clone();
         for holder in &holders {
-            with_them += holder.resources.available_to(role);
+            combined += holder.resources.available_to(role);
         }
-        if !holders.is_empty() && leader.allocator().meets_preferences(slot, &with_them) {
-            detail.resources = with_them;
+        if !holders.is_empty() && leader.allocator().meets_preferences(slot, &combined) {
+            detail.resources = combined;
             detail.until = loans.until.filter(|_| kind == Kind::Lent);
             detail.holders = holders;
             return kind;
         }
         if kind == Kind::Held && !holders.is_empty() {
-            with_offers = Some(with_them);
+            with_offers = Some(combined);
         }
     }
     // Resources offered to other frameworks do not count as in use.
@@ -260,7 +267,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
     }
 }
 
-fn why_agent(agent: &Agent) -> Kind {
+fn inactive_agent_reason(agent: &Agent) -> Kind {
     match agent.phase {
         Phase::Recovered => Kind::AgentNotBack,
         Phase::Unreachable { .. } => Kind::AgentUnreachable,
@@ -271,7 +278,7 @@ fn why_agent(agent: &Agent) -> Kind {
     }
 }
 
-fn why_framework_role(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
+fn inactive_role_reason(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
     let framework_role = &leader.framework_roles[slot];
     let framework = &leader.frameworks[framework_role.framework];
     if framework.removing {
@@ -297,7 +304,7 @@ struct Holder {
 }
 
 impl Holder {
-    fn of(offer: &Offer) -> Self {
+    fn from_offer(offer: &Offer) -> Self {
         Holder {
             framework_role: offer.framework_role,
             resources: offer.resources.clone(),
@@ -327,22 +334,22 @@ struct Holding {
 }
 
 impl Holding {
-    fn count(&mut self, holder: &Holder, now: Timestamp) {
+    fn record(&mut self, holder: &Holder, now: Timestamp) {
         self.offers += 1;
         self.resources += &holder.resources;
         self.since = earlier(self.since, holder.since);
         // An offer that outlives its contended timeout is protected, so only its deadline counts.
-        let patient = holder.patient_until.filter(|until| *until > now);
-        self.until = earlier(self.until, earlier(patient, holder.deadline));
+        let protected_until = holder.patient_until.filter(|until| *until > now);
+        self.until = earlier(self.until, earlier(protected_until, holder.deadline));
     }
 }
 
-fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
-    one.into_iter().chain(other).min()
+fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
+    a.into_iter().chain(b).min()
 }
 
 impl ReasonSummary {
-    fn count(&mut self, leader: &LeaderState, agent: AgentSlot, detail: Detail, now: Timestamp) {
+    fn record(&mut self, leader: &LeaderState, agent: AgentSlot, detail: Detail, now: Timestamp) {
         self.agents += 1;
         if !detail.resources.is_empty()
             && leader.allocator().share(&detail.resources) > leader.allocator().share(&self.largest)
@@ -355,7 +362,7 @@ impl ReasonSummary {
             self.holders
                 .entry(holder.framework_role)
                 .or_default()
-                .count(holder, now);
+                .record(holder, now);
         }
     }
 
@@ -400,7 +407,7 @@ mod tests {
             (3, 0, 3, None),
         ] {
             let mut all = vec![(); framework_roles];
-            assert_eq!((leave_out(&mut all, agents), all.len()), (omitted, left));
+            assert_eq!((truncate_to_limit(&mut all, agents), all.len()), (omitted, left));
         }
     }
 }

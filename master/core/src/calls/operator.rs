@@ -16,7 +16,7 @@ use crate::state::input::RequestId;
 use crate::state::step::Step;
 
 pub(crate) fn call(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
-    if let Err(refusal) = authorization::operator(leader, step, caller, &call) {
+    if let Err(refusal) = authorization::authorize_operator_call(leader, step, caller, &call) {
         return step.effects.answer(request, refusal);
     }
     if let Err(rejection) = dispatch(leader, step, request, caller, call) {

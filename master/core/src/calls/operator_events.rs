@@ -42,7 +42,7 @@ pub(crate) fn subscribe(
         let reason = format!("the limit of {STREAMS_MAX} operator event streams is reached; close one first");
         return step.effects.answer(request, Answer::Exhausted(reason));
     }
-    if let Err(refusal) = authorization::operator_stream(leader, step, caller, stream) {
+    if let Err(refusal) = authorization::authorize_operator_stream(leader, step, caller, stream) {
         return step.effects.answer(request, refusal);
     }
     // Flush first: existing subscribers still need the changes that the new snapshot already contains.

@@ -72,7 +72,7 @@ pub(crate) fn ask(
 ) -> Result<(), Rejection> {
     let timeout = check(&call)?;
     let slot = frameworks::find(leader, step, &call.framework_id)?;
-    let asker = match authorization::ask(leader, step, caller, slot, &call) {
+    let asker = match authorization::authorize_ask(leader, step, caller, slot, &call) {
         Ok(asker) => asker,
         Err(refusal) => {
             step.effects.answer(request, refusal);

@@ -135,7 +135,7 @@ fn dispatch(
                 payload.framework_info.user.clone_from(&framework.info.user);
             }
             if let Some(caller) = &framework.caller {
-                let described = authorization::describe(step, caller, &mut payload.framework_info);
+                let described = authorization::authorize_info(step, caller, &mut payload.framework_info);
                 described.map_err(|rejection| rejection.within("update_framework"))?;
             }
             frameworks::update(leader, step, slot, request, *payload);

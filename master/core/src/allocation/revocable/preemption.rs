@@ -122,7 +122,7 @@ fn is_contended(allocation: &Allocation, agent: AgentSlot, preemption: &Preempti
         is_active && !allocation.allocator.is_demand_met(framework_role)
     };
     let is_offered = allocation.agents.get(agent).is_some_and(|agent| agent.is_offered());
-    already_free
+    is_offered
         && preemption
             .promised
             .iter()

@@ -87,7 +87,7 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
             }
             OfferLookup::Open(number) => open.push(number),
             OfferLookup::Stale => {}
-            OfferLookup::Unknown => return Err(decline::unknown(index, id)),
+            OfferLookup::Unknown => return Err(decline::unknown_offer(index, id)),
         }
         let Some(number) = open.last() else { continue };
         let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
@@ -210,8 +210,8 @@ fn check_members(
             )));
         }
         let mut info = info.clone();
-        authorization::run_as(leader, step, framework, &mut info).map_err(at_index)?;
-        authorization::secrets::of_task(step, &leader.framework_roles[framework_role].role, &mut info)
+        authorization::authorize_task_user(leader, step, framework, &mut info).map_err(at_index)?;
+        authorization::secrets::check_task(step, &leader.framework_roles[framework_role].role, &mut info)
             .map_err(at_index)?;
         let shape = member_shape(leader, framework, framework_role, &mut info).map_err(at_index)?;
         members.push((info, shape));

@@ -38,8 +38,8 @@ impl Launcher {
         let mut batch = link::Launch::default();
         for (index, mut info) in launch.task_infos.into_iter().enumerate() {
             health_checks::infer_type(&mut info);
-            let authorized = authorization::run_as(leader, step, self.framework, &mut info)
-                .and_then(|()| authorization::secrets::of_task(step, &self.role, &mut info));
+            let authorized = authorization::authorize_task_user(leader, step, self.framework, &mut info)
+                .and_then(|()| authorization::secrets::check_task(step, &self.role, &mut info));
             let validated = match authorized.and_then(|()| self.check(leader, &info)) {
                 Ok(validated) => validated,
                 Err(rejection) => {
@@ -116,12 +116,12 @@ impl Launcher {
         executor: &mut v1::ExecutorInfo,
         infos: &mut [v1::TaskInfo],
     ) -> Result<(), Rejection> {
-        let authorized = authorization::run_executor_as(leader, step, self.framework, executor)
-            .and_then(|()| authorization::secrets::of_executor(step, &self.role, executor));
+        let authorized = authorization::authorize_executor_user(leader, step, self.framework, executor)
+            .and_then(|()| authorization::secrets::check_executor(step, &self.role, executor));
         authorized.map_err(|rejection| rejection.within("executor"))?;
         for (index, info) in infos.iter_mut().enumerate() {
-            let may_run = authorization::run_as(leader, step, self.framework, info)
-                .and_then(|()| authorization::secrets::of_task(step, &self.role, info));
+            let may_run = authorization::authorize_task_user(leader, step, self.framework, info)
+                .and_then(|()| authorization::secrets::check_task(step, &self.role, info));
             may_run.map_err(|rejection| rejection.at(index).within("task_group.tasks"))?;
         }
         Ok(())

@@ -241,7 +241,7 @@ fn find_offers(
                 ));
             }
             OfferLookup::Open(number) => open.push(number),
-            OfferLookup::Unknown if tasks == 0 && !conversions => return Err(decline::unknown(index, id)),
+            OfferLookup::Unknown if tasks == 0 && !conversions => return Err(decline::unknown_offer(index, id)),
             OfferLookup::Stale | OfferLookup::Unknown => {
                 stale.get_or_insert_with(|| {
                     // Shortened because every task's update repeats it.

@@ -57,7 +57,7 @@ pub(super) fn check_member(info: &v1::TaskInfo) -> Result<(), Rejection> {
 
 /// Checks the size of an executor, and returns what it adds to the total of its agent if it is new there.
 pub(super) fn check_executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
-    check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(if_large)
+    check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(large_bytes)
 }
 
 /// Checks that an agent has room for `added` bytes of large metadata.
@@ -68,7 +68,7 @@ pub(super) fn check_agent_total(leader: &LeaderState, agent: AgentSlot, added: u
     let agent = &leader.agents[agent];
     let tasks = agent.tasks.iter().map(|slot| leader.tasks[*slot].record.stored().len());
     let executors = agent.executors.values().map(|executor| executor.info.encoded_len());
-    let present: usize = tasks.chain(executors).map(if_large).sum();
+    let present: usize = tasks.chain(executors).map(large_bytes).sum();
     if present + added <= AGENT_BYTES_MAX {
         return Ok(());
     }

@@ -129,7 +129,7 @@ pub(crate) fn call_on_follower(registry: &Registry, caller: &Caller, call: &wire
     let Some(call::Body::Pass(query)) = &call.body else {
         return None;
     };
-    let checked = scoped_tokens::check_anywhere(registry, caller, query)?;
+    let checked = scoped_tokens::check_on_follower(registry, caller, query)?;
     Some(checked.map_or_else(|denial| denial, |pass| to_answer(answer::Body::Pass(pass))))
 }
 
@@ -202,10 +202,10 @@ fn plan_edit(access: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome,
 fn change_grants(current: &Principal, change: &ChangeGrants) -> Result<Principal, Rejection> {
     let mut principal = current.clone();
     if let Some(added) = &change.add {
-        grant_editing::add(&mut principal.grants, &grant_editing::checked(added)?);
+        grant_editing::add(&mut principal.grants, &grant_editing::validate(added)?);
     }
     if let Some(removed) = &change.remove {
-        grant_editing::remove(&mut principal.grants, &grant_editing::checked(removed)?)?;
+        grant_editing::remove(&mut principal.grants, &grant_editing::validate(removed)?)?;
     }
     Ok(principal)
 }
@@ -225,7 +225,7 @@ fn renew_token(access: &Access, renew: &RenewToken, now_ms: i64) -> Result<Princ
 fn whoami(access: &Access, caller: &Caller) -> wire::Me {
     let grants = match Permissions::of(access, caller) {
         Permissions::Of(principal) => principal.grants.clone(),
-        Permissions::All => grant_editing::everything(),
+        Permissions::All => grant_editing::all_grants(),
         Permissions::Task(_) | Permissions::None => Grants::default(),
     };
     wire::Me {
@@ -277,7 +277,7 @@ fn new_principal(access: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Pri
     }
     Ok(Principal {
         name: add.name.clone(),
-        grants: grant_editing::checked(&add.grants).map_err(|rejection| rejection.within("grants"))?,
+        grants: grant_editing::validate(&add.grants).map_err(|rejection| rejection.within("grants"))?,
         tokens: vec![issue_token(access, &add.token, now_ms)?],
         created_ms: now_ms,
     })
@@ -313,7 +313,8 @@ fn apply_grants(access: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Out
     for (index, named) in apply.principals.iter().enumerate() {
         let at_index = |rejection: Rejection| rejection.at(index).within("principals");
         grant_editing::check_name(&named.name).map_err(at_index)?;
-        let grants = grant_editing::checked(&named.grants).map_err(|rejection| at_index(rejection.within("grants")))?;
+        let grants =
+            grant_editing::validate(&named.grants).map_err(|rejection| at_index(rejection.within("grants")))?;
         if desired.insert(named.name.clone(), grants).is_some() {
             let problem = format!("is a duplicate of {:?}", named.name);
             return Err(at_index(Rejection::new("name", problem, "each principal once")));

@@ -63,8 +63,8 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
 
 /// Returns the required permission of a gRPC path, or `None` for an unknown one.
 pub fn method(path: &str) -> Option<RequiredPermission> {
-    let row = METHODS.iter().find(|(known, _)| *known == path);
-    row.map(|(_, need)| *need)
+    let row = METHODS.iter().find(|(method, _)| *method == path);
+    row.map(|(_, required)| *required)
 }
 
 /// Returns the required permission of a call of the master's operator API.

@@ -61,7 +61,7 @@ impl RevokedStreams {
         let mut revoked = RevokedStreams::default();
         for (_, framework) in leader.frameworks.iter() {
             if let (Some(stream), Some(caller)) = (framework.stream(), &framework.caller)
-                && !schedulers::may_stay(&step.registry.access, caller, &framework.info)
+                && !schedulers::is_still_authorized(&step.registry.access, caller, &framework.info)
             {
                 revoked.schedulers.push(stream);
             }
@@ -75,8 +75,8 @@ impl RevokedStreams {
                     }
                 }
                 None => {
-                    let need = call_table::operator(proffer_proto::v1::master::call::Type::Subscribe);
-                    if permit(&step.registry.access, caller, need).is_err() {
+                    let required = call_table::operator(proffer_proto::v1::master::call::Type::Subscribe);
+                    if permit(&step.registry.access, caller, required).is_err() {
                         revoked.operators.push(*stream);
                     }
                 }

@@ -19,7 +19,7 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
 /// Checks a request by the rule that control ports use too, and returns an event with the caller's name and permissions.
-pub(crate) fn ask(
+pub(crate) fn authorize_ask(
     leader: &LeaderState,
     step: &Step<'_>,
     caller: &Caller,
@@ -34,16 +34,16 @@ pub(crate) fn ask(
         Permissions::Task(_) | Permissions::None => (None, Cow::Owned(Grants::default())),
     };
     let framework = &leader.frameworks[slot];
-    let subjects = framework.subjects.iter().map(|published| &*published.subject);
+    let workloads = framework.subjects.iter().map(|published| &*published.subject);
     let recipient = Recipient {
         framework: &framework.info,
         served: &served_roles(access, &framework.info),
-        subject_role: subject_role(subjects, &call.path),
+        subject_role: subject_role(workloads, &call.path),
     };
     let forwarded = grants.forward(name, &call.method, recipient);
-    forwarded.map_err(|refusal| match refusal {
+    forwarded.map_err(|denial| match denial {
         NotForwarded::Hidden => Answer::Rejected(frameworks::unknown(&call.framework_id).within("ask")),
-        NotForwarded::Forbidden(why) => Answer::Forbidden(why),
+        NotForwarded::Forbidden(reason) => Answer::Forbidden(reason),
     })
 }
 

@@ -24,9 +24,9 @@ const RESERVED: [&str; 2] = ["administrator", "admin"];
 
 /// Validates a principal's name, which must be usable in commands and in `Authorization: Basic`.
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@');
-    let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    if begins_well && name.len() <= NAME_BYTES_MAX && name.chars().all(good) && !RESERVED.contains(&name) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@');
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if has_valid_start && name.len() <= NAME_BYTES_MAX && name.chars().all(is_allowed) && !RESERVED.contains(&name) {
         return Ok(());
     }
     let accepted = format!(
@@ -42,7 +42,7 @@ fn is_cluster_wide(right: Right) -> bool {
 }
 
 /// Returns all permissions for all roles.
-pub(super) fn everything() -> Grants {
+pub(super) fn all_grants() -> Grants {
     let grant = |right: Right| Grant {
         right: right.into(),
         roles: match is_cluster_wide(right) {
@@ -58,16 +58,16 @@ pub(super) fn everything() -> Grants {
 }
 
 /// Validates grants and returns their canonical form.
-pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
-    let mut sorted = Grants::default();
+pub(super) fn validate(grants: &Grants) -> Result<Grants, Rejection> {
+    let mut canonical = Grants::default();
     for (index, grant) in grants.rights.iter().enumerate() {
-        let at = |rejection: Rejection| rejection.at(index).within("rights");
+        let at_index = |rejection: Rejection| rejection.at(index).within("rights");
         let right = Right::try_from(grant.right)
             .ok()
             .filter(|right| *right != Right::Unknown);
         let Some(right) = right else {
             let accepted = RIGHTS.map(required_permission::name).join(", ");
-            return Err(at(Rejection::new("right", "is not a known permission", accepted)));
+            return Err(at_index(Rejection::new("right", "is not a known permission", accepted)));
         };
         if is_cluster_wide(right) {
             if let Some(role) = grant.roles.iter().find(|role| *role != ALL) {
@@ -75,14 +75,14 @@ pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
                     "is {role:?}, but {} is for the whole cluster",
                     required_permission::name(right)
                 );
-                return Err(at(Rejection::new("roles", problem, "no role")));
+                return Err(at_index(Rejection::new("roles", problem, "no role")));
             }
         } else if grant.roles.is_empty() {
             let accepted = format!("one role or more, or `{ALL}`");
-            return Err(at(Rejection::new("roles", "is empty", accepted)));
+            return Err(at_index(Rejection::new("roles", "is empty", accepted)));
         }
         for (index, role) in grant.roles.iter().enumerate() {
-            roles::check(role, &format!("roles[{index}]")).map_err(at)?;
+            roles::check(role, &format!("roles[{index}]")).map_err(at_index)?;
         }
         let grant = Grant {
             right: right.into(),
@@ -91,37 +91,39 @@ pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
                 false => grant.roles.clone(),
             },
         };
-        put(&mut sorted, &grant);
+        merge_grant(&mut canonical, &grant);
     }
     for (index, user) in grants.users.iter().enumerate() {
         if user.is_empty() || user.contains(|c: char| c.is_whitespace() || c.is_control() || c == ':') {
             let field = format!("users[{index}]");
             return Err(Rejection::new(field, format!("is {user:?}"), "the name of a Unix user"));
         }
-        push(&mut sorted.users, user);
+        push_unique(&mut canonical.users, user);
     }
     for (index, namespace) in grants.namespaces.iter().enumerate() {
-        let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
-        if namespace.is_empty() || !namespace.chars().all(good) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
+        if namespace.is_empty() || !namespace.chars().all(is_allowed) {
             let field = format!("namespaces[{index}]");
             let accepted = "characters of `A-Z a-z 0-9 . _ - /`";
             return Err(Rejection::new(field, format!("is {namespace:?}"), accepted));
         }
-        push(&mut sorted.namespaces, namespace);
+        push_unique(&mut canonical.namespaces, namespace);
     }
-    sorted.namespaces.sort();
-    Ok(sorted)
+    canonical.namespaces.sort();
+    Ok(canonical)
 }
 
-fn push(list: &mut Vec<String>, name: &String) {
+fn push_unique(list: &mut Vec<String>, name: &String) {
     if !list.contains(name) {
         list.push(name.clone());
     }
 }
 
-fn put(grants: &mut Grants, grant: &Grant) {
-    let place = grants.rights.binary_search_by_key(&grant.right, |known| known.right);
-    let known = match place {
+fn merge_grant(grants: &mut Grants, grant: &Grant) {
+    let position = grants
+        .rights
+        .binary_search_by_key(&grant.right, |existing| existing.right);
+    let existing = match position {
         Ok(at) => &mut grants.rights[at],
         Err(at) => {
             grants.rights.insert(
@@ -134,18 +136,18 @@ fn put(grants: &mut Grants, grant: &Grant) {
             &mut grants.rights[at]
         }
     };
-    let all: BTreeSet<String> = known.roles.iter().chain(&grant.roles).cloned().collect();
+    let merged: BTreeSet<String> = existing.roles.iter().chain(&grant.roles).cloned().collect();
     // Omit roles that another listed role already covers.
-    let needed = |role: &&String| !all.iter().any(|other| other != *role && covers(other, role));
-    known.roles = all.iter().filter(needed).cloned().collect();
+    let is_needed = |role: &&String| !merged.iter().any(|other| other != *role && covers(other, role));
+    existing.roles = merged.iter().filter(is_needed).cloned().collect();
 }
 
 /// Adds validated grants.
-pub(super) fn add(grants: &mut Grants, more: &Grants) {
-    more.rights.iter().for_each(|grant| put(grants, grant));
-    more.users.iter().for_each(|user| push(&mut grants.users, user));
-    for namespace in &more.namespaces {
-        push(&mut grants.namespaces, namespace);
+pub(super) fn add(grants: &mut Grants, added: &Grants) {
+    added.rights.iter().for_each(|grant| merge_grant(grants, grant));
+    added.users.iter().for_each(|user| push_unique(&mut grants.users, user));
+    for namespace in &added.namespaces {
+        push_unique(&mut grants.namespaces, namespace);
     }
     grants.namespaces.sort();
 }
@@ -154,10 +156,10 @@ pub(super) fn add(grants: &mut Grants, more: &Grants) {
 ///
 /// # Errors
 /// Something is not granted explicitly, so removing it would have no effect, or less than intended.
-pub(super) fn remove(grants: &mut Grants, less: &Grants) -> Result<(), Rejection> {
-    for grant in &less.rights {
+pub(super) fn remove(grants: &mut Grants, removed: &Grants) -> Result<(), Rejection> {
+    for grant in &removed.rights {
         let right = required_permission::name(grant.right());
-        let Some(at) = grants.rights.iter().position(|known| known.right == grant.right) else {
+        let Some(position) = grants.rights.iter().position(|existing| existing.right == grant.right) else {
             let accepted = "a permission that the principal has";
             return Err(Rejection::new(
                 "remove.rights",
@@ -165,34 +167,34 @@ pub(super) fn remove(grants: &mut Grants, less: &Grants) -> Result<(), Rejection
                 accepted,
             ));
         };
-        let known = &mut grants.rights[at];
+        let existing = &mut grants.rights[position];
         if grant.roles.iter().any(|role| role == ALL) {
-            known.roles.clear();
+            existing.roles.clear();
         }
         for role in grant.roles.iter().filter(|role| *role != ALL) {
-            let Some(at) = known.roles.iter().position(|granted| granted == role) else {
+            let Some(position) = existing.roles.iter().position(|granted| granted == role) else {
                 let problem = format!("names {right} for {role:?}, which is not granted explicitly");
-                let accepted = format!("the roles of the grant: {}", known.roles.join(", "));
+                let accepted = format!("the roles of the grant: {}", existing.roles.join(", "));
                 return Err(Rejection::new("remove.rights", problem, accepted));
             };
-            known.roles.remove(at);
+            existing.roles.remove(position);
         }
-        if grants.rights[at].roles.is_empty() {
-            grants.rights.remove(at);
+        if grants.rights[position].roles.is_empty() {
+            grants.rights.remove(position);
         }
     }
-    let lists = [
-        ("users", &mut grants.users, &less.users),
-        ("namespaces", &mut grants.namespaces, &less.namespaces),
+    let may_list = [
+        ("users", &mut grants.users, &removed.users),
+        ("namespaces", &mut grants.namespaces, &removed.namespaces),
     ];
-    for (field, known, less) in lists {
-        for name in less {
-            let Some(at) = known.iter().position(|granted| granted == name) else {
+    for (field, existing, removed) in may_list {
+        for name in removed {
+            let Some(position) = existing.iter().position(|granted| granted == name) else {
                 let problem = format!("names {name:?}, which is not granted");
-                let accepted = format!("one of those granted: {}", known.join(", "));
+                let accepted = format!("one of those granted: {}", existing.join(", "));
                 return Err(Rejection::new(format!("remove.{field}"), problem, accepted));
             };
-            known.remove(at);
+            existing.remove(position);
         }
     }
     Ok(())
@@ -214,20 +216,20 @@ mod tests {
     }
 
     #[test]
-    fn grants_have_one_order_and_name_nothing_twice() {
+    fn grants_are_sorted_and_deduplicated() {
         let given = grants(&[
             (Right::Run, &["web/a", "db", "web"]),
             (Right::List, &["all", "db"]),
             (Right::Run, &["x"]),
         ]);
         let wanted = grants(&[(Right::List, &["all"]), (Right::Run, &["db", "web", "x"])]);
-        let sorted = checked(&given).unwrap();
-        assert_eq!(sorted, wanted);
-        assert_eq!(checked(&sorted).unwrap(), wanted);
+        let canonical = validate(&given).unwrap();
+        assert_eq!(canonical, wanted);
+        assert_eq!(validate(&canonical).unwrap(), wanted);
     }
 
     #[test]
-    fn what_is_taken_away_must_be_there() {
+    fn removing_a_missing_grant_is_rejected() {
         let mut own = grants(&[(Right::List, &["db", "web"]), (Right::Admin, &[])]);
         let refusal = remove(&mut own.clone(), &grants(&[(Right::List, &["web/a"])])).unwrap_err();
         assert!(refusal.to_string().contains("db, web"), "{refusal}");
@@ -239,16 +241,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_grant_is_refused_by_name() {
+    fn invalid_grants_are_rejected_with_their_field() {
         for (wrong, part) in [
             (grants(&[(Right::Unknown, &["web"])]), "rights[0].right"),
             (grants(&[(Right::List, &[])]), "rights[0].roles"),
             (grants(&[(Right::List, &["a b"])]), "rights[0].roles[0]"),
             (grants(&[(Right::Operate, &["web"])]), "rights[0].roles"),
         ] {
-            assert_eq!(checked(&wrong).unwrap_err().field, part);
+            assert_eq!(validate(&wrong).unwrap_err().field, part);
         }
-        for (name, good) in [
+        for (name, is_allowed) in [
             ("anna", true),
             ("a@b.c", true),
             ("", false),
@@ -256,7 +258,7 @@ mod tests {
             ("-a", false),
             ("admin", false),
         ] {
-            assert_eq!(check_name(name).is_ok(), good, "{name:?}");
+            assert_eq!(check_name(name).is_ok(), is_allowed, "{name:?}");
         }
     }
 }

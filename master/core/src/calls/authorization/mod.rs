@@ -27,12 +27,12 @@ use proffer_proto::v1::master::call::Type;
 pub(crate) use admin_calls::{call, call_on_follower, on_committed, run_deferred};
 pub use call_table::{METHODS, executor, method, operator as operator_need, scheduler as scheduler_need};
 pub(crate) use event_streams::RevokedStreams;
-pub(crate) use forwarded_requests::{ask, served_roles};
-pub(crate) use namespaces::{state, watch};
+pub(crate) use forwarded_requests::{authorize_ask, served_roles};
+pub(crate) use namespaces::{authorize_state_call, authorize_watch};
 pub use permissions::{ALL, Permissions, covers};
 pub use required_permission::{RequiredPermission, WITHOUT_CREDENTIAL, name as right_name};
 pub use schedulers::user_of;
-pub(crate) use schedulers::{describe, run_as, run_executor_as, subscribe};
+pub(crate) use schedulers::{authorize_executor_user, authorize_info, authorize_subscribe, authorize_task_user};
 
 use crate::calls::LeaderState;
 use crate::state::caller::Caller;
@@ -76,7 +76,7 @@ impl From<Refusal> for Answer {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Unidentified => Answer::Unidentified,
-            Refusal::Forbidden(why) => Answer::Forbidden(why),
+            Refusal::Forbidden(reason) => Answer::Forbidden(reason),
         }
     }
 }
@@ -86,16 +86,16 @@ impl From<Refusal> for Answer {
 ///
 /// # Errors
 /// The caller is unauthenticated or lacks the permission.
-pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
-    let permissions = Permissions::of(known, caller);
-    let lacks = |right| {
+pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
+    let permissions = Permissions::of(access, caller);
+    let deny = |right| {
         Err(Refusal::Forbidden(required_permission::refusal(
             caller.name(),
             right,
             None,
         )))
     };
-    match (need, permissions) {
+    match (required, permissions) {
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
         (_, Permissions::None) => Err(Refusal::Unidentified),
         (
@@ -112,7 +112,7 @@ pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission)
         {
             Ok(())
         }
-        (RequiredPermission::Metrics, _) => lacks(Right::Metrics),
+        (RequiredPermission::Metrics, _) => deny(Right::Metrics),
         (RequiredPermission::Some(right), permissions)
             if permissions.has(right) || permissions.has(Right::Run) && right == Right::List =>
         {
@@ -135,29 +135,36 @@ pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission)
             | RequiredPermission::EachOrOwn(right)
             | RequiredPermission::Cluster(right),
             _,
-        ) => lacks(right),
-        (RequiredPermission::Run, _) => lacks(Right::Run),
+        ) => deny(right),
+        (RequiredPermission::Run, _) => deny(Right::Run),
         // Machines authenticate with certificates, which the transport checks.
         (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(Refusal::Unidentified),
     }
 }
 
-pub(crate) fn operator(leader: &LeaderState, step: &Step<'_>, caller: &Caller, call: &Call) -> Result<(), Answer> {
-    let (kind, known) = (call.r#type(), &step.registry.access);
-    let need = call_table::operator(kind);
-    permit(known, caller, need)?;
-    let permissions = Permissions::of(known, caller);
+pub(crate) fn authorize_operator_call(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    call: &Call,
+) -> Result<(), Answer> {
+    let (kind, access) = (call.r#type(), &step.registry.access);
+    let required = call_table::operator(kind);
+    permit(access, caller, required)?;
+    let permissions = Permissions::of(access, caller);
     if !permissions.is_limited() {
         return Ok(());
     }
-    match need {
+    match required {
         RequiredPermission::Each(right) => {
-            let role = roles_named(call).into_iter().find(|role| !permissions.may(right, role));
+            let role = affected_roles(call)
+                .into_iter()
+                .find(|role| !permissions.may(right, role));
             role.map_or(Ok(()), |role| Err(forbidden(caller, right, &role)))
         }
         _ => match (kind, &call.teardown, &call.kill_task) {
-            (Type::Teardown, Some(teardown), _) => ownership::teardown(leader, step.registry, caller, teardown),
-            (Type::KillTask, _, Some(kill)) => ownership::kill_task(leader, step.registry, caller, kill),
+            (Type::Teardown, Some(teardown), _) => ownership::check_teardown(leader, step.registry, caller, teardown),
+            (Type::KillTask, _, Some(kill)) => ownership::check_kill_task(leader, step.registry, caller, kill),
             _ => Ok(()),
         },
     }
@@ -169,15 +176,15 @@ fn forbidden(caller: &Caller, right: Right, role: &str) -> Answer {
 
 /// Returns the roles whose quota, weight, reservations or volumes a call changes.
 #[allow(deprecated)]
-fn roles_named(call: &Call) -> Vec<String> {
+fn affected_roles(call: &Call) -> Vec<String> {
     let reserved = |resources: &[Resource]| -> Vec<String> {
         let layers = resources.iter().flat_map(|resource| &resource.reservations);
         layers.filter_map(|layer| layer.role.clone()).collect()
     };
-    let older = |resources: &[Resource]| -> Vec<String> {
+    let legacy_roles = |resources: &[Resource]| -> Vec<String> {
         resources.iter().filter_map(|resource| resource.role.clone()).collect()
     };
-    let both = |resources: &[Resource]| [reserved(resources), older(resources)].concat();
+    let roles_in = |resources: &[Resource]| [reserved(resources), legacy_roles(resources)].concat();
     let mut roles = Vec::new();
     if let Some(update) = &call.update_quota {
         roles.extend(update.quota_configs.iter().map(|config| config.role.clone()));
@@ -192,23 +199,23 @@ fn roles_named(call: &Call) -> Vec<String> {
         roles.extend(update.weight_infos.iter().map(|weight| weight.role().to_owned()));
     }
     if let Some(reserve) = &call.reserve_resources {
-        roles.extend(both(&reserve.resources));
-        roles.extend(both(&reserve.source));
+        roles.extend(roles_in(&reserve.resources));
+        roles.extend(roles_in(&reserve.source));
     }
     if let Some(unreserve) = &call.unreserve_resources {
-        roles.extend(both(&unreserve.resources));
+        roles.extend(roles_in(&unreserve.resources));
     }
     if let Some(create) = &call.create_volumes {
-        roles.extend(both(&create.volumes));
+        roles.extend(roles_in(&create.volumes));
     }
     if let Some(destroy) = &call.destroy_volumes {
-        roles.extend(both(&destroy.volumes));
+        roles.extend(roles_in(&destroy.volumes));
     }
     if let Some(grow) = &call.grow_volume {
-        roles.extend(both(&[grow.volume.clone(), grow.addition.clone()]));
+        roles.extend(roles_in(&[grow.volume.clone(), grow.addition.clone()]));
     }
     if let Some(shrink) = &call.shrink_volume {
-        roles.extend(both(std::slice::from_ref(&shrink.volume)));
+        roles.extend(roles_in(std::slice::from_ref(&shrink.volume)));
     }
     // Unreserved resources need no role permission.
     roles.retain(|role| role != proffer_proto::roles::ANY || call.update_weights.is_some());
@@ -216,7 +223,7 @@ fn roles_named(call: &Call) -> Vec<String> {
 }
 
 /// Authorizes and tracks an operator's event stream.
-pub(crate) fn operator_stream(
+pub(crate) fn authorize_operator_stream(
     leader: &mut LeaderState,
     step: &Step<'_>,
     caller: &Caller,

@@ -25,7 +25,7 @@ pub(super) enum Keys<'a> {
 }
 
 /// Checks a read or a write.
-pub(crate) fn state(step: &Step<'_>, caller: &Caller, call: &state::Call) -> Result<(), Answer> {
+pub(crate) fn authorize_state_call(step: &Step<'_>, caller: &Caller, call: &state::Call) -> Result<(), Answer> {
     let Some(body) = &call.body else { return Ok(()) };
     let RequiredPermission::State(right) = call_table::state(body) else {
         return Ok(());
@@ -43,7 +43,7 @@ pub(crate) fn state(step: &Step<'_>, caller: &Caller, call: &state::Call) -> Res
 }
 
 /// Checks a watch. Its stream ends when the caller loses the permission.
-pub(crate) fn watch(
+pub(crate) fn authorize_watch(
     leader: &mut LeaderState,
     step: &Step<'_>,
     caller: &Caller,
@@ -91,7 +91,7 @@ pub(super) fn may_use(
 fn is_granted(registry: &Registry, permissions: Permissions<'_>, right: Right, namespace: &str) -> bool {
     let id = namespace.strip_prefix(OWNED_PREFIX);
     let framework = id.and_then(|id| registry.frameworks.get(&FrameworkId::from(id)));
-    permissions.keeps_state_in(namespace)
+    permissions.has_namespace_grant(namespace)
         || framework.is_some_and(|framework| permissions.owns_framework(&framework.info))
         || permissions.may_all(right)
 }
@@ -102,10 +102,10 @@ fn is_in_scope(registry: &Registry, scope: &TaskScope, namespace: &str, keys: Ke
         return false;
     };
     let name = framework.info.principal();
-    let is_backed = match registry.access.principal(name) {
+    let scheduler_may_write = match registry.access.principal(name) {
         Some(principal) => is_granted(registry, Permissions::Of(principal), Right::Manage, namespace),
         None => name.is_empty() || !registry.access.is_closed(),
     };
-    let is_own = matches!(keys, Keys::One(key) if scope.keys.iter().any(|own| own == key));
-    is_backed && is_own && scope.namespace == namespace
+    let is_key_in_scope = matches!(keys, Keys::One(key) if scope.keys.iter().any(|granted| granted == key));
+    scheduler_may_write && is_key_in_scope && scope.namespace == namespace
 }

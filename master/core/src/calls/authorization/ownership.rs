@@ -46,7 +46,7 @@ pub(super) enum Denial<'a> {
 impl<'a> Target<'a> {
     /// For a registered framework.
     pub(super) fn new(registry: &'a Registry, caller: &'a Caller, framework: &'a Framework) -> Self {
-        let mut target = Self::described(registry, caller, &framework.info);
+        let mut target = Self::from_info(registry, caller, &framework.info);
         target
             .roles
             .extend(framework.framework_roles.keys().map(String::as_str));
@@ -54,7 +54,7 @@ impl<'a> Target<'a> {
     }
 
     /// For a framework of which only the `FrameworkInfo` remains.
-    pub(super) fn described(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
+    pub(super) fn from_info(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
         let served = match is_shared(info) {
             true => served_roles(&registry.access, info),
             false => Vec::new(),
@@ -85,23 +85,23 @@ impl<'a> Target<'a> {
         match denied.first() {
             None => Ok(()),
             Some(_) if !self.is_visible() => Err(Denial::HiddenFramework),
-            Some(role) if denied.iter().all(|role| self.lists(role)) => Err(Denial::Role(role)),
+            Some(role) if denied.iter().all(|role| self.may_list(role)) => Err(Denial::Role(role)),
             Some(_) => Err(Denial::HiddenRole),
         }
     }
 
-    fn lists(&self, role: &str) -> bool {
+    fn may_list(&self, role: &str) -> bool {
         self.permissions.may(Right::List, role) || self.permissions.may(Right::Run, role)
     }
 
     fn is_visible(&self) -> bool {
         let is_served =
             matches!(self.permissions, Permissions::Of(principal) if principal.grants.overlaps(&self.served));
-        is_served || self.permissions.may_all(Right::List) || self.roles.iter().any(|role| self.lists(role))
+        is_served || self.permissions.may_all(Right::List) || self.roles.iter().any(|role| self.may_list(role))
     }
 
     /// Builds the response to a denied call. `field` is the part of the call that names the framework.
-    pub(super) fn refuse(&self, right: Right, denial: &Denial<'_>, field: &str) -> Answer {
+    pub(super) fn deny(&self, right: Right, denial: &Denial<'_>, field: &str) -> Answer {
         match denial {
             Denial::Role(role) => forbidden(self.caller, right, role),
             Denial::HiddenRole => forbidden(self.caller, right, ALL),
@@ -114,7 +114,7 @@ impl<'a> Target<'a> {
 }
 
 /// Checks the id in a principal's SUBSCRIBE.
-pub(super) fn subscribe(
+pub(super) fn check_subscribe(
     leader: &LeaderState,
     registry: &Registry,
     caller: &Caller,
@@ -156,7 +156,7 @@ pub(super) fn subscribe(
 }
 
 /// Checks an operator's TEARDOWN.
-pub(super) fn teardown(
+pub(super) fn check_teardown(
     leader: &LeaderState,
     registry: &Registry,
     caller: &Caller,
@@ -171,11 +171,11 @@ pub(super) fn teardown(
         return Ok(());
     }
     let checked = target.check_all(Right::Manage);
-    checked.map_err(|denial| target.refuse(Right::Manage, &denial, "teardown"))
+    checked.map_err(|denial| target.deny(Right::Manage, &denial, "teardown"))
 }
 
 /// Checks an operator's KILL_TASK. A caller who may change a workload of a shared scheduler may also kill its tasks.
-pub(super) fn kill_task(
+pub(super) fn check_kill_task(
     leader: &LeaderState,
     registry: &Registry,
     caller: &Caller,
@@ -198,7 +198,7 @@ pub(super) fn kill_task(
     };
     Err(match denial {
         Denial::HiddenRole => Answer::Rejected(kill::unknown(&call.task_id).within("kill_task")),
-        denial => target.refuse(Right::Manage, &denial, "kill_task"),
+        denial => target.deny(Right::Manage, &denial, "kill_task"),
     })
 }
 
@@ -211,8 +211,8 @@ fn is_owner(leader: &LeaderState, registry: &Registry, principal: &Principal, fr
 
 /// Returns true if the principal may run in the framework's roles, and in former roles that still have tasks.
 fn may_run_all(leader: &LeaderState, principal: &Principal, framework: &Framework) -> bool {
-    let of_task = |task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str();
-    let mut roles = framework_roles(&framework.info).chain(framework.tasks.iter().map(of_task));
+    let role_of_task = |task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str();
+    let mut roles = framework_roles(&framework.info).chain(framework.tasks.iter().map(role_of_task));
     roles.all(|role| principal.grants.may(Right::Run, role))
 }
 

@@ -68,7 +68,7 @@ impl<'a> Permissions<'a> {
     pub fn owns(&self, principal: &str) -> bool {
         match self {
             Permissions::All => true,
-            Permissions::Of(own) => own.name == principal && self.has(Right::Run),
+            Permissions::Of(caller) => caller.name == principal && self.has(Right::Run),
             Permissions::Task(_) | Permissions::None => false,
         }
     }
@@ -79,7 +79,7 @@ impl<'a> Permissions<'a> {
     }
 
     /// Returns true if the caller has an explicit grant for this state namespace.
-    pub fn keeps_state_in(&self, namespace: &str) -> bool {
+    pub fn has_namespace_grant(&self, namespace: &str) -> bool {
         match self {
             Permissions::All => true,
             Permissions::Of(principal) => {

@@ -17,7 +17,7 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
 /// Authorizes a SUBSCRIBE, and fills in defaults from the caller's credential.
-pub(crate) fn subscribe(
+pub(crate) fn authorize_subscribe(
     leader: &LeaderState,
     step: &Step<'_>,
     caller: &Caller,
@@ -28,14 +28,14 @@ pub(crate) fn subscribe(
         return Ok(());
     };
     if let Some(id) = &subscribe.framework_info.id {
-        ownership::subscribe(leader, step.registry, caller, id)?;
+        ownership::check_subscribe(leader, step.registry, caller, id)?;
     }
-    let described = describe(step, caller, &mut subscribe.framework_info);
-    described.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
+    let from_info = authorize_info(step, caller, &mut subscribe.framework_info);
+    from_info.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
 }
 
 /// Authorizes the principal, roles and user in a `FrameworkInfo`.
-pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInfo) -> Result<(), Rejection> {
+pub(crate) fn authorize_info(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInfo) -> Result<(), Rejection> {
     if *caller == Caller::Administrator && info.user.is_empty() {
         info.user = DEFAULT_USER.to_owned();
     }
@@ -47,28 +47,28 @@ pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInf
     let within = |rejection: Rejection| rejection.within("framework_info");
     match info.principal() {
         "" => info.principal = Some(name.to_string()),
-        own if own == &**name => {}
+        role_name if role_name == &**name => {}
         other => {
             let problem = format!("is {other:?}, but the credential belongs to {name}");
             let rejection = Rejection::new("principal", problem, format!("{name:?}, or none"));
             return Err(within(rejection));
         }
     }
-    may_have_roles(principal, info).map_err(within)?;
-    let known = info.id.as_ref().and_then(|id| step.registry.frameworks.get(id));
+    check_roles(principal, info).map_err(within)?;
+    let registered = info.id.as_ref().and_then(|id| step.registry.frameworks.get(id));
     // A known framework keeps its original user. Each launch is checked separately.
-    if known.is_none() {
+    if registered.is_none() {
         if info.user.is_empty() {
             info.user = principal.grants.default_user().to_owned();
         }
         if !principal.grants.may_run_as(&info.user) {
-            return Err(within(not_as(principal, "user", &info.user)));
+            return Err(within(user_denied(principal, "user", &info.user)));
         }
     }
     Ok(())
 }
 
-fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rejection> {
+fn check_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rejection> {
     let permissions = Permissions::Of(principal);
     let Some(role) = offer_preferences::roles_of(info)
         .into_iter()
@@ -76,7 +76,7 @@ fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rej
     else {
         return Ok(());
     };
-    let field = match info.roles.iter().position(|own| *own == role) {
+    let field = match info.roles.iter().position(|role_name| *role_name == role) {
         Some(index) => format!("roles[{index}]"),
         None => "role".to_owned(),
     };
@@ -92,20 +92,20 @@ fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rej
 }
 
 /// Returns true if a scheduler that subscribed as this caller is still authorized.
-pub(super) fn may_stay(access: &Access, caller: &Caller, info: &FrameworkInfo) -> bool {
+pub(super) fn is_still_authorized(access: &Access, caller: &Caller, info: &FrameworkInfo) -> bool {
     match Permissions::of(access, caller) {
         Permissions::All => true,
-        Permissions::Of(principal) => may_have_roles(principal, info).is_ok(),
+        Permissions::Of(principal) => check_roles(principal, info).is_ok(),
         Permissions::Task(_) | Permissions::None => false,
     }
 }
 
-fn not_as(principal: &Principal, field: &str, user: &str) -> Rejection {
+fn user_denied(principal: &Principal, field: &str, user: &str) -> Rejection {
     principal.grants.user_refusal(&principal.name, field, user)
 }
 
 /// Returns the principal whose grants restrict the framework, if any.
-fn limiting<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> Option<&'a Principal> {
+fn restricting_principal<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> Option<&'a Principal> {
     match &leader.frameworks[slot].caller {
         Some(Caller::Principal(name)) => step.registry.access.principal(name),
         _ => None,
@@ -113,55 +113,60 @@ fn limiting<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> O
 }
 
 /// Authorizes the Unix user of a task, and fills in the default if it names none.
-pub(crate) fn run_as(
+pub(crate) fn authorize_task_user(
     leader: &LeaderState,
     step: &Step<'_>,
     slot: FrameworkSlot,
     info: &mut TaskInfo,
 ) -> Result<(), Rejection> {
-    let Some(principal) = limiting(leader, step, slot) else {
+    let Some(principal) = restricting_principal(leader, step, slot) else {
         return Ok(());
     };
-    let of_framework = &leader.frameworks[slot].info.user;
+    let framework_user = &leader.frameworks[slot].info.user;
     if let Some(command) = &mut info.command
         && !has_image(info.container.as_deref())
     {
-        check(principal, of_framework, command).map_err(|rejection| rejection.within("command"))?;
+        check_user(principal, framework_user, command).map_err(|rejection| rejection.within("command"))?;
     }
     match &mut info.executor {
         Some(executor) => {
-            let checked = run_executor_as(leader, step, slot, executor);
+            let checked = authorize_executor_user(leader, step, slot, executor);
             checked.map_err(|rejection| rejection.within("executor"))
         }
         None => Ok(()),
     }
 }
 
-/// Like `run_as`, for an executor.
-pub(crate) fn run_executor_as(
+/// Like `authorize_task_user`, for an executor.
+pub(crate) fn authorize_executor_user(
     leader: &LeaderState,
     step: &Step<'_>,
     slot: FrameworkSlot,
     info: &mut ExecutorInfo,
 ) -> Result<(), Rejection> {
-    let Some(principal) = limiting(leader, step, slot) else {
+    let Some(principal) = restricting_principal(leader, step, slot) else {
         return Ok(());
     };
     if has_image(info.container.as_deref()) {
         return Ok(());
     }
-    let of_framework = &leader.frameworks[slot].info.user;
+    let framework_user = &leader.frameworks[slot].info.user;
     match &mut info.command {
-        Some(command) => check(principal, of_framework, command).map_err(|rejection| rejection.within("command")),
+        Some(command) => {
+            check_user(principal, framework_user, command).map_err(|rejection| rejection.within("command"))
+        }
         // The default executor runs as the framework's user.
-        None if principal.grants.may_run_as(of_framework) => Ok(()),
-        None => Err(not_as(principal, "command.user", of_framework)),
+        None if principal.grants.may_run_as(framework_user) => Ok(()),
+        None => Err(user_denied(principal, "command.user", framework_user)),
     }
 }
 
-fn check(principal: &Principal, of_framework: &str, command: &mut CommandInfo) -> Result<(), Rejection> {
-    let named = command.user.as_deref();
-    if let Some(default) = principal.grants.check_user(&principal.name, named, of_framework)? {
+fn check_user(principal: &Principal, framework_user: &str, command: &mut CommandInfo) -> Result<(), Rejection> {
+    let requested = command.user.as_deref();
+    if let Some(default) = principal
+        .grants
+        .check_user(&principal.name, requested, framework_user)?
+    {
         command.user = Some(default.to_owned());
     }
     Ok(())
@@ -173,10 +178,10 @@ pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&
         (None, Some(executor)) => (&executor.command, &executor.container),
         (command, _) => (command, &task.container),
     };
-    let named = command.as_ref().and_then(|command| command.user.as_deref());
-    match named.filter(|user| !user.is_empty()) {
+    let requested = command.as_ref().and_then(|command| command.user.as_deref());
+    match requested.filter(|user| !user.is_empty()) {
         None if has_image(container.as_deref()) => None,
-        named => Some(named.unwrap_or(&framework.user)),
+        requested => Some(requested.unwrap_or(&framework.user)),
     }
 }
 

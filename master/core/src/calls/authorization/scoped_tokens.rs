@@ -25,29 +25,31 @@ pub(super) fn check(
     leader: &LeaderState,
     step: &Step<'_>,
     caller: &Caller,
-    asked: &PassRequest,
+    request: &PassRequest,
 ) -> Result<PassAnswer, Answer> {
-    let agent = agent(step.registry, asked)?;
-    if !is_granted_everywhere(step.registry, caller, asked)? {
-        may_within(leader, step, caller, asked)?;
+    let agent = find_agent(step.registry, request)?;
+    if !is_granted_everywhere(step.registry, caller, request)? {
+        check_scope(leader, step, caller, request)?;
     }
-    Ok(answer(caller, agent))
+    Ok(build_response(caller, agent))
 }
 
 /// Like `check`, on a follower, which knows no tasks. Returns `None` if only the leader can decide.
-pub(crate) fn check_anywhere(
+pub(crate) fn check_on_follower(
     registry: &Registry,
     caller: &Caller,
-    asked: &PassRequest,
+    request: &PassRequest,
 ) -> Option<Result<PassAnswer, Answer>> {
-    match is_granted_everywhere(registry, caller, asked) {
+    match is_granted_everywhere(registry, caller, request) {
         // This follower may not know a new agent yet.
-        Ok(true) => agent(registry, asked).ok().map(|agent| Ok(answer(caller, agent))),
+        Ok(true) => find_agent(registry, request)
+            .ok()
+            .map(|agent| Ok(build_response(caller, agent))),
         Ok(false) | Err(_) => None,
     }
 }
 
-fn answer(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
+fn build_response(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
     PassAnswer {
         token: None,
         // An unauthenticated caller needs no token: agents admit it while authentication is not required.
@@ -55,22 +57,22 @@ fn answer(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
     }
 }
 
-fn agent<'a>(registry: &'a Registry, asked: &PassRequest) -> Result<&'a wire::Agent, Answer> {
-    let known = registry.agents.get(&AgentId::from(&*asked.agent_id));
-    known.map(|agent| &**agent).ok_or_else(|| {
-        let problem = format!("is {:?}, which is not an agent of this cluster", asked.agent_id);
+fn find_agent<'a>(registry: &'a Registry, request: &PassRequest) -> Result<&'a wire::Agent, Answer> {
+    let active = registry.agents.get(&AgentId::from(&*request.agent_id));
+    active.map(|agent| &**agent).ok_or_else(|| {
+        let problem = format!("is {:?}, which is not an agent of this cluster", request.agent_id);
         let accepted = "an id that \"proffer agents\" lists";
         Answer::Rejected(Rejection::new("pass.agent_id", problem, accepted))
     })
 }
 
 /// Returns true if the caller has the permission for every role, so that task ownership does not matter.
-fn is_granted_everywhere(registry: &Registry, caller: &Caller, asked: &PassRequest) -> Result<bool, Answer> {
+fn is_granted_everywhere(registry: &Registry, caller: &Caller, request: &PassRequest) -> Result<bool, Answer> {
     let permissions = Permissions::of(&registry.access, caller);
     if matches!(permissions, Permissions::None) {
         return Err(Answer::Unidentified);
     }
-    match (asked.right, asked.right()) {
+    match (request.right, request.right()) {
         (None, _) => Ok(true),
         (_, Right::Operate) if permissions.has(Right::Operate) => Ok(true),
         (_, Right::Operate) => Err(Answer::Forbidden(required_permission::refusal(
@@ -91,28 +93,28 @@ fn is_granted_everywhere(registry: &Registry, caller: &Caller, asked: &PassReque
 }
 
 /// Checks the permission for the roles of one executor, or else for every role of the framework.
-fn may_within(leader: &LeaderState, step: &Step<'_>, caller: &Caller, asked: &PassRequest) -> Result<(), Answer> {
-    let (registry, right) = (step.registry, asked.right());
-    let Some(id) = asked.framework_id.as_deref().map(FrameworkId::from) else {
+fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: &PassRequest) -> Result<(), Answer> {
+    let (registry, right) = (step.registry, request.right());
+    let Some(id) = request.framework_id.as_deref().map(FrameworkId::from) else {
         return Err(forbidden(caller, right, ALL));
     };
     let slot = leader.framework_ids.get(&id).copied();
     let target = match (slot, registry.completed_info(&id)) {
         (Some(slot), _) => Target::new(registry, caller, &leader.frameworks[slot]),
-        (None, Some(removed)) => Target::described(registry, caller, removed),
+        (None, Some(removed)) => Target::from_info(registry, caller, removed),
         (None, None) => return Err(Answer::Rejected(frameworks::unknown(&id).within("pass"))),
     };
-    let Err(of_framework) = target.check_all(right) else {
+    let Err(framework_denial) = target.check_all(right) else {
         return Ok(());
     };
-    let agent = leader.agent_ids.get(&AgentId::from(&*asked.agent_id));
-    let (Some(slot), Some(agent), Some(executor)) = (slot, agent, &asked.executor_id) else {
-        return Err(target.refuse(right, &of_framework, "pass"));
+    let agent = leader.agent_ids.get(&AgentId::from(&*request.agent_id));
+    let (Some(slot), Some(agent), Some(executor)) = (slot, agent, &request.executor_id) else {
+        return Err(target.deny(right, &framework_denial, "pass"));
     };
     let agent = &leader.agents[*agent];
-    let roles = roles_of(leader, slot, agent, executor);
+    let roles = executor_roles(leader, slot, agent, executor);
     let checked = match roles.is_empty() {
-        true => Err(of_framework),
+        true => Err(framework_denial),
         false => target.check(right, roles.iter().map(String::as_str)),
     };
     checked.map_err(|denial| match denial {
@@ -123,26 +125,26 @@ fn may_within(leader: &LeaderState, step: &Step<'_>, caller: &Caller, asked: &Pa
             let accepted = "the id of a task that \"proffer tasks --all\" lists, or of its executor";
             Answer::Rejected(Rejection::new("pass.executor_id", problem, accepted))
         }
-        denial => target.refuse(right, &denial, "pass"),
+        denial => target.deny(right, &denial, "pass"),
     })
 }
 
 /// Returns the roles of an executor and its tasks, including completed ones. A token covers every run of the executor
 /// id on the agent.
-fn roles_of(leader: &LeaderState, slot: FrameworkSlot, agent: &Agent, executor: &str) -> BTreeSet<String> {
+fn executor_roles(leader: &LeaderState, slot: FrameworkSlot, agent: &Agent, executor: &str) -> BTreeSet<String> {
     let framework = &leader.frameworks[slot];
-    let known = agent.tasks.iter().map(|task| &leader.tasks[*task]);
-    let known = known.filter(|task| task.framework == slot && task.record.executor() == executor);
-    let known = known.map(|task| leader.framework_roles[task.framework_role].role.clone());
-    let ended = framework
+    let active = agent.tasks.iter().map(|task| &leader.tasks[*task]);
+    let active = active.filter(|task| task.framework == slot && task.record.executor() == executor);
+    let active = active.map(|task| leader.framework_roles[task.framework_role].role.clone());
+    let completed = framework
         .completed
         .records()
         .filter(|record| record.executor() == executor);
-    let ended = ended.filter_map(|record| {
+    let completed = completed.filter_map(|record| {
         let mut resources = record.task().resources.into_iter();
         resources.find_map(|resource| resource.allocation_info?.role)
     });
     let running = agent.executors.get(&(framework.id.clone(), executor.into()));
     let running = running.map(|executor| executor.role.clone());
-    known.chain(ended).chain(running).collect()
+    active.chain(completed).chain(running).collect()
 }

@@ -43,14 +43,14 @@ pub(crate) fn invalid_name(name: &str) -> Rejection {
 }
 
 /// Checks that a task in this role may use the secrets that it names.
-pub(crate) fn of_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Result<(), Rejection> {
+pub(crate) fn check_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Result<(), Rejection> {
     let mut checked = Ok(());
     in_task(task, &mut |secret| check(step, role, secret, &mut checked));
     checked
 }
 
-/// Like `of_task`, for an executor.
-pub(crate) fn of_executor(step: &Step<'_>, role: &str, executor: &mut ExecutorInfo) -> Result<(), Rejection> {
+/// Like `check_task`, for an executor.
+pub(crate) fn check_executor(step: &Step<'_>, role: &str, executor: &mut ExecutorInfo) -> Result<(), Rejection> {
     let mut checked = Ok(());
     in_executor(executor, &mut |secret| check(step, role, secret, &mut checked));
     checked

@@ -11,7 +11,7 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
 /// Callers last seen longer ago are not listed.
-const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
+const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the unauthenticated frameworks and agents of the last day, plus the other callers in `seen`.
 pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> Vec<UnknownCaller> {
@@ -21,20 +21,20 @@ pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]
             return None;
         };
         let connected = framework.stream().is_some();
-        let last = if connected { now } else { framework.left };
-        (now.since(last) < REMEMBERED).then(|| UnknownCaller {
+        let last_seen = if connected { now } else { framework.left };
+        (now.since(last_seen) < RETENTION).then(|| UnknownCaller {
             name: format!("framework {}", framework.info.name),
             address: address.map(|address| address.to_string()),
-            last_ms: last.as_millis_i64(),
+            last_ms: last_seen.as_millis_i64(),
             connected,
         })
     });
-    let agents = agents(step.registry.agents.values().map(AsRef::as_ref), now);
+    let agents = summarize_agents(step.registry.agents.values().map(AsRef::as_ref), now);
     frameworks.chain(agents).chain(seen.iter().cloned()).collect()
 }
 
 /// Summarizes the agents without a certificate as one caller, since there may be thousands.
-fn agents<'a>(agents: impl Iterator<Item = &'a Agent>, now: Timestamp) -> Option<UnknownCaller> {
+fn summarize_agents<'a>(agents: impl Iterator<Item = &'a Agent>, now: Timestamp) -> Option<UnknownCaller> {
     let mut agents = agents.filter(|agent| agent.credential.is_none() && agent.unreachable_ms.is_none());
     let first = agents.next()?;
     let name = match agents.count() {

@@ -18,14 +18,14 @@ pub(super) const LIST_BYTES_MAX: usize = (4 << 20) - 1024;
 /// An upper bound for an entry's encoding overhead.
 pub(super) const ENTRY_BYTES: usize = 32;
 
-pub(super) fn namespace(registry: &Registry, namespace: &str) -> Result<(), Rejection> {
-    let good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'/');
+pub(super) fn check_namespace(registry: &Registry, namespace: &str) -> Result<(), Rejection> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'/');
     let problem = if namespace.is_empty() {
         "is empty".to_owned()
     } else if namespace.len() > NAMESPACE_BYTES_MAX {
         format!("is {} bytes long", namespace.len())
-    } else if let Some(bad) = namespace.chars().find(|c| !u8::try_from(*c).is_ok_and(good)) {
-        format!("contains {bad:?}")
+    } else if let Some(invalid) = namespace.chars().find(|c| !u8::try_from(*c).is_ok_and(is_allowed)) {
+        format!("contains {invalid:?}")
     } else if !registry.is_open(namespace) {
         let problem = format!("is {namespace:?}, but no framework with this id is registered");
         let accepted = "`framework/` followed by the id of a registered framework, or a name without that prefix";
@@ -37,29 +37,29 @@ pub(super) fn namespace(registry: &Registry, namespace: &str) -> Result<(), Reje
     Err(Rejection::new("namespace", problem, accepted))
 }
 
-pub(super) fn key(key: &str) -> Result<(), Rejection> {
+pub(super) fn check_key(key: &str) -> Result<(), Rejection> {
     if key.is_empty() {
-        return Err(bad_key("key", "is empty".to_owned(), 1));
+        return Err(invalid_key("key", "is empty".to_owned(), 1));
     }
-    part_of_key("key", key, 1)
+    check_key_part("key", key, 1)
 }
 
-fn part_of_key(field: &str, part: &str, least: usize) -> Result<(), Rejection> {
+fn check_key_part(field: &str, part: &str, min_bytes: usize) -> Result<(), Rejection> {
     if part.len() > KEY_BYTES_MAX {
-        return Err(bad_key(field, format!("is {} bytes long", part.len()), least));
+        return Err(invalid_key(field, format!("is {} bytes long", part.len()), min_bytes));
     }
     match part.chars().find(|c| c.is_control()) {
-        Some(bad) => Err(bad_key(field, format!("contains {bad:?}"), least)),
+        Some(invalid) => Err(invalid_key(field, format!("contains {invalid:?}"), min_bytes)),
         None => Ok(()),
     }
 }
 
-fn bad_key(field: &str, problem: String, least: usize) -> Rejection {
-    let accepted = format!("{least} to {KEY_BYTES_MAX} bytes of UTF-8 without control characters");
+fn invalid_key(field: &str, problem: String, min_bytes: usize) -> Rejection {
+    let accepted = format!("{min_bytes} to {KEY_BYTES_MAX} bytes of UTF-8 without control characters");
     Rejection::new(field, problem, accepted)
 }
 
-pub(super) fn value(value: &Bytes) -> Result<(), Rejection> {
+pub(super) fn check_value(value: &Bytes) -> Result<(), Rejection> {
     if value.len() <= VALUE_BYTES_MAX {
         return Ok(());
     }
@@ -69,7 +69,7 @@ pub(super) fn value(value: &Bytes) -> Result<(), Rejection> {
 }
 
 /// Checks that a secret's name has a role, and that the transport has encrypted its value.
-pub(super) fn secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
+pub(super) fn check_secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
     if namespace != secrets::NAMESPACE {
         return Ok(());
     }
@@ -91,10 +91,10 @@ pub(super) fn secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(super) fn list(list: &List) -> Result<(), Rejection> {
-    prefix(list.prefix.as_deref())?;
+pub(super) fn check_list(list: &List) -> Result<(), Rejection> {
+    check_prefix(list.prefix.as_deref())?;
     if let Some(after) = &list.after {
-        part_of_key("after", after, 0)?;
+        check_key_part("after", after, 0)?;
     }
     if list.limit == Some(0) {
         return Err(Rejection::new("limit", "is 0", "1 or more, or none"));
@@ -102,6 +102,6 @@ pub(super) fn list(list: &List) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(super) fn prefix(prefix: Option<&str>) -> Result<(), Rejection> {
-    part_of_key("prefix", prefix.unwrap_or_default(), 0)
+pub(super) fn check_prefix(prefix: Option<&str>) -> Result<(), Rejection> {
+    check_key_part("prefix", prefix.unwrap_or_default(), 0)
 }

@@ -15,8 +15,8 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::state::call;
 use proffer_proto::{Rejection, registry, state as wire};
 
-pub(crate) use read::{readable, unreadable};
-pub(crate) use watch::{applied, ended, watch};
+pub(crate) use read::{on_read_confirmed, on_read_failed};
+pub(crate) use watch::{on_applied, on_stream_closed, watch};
 pub(crate) use write::{Write, dropped, written};
 
 use crate::calls::{LeaderState, authorization};
@@ -56,32 +56,34 @@ pub(crate) fn call(
     caller: &Caller,
     call: wire::Call,
 ) {
-    if let Err(refusal) = authorization::state(step, caller, &call) {
-        return step.effects.answer(request, refusal);
+    if let Err(denial) = authorization::authorize_state_call(step, caller, &call) {
+        return step.effects.answer(request, denial);
     }
     let (namespace, body) = match check(step.registry, call) {
         Ok(checked) => checked,
         Err(rejection) => return step.effects.answer(request, Answer::Rejected(rejection)),
     };
     match body {
-        call::Body::Get(get) => read::ask(leader, step, read::Read::Get(request, namespace, get)),
-        call::Body::List(list) => read::ask(leader, step, read::Read::List(request, caller.clone(), namespace, list)),
+        call::Body::Get(get) => read::enqueue(leader, step, read::Read::Get(request, namespace, get)),
+        call::Body::List(list) => {
+            read::enqueue(leader, step, read::Read::List(request, caller.clone(), namespace, list))
+        }
         call::Body::Put(put) => write::put(leader, step, request, namespace, put),
         call::Body::Delete(delete) => write::delete(leader, step, request, namespace, delete),
     }
 }
 
 fn check(registry: &crate::state::registry::Registry, call: wire::Call) -> Result<(String, call::Body), Rejection> {
-    limits::namespace(registry, &call.namespace)?;
+    limits::check_namespace(registry, &call.namespace)?;
     let body = call.body.ok_or_else(|| Rejection::missing("body"))?;
     let checked = match &body {
-        call::Body::Get(get) => limits::key(&get.key).map_err(|rejection| rejection.within("get")),
-        call::Body::Put(put) => limits::key(&put.key)
-            .and_then(|()| limits::value(&put.value))
-            .and_then(|()| limits::secret(&call.namespace, put))
+        call::Body::Get(get) => limits::check_key(&get.key).map_err(|rejection| rejection.within("get")),
+        call::Body::Put(put) => limits::check_key(&put.key)
+            .and_then(|()| limits::check_value(&put.value))
+            .and_then(|()| limits::check_secret(&call.namespace, put))
             .map_err(|rejection| rejection.within("put")),
-        call::Body::Delete(delete) => limits::key(&delete.key).map_err(|rejection| rejection.within("delete")),
-        call::Body::List(list) => limits::list(list).map_err(|rejection| rejection.within("list")),
+        call::Body::Delete(delete) => limits::check_key(&delete.key).map_err(|rejection| rejection.within("delete")),
+        call::Body::List(list) => limits::check_list(list).map_err(|rejection| rejection.within("list")),
     };
     checked.map(|()| (call.namespace, body))
 }
@@ -106,7 +108,7 @@ fn to_wire(key: &str, entry: &Entry) -> wire::Entry {
     }
 }
 
-fn answer(step: &mut Step<'_>, request: RequestId, body: wire::answer::Body) {
+fn respond(step: &mut Step<'_>, request: RequestId, body: wire::answer::Body) {
     let answer = Box::new(wire::Answer { body: Some(body) });
     step.effects.answer(request, Answer::State(answer));
 }

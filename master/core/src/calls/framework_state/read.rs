@@ -6,7 +6,7 @@
 use proffer_proto::state::answer::Body;
 use proffer_proto::{secrets, state as wire};
 
-use super::{answer, limits, to_wire, watch};
+use super::{limits, respond, to_wire, watch};
 use crate::calls::LeaderState;
 use crate::calls::authorization::Permissions;
 use crate::calls::authorization::secrets::is_managed_by;
@@ -26,7 +26,7 @@ pub(super) enum Read {
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// The check in progress, and the reads that it covers.
-    asked: Option<(ReadId, Vec<Read>)>,
+    in_flight: Option<(ReadId, Vec<Read>)>,
     /// The reads that arrived after it started.
     next: Vec<Read>,
 }
@@ -41,69 +41,69 @@ impl Read {
 
 impl Reads {
     pub(super) fn requests(&self) -> impl Iterator<Item = RequestId> {
-        let asked = self.asked.iter().flat_map(|(_, reads)| reads);
-        asked.chain(&self.next).map(Read::request)
+        let in_flight = self.in_flight.iter().flat_map(|(_, reads)| reads);
+        in_flight.chain(&self.next).map(Read::request)
     }
 
     /// Removes and returns the reads that this check covers.
     fn take(&mut self, read: ReadId) -> Vec<Read> {
-        match self.asked.take_if(|(asked, _)| *asked == read) {
+        match self.in_flight.take_if(|(in_flight, _)| *in_flight == read) {
             Some((_, reads)) => reads,
             None => Vec::new(),
         }
     }
 }
 
-pub(super) fn ask(leader: &mut LeaderState, step: &mut Step<'_>, read: Read) {
+pub(super) fn enqueue(leader: &mut LeaderState, step: &mut Step<'_>, read: Read) {
     leader.state.reads.next.push(read);
-    ask_next(leader, step);
+    start_next_check(leader, step);
 }
 
-fn ask_next(leader: &mut LeaderState, step: &mut Step<'_>) {
+fn start_next_check(leader: &mut LeaderState, step: &mut Step<'_>) {
     let reads = &mut leader.state.reads;
-    if reads.asked.is_some() || reads.next.is_empty() {
+    if reads.in_flight.is_some() || reads.next.is_empty() {
         return;
     }
     *step.leadership_checks += 1;
     let read = ReadId(*step.leadership_checks);
-    reads.asked = Some((read, std::mem::take(&mut reads.next)));
+    reads.in_flight = Some((read, std::mem::take(&mut reads.next)));
     step.effects.push(Effect::Read { read });
 }
 
 /// Serves the reads of a successful leadership check.
-pub(crate) fn readable(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
+pub(crate) fn on_read_confirmed(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
     for read in leader.state.reads.take(read) {
         match read {
             Read::Get(request, namespace, get) => self::get(step, request, &namespace, &get),
             Read::List(request, caller, namespace, list) => self::list(step, request, &caller, &namespace, &list),
-            Read::Watch(request, stream) => watch::begin(leader, step, request, stream),
+            Read::Watch(request, stream) => watch::send_initial(leader, step, request, stream),
         }
     }
-    ask_next(leader, step);
+    start_next_check(leader, step);
 }
 
 /// Fails the reads of an unsuccessful leadership check.
-pub(crate) fn unreadable(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
+pub(crate) fn on_read_failed(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
     for read in leader.state.reads.take(read) {
         if let Read::Watch(_, stream) = read {
             leader.state.watches.remove(stream);
         }
         step.effects.answer(read.request(), Answer::NotLeader);
     }
-    ask_next(leader, step);
+    start_next_check(leader, step);
 }
 
 fn get(step: &mut Step<'_>, request: RequestId, namespace: &str, get: &wire::Get) {
-    if let Err(rejection) = limits::namespace(step.registry, namespace) {
+    if let Err(rejection) = limits::check_namespace(step.registry, namespace) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
     let entry = step.registry.state.get(namespace, &get.key);
     let entry = entry.map(|entry| to_wire(&get.key, entry));
-    answer(step, request, Body::Got(wire::Got { entry }));
+    respond(step, request, Body::Got(wire::Got { entry }));
 }
 
 fn list(step: &mut Step<'_>, request: RequestId, caller: &Caller, namespace: &str, list: &wire::List) {
-    if let Err(rejection) = limits::namespace(step.registry, namespace) {
+    if let Err(rejection) = limits::check_namespace(step.registry, namespace) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
     let limit = list.limit.map_or(limits::LIST_DEFAULT, |limit| limit as usize);
@@ -123,5 +123,5 @@ fn list(step: &mut Step<'_>, request: RequestId, caller: &Caller, namespace: &st
         }
         listed.entries.push(entry);
     }
-    answer(step, request, Body::Listed(listed));
+    respond(step, request, Body::Listed(listed));
 }

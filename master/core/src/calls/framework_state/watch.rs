@@ -20,7 +20,7 @@ struct Watch {
     namespace: String,
     prefix: String,
     /// True once the initial entries have been sent.
-    begun: bool,
+    started: bool,
     /// True if the stream ended before the watch began.
     ended: bool,
 }
@@ -48,7 +48,7 @@ impl Watches {
 
     pub(super) fn close(self, effects: &mut Effects) {
         for (stream, watch) in self.streams {
-            if watch.begun {
+            if watch.started {
                 effects.push(Effect::CloseStream { stream });
             }
         }
@@ -56,13 +56,13 @@ impl Watches {
 
     pub(super) fn check(&self) -> Result<(), String> {
         for (stream, watch) in &self.streams {
-            let listed = self.by_namespace.get(&watch.namespace);
-            if listed.is_some_and(|streams| streams.contains(stream)) != watch.begun {
+            let indexed = self.by_namespace.get(&watch.namespace);
+            if indexed.is_some_and(|streams| streams.contains(stream)) != watch.started {
                 return Err(format!("the namespace index disagrees with the watch on {stream}"));
             }
         }
-        let listed: usize = self.by_namespace.values().map(BTreeSet::len).sum();
-        if listed != self.streams.values().filter(|watch| watch.begun).count() {
+        let indexed: usize = self.by_namespace.values().map(BTreeSet::len).sum();
+        if indexed != self.streams.values().filter(|watch| watch.started).count() {
             return Err("an ended watch is still indexed".to_owned());
         }
         Ok(())
@@ -77,30 +77,30 @@ pub(crate) fn watch(
     (caller, stream): (&Caller, StreamId),
     watch: wire::Watch,
 ) {
-    let checked = limits::namespace(step.registry, &watch.namespace);
-    if let Err(rejection) = checked.and_then(|()| limits::prefix(watch.prefix.as_deref())) {
+    let checked = limits::check_namespace(step.registry, &watch.namespace);
+    if let Err(rejection) = checked.and_then(|()| limits::check_prefix(watch.prefix.as_deref())) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    if let Err(refusal) = authorization::watch(leader, step, caller, stream, &watch) {
-        return step.effects.answer(request, refusal);
+    if let Err(denial) = authorization::authorize_watch(leader, step, caller, stream, &watch) {
+        return step.effects.answer(request, denial);
     }
     let watch = Watch {
         prefix: watch.prefix.unwrap_or_default(),
         namespace: watch.namespace,
-        begun: false,
+        started: false,
         ended: false,
     };
     leader.state.watches.streams.insert(stream, watch);
-    read::ask(leader, step, Read::Watch(request, stream));
+    read::enqueue(leader, step, Read::Watch(request, stream));
 }
 
 /// Sends the initial entries once leadership is confirmed.
-pub(super) fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, stream: StreamId) {
+pub(super) fn send_initial(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, stream: StreamId) {
     let watches = &mut leader.state.watches;
     let Some(watch) = watches.streams.get_mut(&stream) else {
         return;
     };
-    if let Err(rejection) = limits::namespace(step.registry, &watch.namespace) {
+    if let Err(rejection) = limits::check_namespace(step.registry, &watch.namespace) {
         watches.remove(stream);
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
@@ -108,26 +108,26 @@ pub(super) fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: Requ
     if watch.ended {
         return watches.remove(stream);
     }
-    watch.begun = true;
+    watch.started = true;
     for (key, entry) in step.registry.state.range(&watch.namespace, &watch.prefix, None) {
         step.effects.send_state(stream, Body::Put(to_wire(key, entry)));
     }
     step.effects.send_state(stream, Body::Current(wire::Current {}));
-    let listed = watches.by_namespace.entry(watch.namespace.clone()).or_default();
-    listed.insert(stream);
+    let indexed = watches.by_namespace.entry(watch.namespace.clone()).or_default();
+    indexed.insert(stream);
 }
 
-pub(crate) fn ended(leader: &mut LeaderState, stream: StreamId) {
+pub(crate) fn on_stream_closed(leader: &mut LeaderState, stream: StreamId) {
     leader.access.forget(stream);
     let watches = &mut leader.state.watches;
     match watches.streams.get_mut(&stream) {
-        Some(watch) if !watch.begun => watch.ended = true,
+        Some(watch) if !watch.started => watch.ended = true,
         _ => watches.remove(stream),
     }
 }
 
 /// Notifies the watches of an applied change.
-pub(crate) fn applied(
+pub(crate) fn on_applied(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     index: u64,
@@ -136,13 +136,13 @@ pub(crate) fn applied(
 ) {
     match (applied, &change.body) {
         (Applied::WriteResult(written), Some(Change::WriteState(write))) => {
-            if let Some(event) = event(step, index, write, written) {
+            if let Some(event) = write_event(step, index, write, written) {
                 notify(&leader.state.watches, step, &write.namespace, &write.key, &event);
             }
         }
         (Applied::Cleared { namespace, keys }, _) => {
             for key in keys {
-                notify(&leader.state.watches, step, namespace, key, &deleted(key, index));
+                notify(&leader.state.watches, step, namespace, key, &deleted_event(key, index));
             }
             close_namespace(&mut leader.state.watches, step, namespace);
         }
@@ -150,18 +150,18 @@ pub(crate) fn applied(
     }
 }
 
-fn event(step: &Step<'_>, index: u64, write: &log::WriteState, written: &WriteResult) -> Option<Body> {
+fn write_event(step: &Step<'_>, index: u64, write: &log::WriteState, written: &WriteResult) -> Option<Body> {
     match written {
         WriteResult::Put => {
             let entry = step.registry.state.get(&write.namespace, &write.key)?;
             Some(Body::Put(to_wire(&write.key, entry)))
         }
-        WriteResult::Deleted => Some(deleted(&write.key, index)),
+        WriteResult::Deleted => Some(deleted_event(&write.key, index)),
         WriteResult::Unchanged | WriteResult::Conflict(_) => None,
     }
 }
 
-fn deleted(key: &str, version: u64) -> Body {
+fn deleted_event(key: &str, version: u64) -> Body {
     Body::Deleted(wire::Deleted {
         key: key.to_owned(),
         version,

@@ -141,15 +141,15 @@ pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Wri
         Applied::WriteResult(WriteResult::Conflict(present)) => {
             let entry = present.as_ref().map(|entry| to_wire(key, entry));
             let conflict = answer::Body::Conflict(wire::Conflict { entry });
-            super::answer(step, write.request, conflict);
+            super::respond(step, write.request, conflict);
         }
         Applied::WriteResult(_) => {
             let done = answer::Body::Done(wire::Done { version: index });
-            super::answer(step, write.request, done);
+            super::respond(step, write.request, done);
         }
         // The namespace was removed with its framework while the write was pending.
         Applied::Refused | Applied::Other | Applied::Cleared { .. } => {
-            let refused = limits::namespace(step.registry, namespace);
+            let refused = limits::check_namespace(step.registry, namespace);
             let answer = refused.map_or_else(Answer::Rejected, |()| Answer::NotLeader);
             step.effects.answer(write.request, answer);
         }
