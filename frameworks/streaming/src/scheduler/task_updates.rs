@@ -1,14 +1,16 @@
 //! Conversion of task status updates to job events.
 
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{TaskState, TaskStatus};
 
 use super::failures::{Failure, Fault};
 use super::job::TaskEvent;
 
-/// Fragments of the agent's status message for a task that was killed externally. Released agents report this only as
-/// text.
-const KILLED: [&str; 3] = ["by signal 9 ", "by signal 15 ", "its supervisor died"];
+/// SIGKILL and SIGTERM.
+const KILL_SIGNALS: [i32; 2] = [9, 15];
 
 /// Converts an update. Returns `None` while the task is starting.
 pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
@@ -29,20 +31,30 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
         TaskKilled => lost(Fault::Others),
         TaskError => lost(Fault::Own),
         TaskFailed if status.reason() == Reason::ContainerLimitationMemory => lost(Fault::Own),
-        TaskFailed => match exit_code(status.message()) {
-            Some(code) => Some(TaskEvent::Lost(Failure::exited(code, text))),
-            // An external kill is not the job's fault.
-            None if KILLED.iter().any(|end| status.message().contains(end)) => lost(Fault::Others),
+        TaskFailed => match wait_status(status).map(ExitStatus::from_raw) {
+            Some(exit) => match (exit.code(), exit.signal()) {
+                (Some(code), _) => Some(TaskEvent::Lost(Failure::exited(code, text))),
+                // An external kill is not the job's fault.
+                (_, Some(signal)) if KILL_SIGNALS.contains(&signal) => lost(Fault::Others),
+                _ => lost(Fault::Own),
+            },
+            // The task's supervisor died, so the exit status is unknown.
+            None if status.reason() == Reason::ExecutorTerminated => lost(Fault::Others),
             None => lost(Fault::Own),
         },
     }
 }
 
-/// Parses the exit code from an agent's status message.
-fn exit_code(message: &str) -> Option<i32> {
-    let (_, code) = message.split_once("exited with code ")?;
-    let digits = code.split(|c: char| !c.is_ascii_digit()).next()?;
-    digits.parse().ok()
+/// Returns the task's `waitpid` status. Agents of the first release report it only in the message.
+fn wait_status(status: &TaskStatus) -> Option<i32> {
+    let number_after = |prefix: &str| -> Option<u8> {
+        let (_, rest) = status.message().split_once(prefix)?;
+        rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    };
+    status
+        .exit_status
+        .or_else(|| Some(i32::from(number_after("exited with code ")?) << 8))
+        .or_else(|| number_after("by signal ").map(i32::from))
 }
 
 #[cfg(test)]
@@ -56,10 +68,31 @@ mod tests {
             message: Some(message.to_owned()),
             ..TaskStatus::default()
         };
-        match to_event(&status) {
+        fault_of(&status)
+    }
+
+    fn fault_of(status: &TaskStatus) -> Option<Fault> {
+        match to_event(status) {
             Some(TaskEvent::Lost(failure)) => Some(failure.fault),
             _ => None,
         }
+    }
+
+    #[test]
+    fn the_exit_status_takes_precedence_over_the_message() {
+        let failed = |exit_status| {
+            fault_of(&TaskStatus {
+                state: TaskState::TaskFailed.into(),
+                message: Some("exited with code 71".to_owned()),
+                exit_status: Some(exit_status),
+                ..TaskStatus::default()
+            })
+        };
+        assert_eq!(failed(65 << 8), Some(Fault::Hopeless));
+        assert_eq!(failed(9), Some(Fault::Others));
+        assert_eq!(failed(11), Some(Fault::Own));
+        let supervisor_died = fault(TaskState::TaskFailed, Some(Reason::ExecutorTerminated), "");
+        assert_eq!(supervisor_died, Some(Fault::Others));
     }
 
     #[test]
