@@ -57,6 +57,14 @@ fn imported(text: &str, prefix: &str) -> BTreeSet<String> {
     names
 }
 
+/// The modules that a crate root declares as `mod name;`, excluding tests and those with a `#[path]`.
+fn declared_modules(root: &str) -> impl Iterator<Item = &str> {
+    let lines = root.lines().zip(root.lines().skip(1));
+    lines
+        .filter(|(previous, _)| !previous.starts_with("#[path") && *previous != "#[cfg(test)]")
+        .filter_map(|(_, line)| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'))
+}
+
 fn identifier(text: &str) -> String {
     let letters = text.chars();
     letters
@@ -92,18 +100,16 @@ fn find(imports: &Imports) -> Option<String> {
 
 #[test]
 fn no_modules_import_each_other() {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut imports = Imports::new();
-    read(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        "crate::",
-        None,
-        &mut imports,
-    );
-    // Guards against a scan that finds nothing. The modules of a small crate may be independent.
-    assert!(
-        (1..=5).contains(&imports.len()) || imports.values().filter(|used| !used.is_empty()).count() > 5,
-        "{imports:?}"
-    );
+    read(&sources, "crate::", None, &mut imports);
+    // Guards against a scan that misses modules, or their imports. The modules of a small crate may be independent.
+    let root = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
+    for module in declared_modules(&root) {
+        assert!(imports.contains_key(module), "{module} was not scanned: {imports:?}");
+    }
+    let importers = imports.values().filter(|used| !used.is_empty()).count();
+    assert!((1..=5).contains(&imports.len()) || importers > 5, "{imports:?}");
     assert_eq!(find(&imports), None, "these modules import each other");
 }
 
@@ -134,4 +140,10 @@ fn a_cycle_is_found() {
         ),
     ]);
     assert_eq!(find(&imports).as_deref(), Some("a -> b -> d -> a"));
+}
+
+#[test]
+fn declared_modules_exclude_tests() {
+    let root = "//! A crate.\nmod a;\npub mod b;\n#[cfg(test)]\nmod tests;\n#[path = \"../c.rs\"]\nmod c;\nmod d {}\n";
+    assert_eq!(declared_modules(root).collect::<Vec<_>>(), ["a", "b"]);
 }
