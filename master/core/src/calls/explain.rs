@@ -35,7 +35,7 @@ pub(crate) fn explain(
 ) -> Result<response::Explain, Rejection> {
     let mut framework_roles =
         select_roles(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
-    let omitted = truncate_to_limit(&mut framework_roles, leader.agents.iter().COUNT());
+    let omitted = truncate_to_limit(&mut framework_roles, leader.agents.iter().count());
     let explained = |framework_role| {
         let mut framework_role = explain_role(leader, framework_role, step.now);
         filter.explanation(&mut framework_role);

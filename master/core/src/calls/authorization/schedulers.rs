@@ -30,8 +30,8 @@ pub(crate) fn authorize_subscribe(
     if let Some(id) = &subscribe.framework_info.id {
         ownership::check_subscribe(leader, step.registry, caller, id)?;
     }
-    let from_info = authorize_info(step, caller, &mut subscribe.framework_info);
-    from_info.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
+    let authorized = authorize_info(step, caller, &mut subscribe.framework_info);
+    authorized.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
 }
 
 /// Authorizes the principal, roles and user in a `FrameworkInfo`.
