@@ -29,8 +29,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 'No master leads'
-              description: 'Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.'
+              summary: 'The cluster has no leader'
+              description: 'Running tasks continue, but no new tasks start. `proffer masters ls` shows the group.'
   - name: 'no-leader: no master is scraped'
     interval: 1m
     input_series:
@@ -42,8 +42,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 'No master leads'
-              description: 'Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.'
+              summary: 'The cluster has no leader'
+              description: 'Running tasks continue, but no new tasks start. `proffer masters ls` shows the group.'
   - name: 'no-spare-master'
     interval: 1m
     input_series:
@@ -58,8 +58,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: 'The group of masters survives no further loss'
-              description: 'A master is away. `proffer masters ls` shows which one.'
+              summary: 'One more master failure would lose the quorum'
+              description: 'A master is unreachable. `proffer masters ls` shows which one.'
   - name: 'master-away'
     interval: 1m
     input_series:
@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: '2 masters do not answer'
+              summary: '2 masters are unreachable'
               description: '`proffer masters ls` shows which ones.'
   - name: 'agents-returning'
     interval: 1m
@@ -84,7 +84,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, state: recovered}
             exp_annotations:
-              summary: '2 agents have not come back since the last election'
+              summary: '2 agents have not reregistered since the last election'
   - name: 'agent-away'
     interval: 1m
     input_series:
@@ -96,7 +96,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: '2 agents do not answer'
+              summary: '2 agents are unresponsive'
               description: '`proffer agents` shows which ones, and since when.'
   - name: 'agent-disk-full'
     interval: 1m
@@ -148,7 +148,7 @@ tests:
           - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
               summary: 'The schedulers of 2 tasks are not connected'
-              description: 'The tasks are killed when the failover timeout of their framework ends.'
+              description: 'The tasks are killed when the failover timeout of their framework expires.'
   - name: 'role-starved'
     interval: 1m
     input_series:
@@ -162,8 +162,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, role: web}
             exp_annotations:
-              summary: 'Role web waits for resources that its quota guarantees'
-              description: '`proffer why` tells the reason.'
+              summary: 'Role web is waiting for resources that its quota guarantees'
+              description: '`proffer why` shows the reason.'
   - name: 'role-waits'
     interval: 1m
     input_series:
@@ -175,7 +175,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: 'n1:5050', job: proffer-master, role: web}
             exp_annotations:
-              summary: '2 frameworks of role web wait for offers'
+              summary: '2 frameworks of role web are waiting for offers'
   - name: 'offers-held'
     interval: 1m
     input_series:
@@ -187,7 +187,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: '2 frameworks hold offers that others wait for, or read too slowly'
+              summary: '2 frameworks hold offers that other frameworks are waiting for, or read events too slowly'
   - name: 'space-low'
     interval: 1m
     input_series:
@@ -200,8 +200,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
-              summary: 'The state of frameworks has used 80 % of its space in the masters'
-              description: 'Raise `state-bytes-max` of all masters, or let frameworks delete what they do not need.'
+              summary: 'Framework state uses more than 80 % of its limit in the masters'
+              description: 'Raise `state-bytes-max` on all masters, or delete framework state that is no longer needed.'
   - name: 'service-short'
     interval: 1m
     input_series:
@@ -215,7 +215,7 @@ tests:
           - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
               summary: 'Service web has only 2 ready instances'
-              description: '`proffer service show web` tells what each of the others waits for.'
+              description: '`proffer service show web` shows why the other instances are not ready.'
   - name: 'service-failing: crash loop'
     interval: 1m
     input_series:
@@ -227,8 +227,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
-              summary: 'Service web fails again and again, or its update did'
-              description: '`proffer service show web` tells why.'
+              summary: 'Service web fails repeatedly, or its rollout failed'
+              description: '`proffer service show web` shows the reason.'
   - name: 'service-failing: paused update'
     interval: 1m
     input_series:
@@ -240,8 +240,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
-              summary: 'Service web fails again and again, or its update did'
-              description: '`proffer service show web` tells why.'
+              summary: 'Service web fails repeatedly, or its rollout failed'
+              description: '`proffer service show web` shows the reason.'
   - name: 'service-failing: reverted update'
     interval: 1m
     input_series:
@@ -253,8 +253,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
-              summary: 'Service web fails again and again, or its update did'
-              description: '`proffer service show web` tells why.'
+              summary: 'Service web fails repeatedly, or its rollout failed'
+              description: '`proffer service show web` shows the reason.'
   - name: 'service-restarts'
     interval: 1m
     input_series:
@@ -268,7 +268,7 @@ tests:
           - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
               summary: 'Instances of service web restart frequently'
-              description: '`proffer service show web` tells why.'
+              description: '`proffer service show web` shows the reason.'
   - name: 'service-restarts: a large service loses an agent, and then crashes'
     interval: 1m
     input_series:
@@ -282,7 +282,7 @@ tests:
           - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
               summary: 'Instances of service web restart frequently'
-              description: '`proffer service show web` tells why.'
+              description: '`proffer service show web` shows the reason.'
   - name: 'job-failed'
     interval: 1m
     input_series:
@@ -294,8 +294,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids has failed, and is not started again'
-              description: '`proffer stream show bids` tells why.'
+              summary: 'Job bids has failed, and will not be restarted'
+              description: '`proffer stream show bids` shows the reason.'
   - name: 'job-behind: growing lag, beside a job that catches up'
     interval: 1m
     input_series:
@@ -308,7 +308,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids falls further behind, or makes no snapshots'
+              summary: 'Job bids has growing lag, or completes no snapshots'
               description: '`proffer stream show bids` shows its steps.'
   - name: 'job-behind: no snapshots'
     interval: 1m
@@ -321,7 +321,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids falls further behind, or makes no snapshots'
+              summary: 'Job bids has growing lag, or completes no snapshots'
               description: '`proffer stream show bids` shows its steps.'
   - name: 'job-restarts: restarts'
     interval: 1m
@@ -334,8 +334,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids restarts again and again, or reports trouble'
-              description: '`proffer stream show bids` tells why.'
+              summary: 'Job bids restarts frequently, or reports a problem'
+              description: '`proffer stream show bids` shows the reason.'
   - name: 'job-restarts: trouble'
     interval: 1m
     input_series:
@@ -347,5 +347,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids restarts again and again, or reports trouble'
-              description: '`proffer stream show bids` tells why.'
+              summary: 'Job bids restarts frequently, or reports a problem'
+              description: '`proffer stream show bids` shows the reason.'

@@ -17,8 +17,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No master leads
-          description: Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.
+          summary: The cluster has no leader
+          description: Running tasks continue, but no new tasks start. `proffer masters ls` shows the group.
 
       - alert: no-spare-master
         expr: proffer_master_members_spare == 0 and on (instance) proffer_master_members{role="voter"} > 1
@@ -26,8 +26,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The group of masters survives no further loss
-          description: A master is away. `proffer masters ls` shows which one.
+          summary: One more master failure would lose the quorum
+          description: A master is unreachable. `proffer masters ls` shows which one.
 
       - alert: master-away
         expr: proffer_master_members_away > 0
@@ -35,7 +35,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} masters do not answer'
+          summary: '{{ $value }} masters are unreachable'
           description: '`proffer masters ls` shows which ones.'
 
       - alert: agents-returning
@@ -44,7 +44,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} agents have not come back since the last election'
+          summary: '{{ $value }} agents have not reregistered since the last election'
 
       - alert: agent-away
         expr: proffer_master_agents_silent > 0
@@ -52,7 +52,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $value }} agents do not answer'
+          summary: '{{ $value }} agents are unresponsive'
           description: '`proffer agents` shows which ones, and since when.'
 
       - alert: agent-disk-full
@@ -85,7 +85,7 @@ groups:
           severity: critical
         annotations:
           summary: The schedulers of {{ $value }} tasks are not connected
-          description: The tasks are killed when the failover timeout of their framework ends.
+          description: The tasks are killed when the failover timeout of their framework expires.
 
       - alert: role-starved
         expr: |
@@ -100,8 +100,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Role {{ $labels.role }} waits for resources that its quota guarantees
-          description: '`proffer why` tells the reason.'
+          summary: Role {{ $labels.role }} is waiting for resources that its quota guarantees
+          description: '`proffer why` shows the reason.'
 
       - alert: role-waits
         expr: proffer_master_role_waiting_frameworks > 0
@@ -109,7 +109,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: '{{ $value }} frameworks of role {{ $labels.role }} wait for offers'
+          summary: '{{ $value }} frameworks of role {{ $labels.role }} are waiting for offers'
 
       - alert: offers-held
         expr: proffer_master_frameworks_held_back > 0
@@ -117,7 +117,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} frameworks hold offers that others wait for, or read too slowly'
+          summary: '{{ $value }} frameworks hold offers that other frameworks are waiting for, or read events too slowly'
 
       - alert: space-low
         expr: proffer_master_state_bytes > 0.8 * proffer_master_state_max_bytes
@@ -125,8 +125,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The state of frameworks has used 80 % of its space in the masters
-          description: Raise `state-bytes-max` of all masters, or let frameworks delete what they do not need.
+          summary: Framework state uses more than 80 % of its limit in the masters
+          description: Raise `state-bytes-max` on all masters, or delete framework state that is no longer needed.
 
       - alert: service-short
         expr: proffer_services_instances_ready < proffer_services_instances_wanted
@@ -135,7 +135,7 @@ groups:
           severity: warning
         annotations:
           summary: Service {{ $labels.service }} has only {{ $value }} ready instances
-          description: '`proffer service show {{ $labels.service }}` tells what each of the others waits for.'
+          description: '`proffer service show {{ $labels.service }}` shows why the other instances are not ready.'
 
       - alert: service-failing
         expr: |
@@ -145,8 +145,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Service {{ $labels.service }} fails again and again, or its update did
-          description: '`proffer service show {{ $labels.service }}` tells why.'
+          summary: Service {{ $labels.service }} fails repeatedly, or its rollout failed
+          description: '`proffer service show {{ $labels.service }}` shows the reason.'
 
       - alert: service-restarts
         # Three restarts in ten minutes. The loss of one agent does not reach half of the instances of a large service.
@@ -155,7 +155,7 @@ groups:
           severity: warning
         annotations:
           summary: Instances of service {{ $labels.service }} restart frequently
-          description: '`proffer service show {{ $labels.service }}` tells why.'
+          description: '`proffer service show {{ $labels.service }}` shows the reason.'
 
       # Prometheus stores the label `job` of a streaming job as `exported_job`.
       - alert: job-failed
@@ -163,8 +163,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Job {{ $labels.exported_job }} has failed, and is not started again
-          description: '`proffer stream show {{ $labels.exported_job }}` tells why.'
+          summary: Job {{ $labels.exported_job }} has failed, and will not be restarted
+          description: '`proffer stream show {{ $labels.exported_job }}` shows the reason.'
 
       - alert: job-behind
         expr: |
@@ -174,7 +174,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Job {{ $labels.exported_job }} falls further behind, or makes no snapshots
+          summary: Job {{ $labels.exported_job }} has growing lag, or completes no snapshots
           description: '`proffer stream show {{ $labels.exported_job }}` shows its steps.'
 
       - alert: job-restarts
@@ -183,5 +183,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Job {{ $labels.exported_job }} restarts again and again, or reports trouble
-          description: '`proffer stream show {{ $labels.exported_job }}` tells why.'
+          summary: Job {{ $labels.exported_job }} restarts frequently, or reports a problem
+          description: '`proffer stream show {{ $labels.exported_job }}` shows the reason.'

@@ -47,7 +47,7 @@ struct Report<'a> {
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<ExitCode, Failure> {
     let model = read(cluster).await?;
-    let findings = findings::look(&model, model.at, &args.ignore);
+    let findings = findings::evaluate(&model, model.at, &args.ignore);
     let said = findings::headline(&model, &findings);
     if args.format.get() != Format::Table {
         let report = Report {
@@ -98,7 +98,7 @@ pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     let masters = group.list().await.map_err(|error| cluster.group_failure(error))?;
     let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
-        return Ok(Model::of_masters(at, &masters));
+        return Ok(Model::from_masters(at, &masters));
     }
     let mut operator = cluster.operator();
     let mut answers = answers(&mut operator).await.map_err(|error| cluster.failure(error))?;
@@ -123,7 +123,7 @@ async fn answers(operator: &mut OperatorClient) -> Result<Responses, CallError> 
         maintenance: operator.get_maintenance_status().await?,
         events: operator.get_events(0, None, Duration::ZERO).await?.events,
         // Older masters do not have this call.
-        subjects: operator.get_subjects().await.unwrap_or_default(),
+        workloads: operator.get_subjects().await.unwrap_or_default(),
         metrics: operator.submit(metrics).await?.get_metrics.unwrap_or_default().metrics,
         ..Responses::default()
     })

@@ -6,7 +6,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use proffer_pages::Model;
-use proffer_pages::components::shown;
+use proffer_pages::components::format_amount;
 use proffer_pages::findings;
 use proffer_pages::model::{Agent, Amounts, Framework};
 use proffer_pages::text::{name, percent, share};
@@ -48,7 +48,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
 
 /// Renders one frame of at most about `lines` lines.
 fn render_frame(model: &Model, lines: usize) -> String {
-    let findings = findings::look(model, model.at, &[]);
+    let findings = findings::evaluate(model, model.at, &[]);
     let mut text = status::format_findings(&findings::headline(model, &findings), &findings);
     let free = lines.saturating_sub(text.lines().count() + 6);
     let (capacity, half) = (model.capacity(), free / 2);
@@ -73,9 +73,9 @@ fn render_frame(model: &Model, lines: usize) -> String {
     }
     let _ = writeln!(text, "\n{:<24} {:>6}  {:>7}  ALLOCATED", "FRAMEWORK", "TASKS", "SHARE");
     let mut frameworks: Vec<&Framework> = model.frameworks.iter().collect();
-    frameworks.sort_by_key(|framework| (Reverse(framework.allocated.largest_share(&capacity)), &framework.name));
+    frameworks.sort_by_key(|framework| (Reverse(framework.allocated.dominant_share(&capacity)), &framework.name));
     for framework in frameworks.iter().take(half.max(3)) {
-        let part = percent(framework.allocated.largest_share(&capacity));
+        let part = percent(framework.allocated.dominant_share(&capacity));
         let _ = writeln!(
             text,
             "{:<24} {:>6}  {part:>5} %  {}",
@@ -92,7 +92,11 @@ fn truncate_name(text: &str) -> String {
 }
 
 fn format_amounts(amounts: &Amounts) -> String {
-    format!("{} cpus, {}", shown("cpus", amounts.cpus), shown("mem", amounts.mem))
+    format!(
+        "{} cpus, {}",
+        format_amount("cpus", amounts.cpus),
+        format_amount("mem", amounts.mem)
+    )
 }
 
 fn bar(agent: &Agent, kind: &str) -> String {

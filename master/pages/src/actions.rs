@@ -19,7 +19,7 @@ use crate::components::{Confirmation, Field};
 use crate::links;
 use crate::model::{Agent, Model, SERVICE, Workload};
 use crate::query::Query;
-use crate::text::{count, encoded, name, quoted, things};
+use crate::text::{count, encoded, name, pluralize, quoted};
 
 /// An action that changes the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,11 +46,11 @@ pub enum Action {
     /// Change a service or a job.
     WorkloadAction {
         /// The change.
-        act: WorkloadAction,
+        action: WorkloadAction,
         /// Its framework's id.
         framework: String,
         /// Its name.
-        subject: String,
+        workload: String,
     },
 }
 
@@ -79,26 +79,26 @@ impl Action {
             TEAR_DOWN => Self::TearDown(text("framework")?),
             QUOTA => Self::Quota(text("role")?),
             verb => Self::WorkloadAction {
-                act: WorkloadAction::read(verb)?,
+                action: WorkloadAction::read(verb)?,
                 framework: text("framework")?,
-                subject: text("subject")?,
+                workload: text("subject")?,
             },
         })
     }
 
     /// Creates an action on a service or a job.
-    pub fn act(act: WorkloadAction, subject: &Workload) -> Self {
+    pub fn on_workload(action: WorkloadAction, workload: &Workload) -> Self {
         Self::WorkloadAction {
-            act,
-            framework: subject.framework_id.clone(),
-            subject: subject.name.clone(),
+            action,
+            framework: workload.framework_id.clone(),
+            workload: workload.name.clone(),
         }
     }
 
     /// Returns the URL of the confirmation page.
     pub fn page(&self) -> String {
         let pairs: Vec<String> = self
-            .pairs()
+            .params()
             .iter()
             .map(|(name, value)| format!("{name}={}", encoded(value, "")))
             .collect();
@@ -114,26 +114,28 @@ impl Action {
             Self::Gone(_) => GONE,
             Self::TearDown(_) => TEAR_DOWN,
             Self::Quota(_) => QUOTA,
-            Self::WorkloadAction { act, .. } => act.verb(),
+            Self::WorkloadAction { action, .. } => action.verb(),
         };
         format!("/ui/do/{verb}")
     }
 
-    fn pairs(&self) -> Vec<(String, String)> {
+    fn params(&self) -> Vec<(String, String)> {
         let pair = |name: &str, value: &String| (name.to_owned(), value.clone());
         match self {
             Self::Kill { framework, task } => vec![pair("framework", framework), pair("task", task)],
             Self::Drain(id) | Self::Deactivate(id) | Self::Reactivate(id) | Self::Gone(id) => vec![pair("agent", id)],
             Self::TearDown(id) => vec![pair("framework", id)],
             Self::Quota(role) => vec![pair("role", role)],
-            Self::WorkloadAction { framework, subject, .. } => {
-                vec![pair("framework", framework), pair("subject", subject)]
+            Self::WorkloadAction {
+                framework, workload, ..
+            } => {
+                vec![pair("framework", framework), pair("subject", workload)]
             }
         }
     }
 
     /// Returns the URL to show after the action.
-    pub fn subject_page(&self) -> String {
+    pub fn return_url(&self) -> String {
         match self {
             Self::Kill { framework, task } => links::task(framework, task),
             Self::Drain(id) | Self::Deactivate(id) | Self::Reactivate(id) => links::agent(id),
@@ -141,30 +143,30 @@ impl Action {
             Self::TearDown(_) => "/ui/frameworks".to_owned(),
             Self::Quota(role) => links::role(role),
             Self::WorkloadAction {
-                act: WorkloadAction::Remove,
+                action: WorkloadAction::Remove,
                 ..
             } => "/ui/services".to_owned(),
             Self::WorkloadAction {
-                act,
+                action,
                 framework,
-                subject,
-            } => match act.kind() {
-                SERVICE => links::service(framework, subject),
-                _ => links::job(framework, subject),
+                workload,
+            } => match action.kind() {
+                SERVICE => links::service(framework, workload),
+                _ => links::job(framework, workload),
             },
         }
     }
 
     /// Returns the name that the user must type to confirm a destructive action.
-    fn must_be_typed(&self, model: &Model) -> Option<String> {
+    fn confirmation_text(&self, model: &Model) -> Option<String> {
         match self {
             Self::Gone(id) => Some(agent(model, id)?.host.clone()),
             Self::TearDown(id) => Some(model.framework(id)?.name.clone()),
             Self::WorkloadAction {
-                act: WorkloadAction::Remove,
-                subject,
+                action: WorkloadAction::Remove,
+                workload,
                 ..
-            } => Some(subject.clone()),
+            } => Some(workload.clone()),
             _ => None,
         }
     }
@@ -174,25 +176,25 @@ impl Action {
     /// # Errors
     /// The form is invalid.
     pub fn call(&self, model: &Model, form: &Query) -> Result<Call, String> {
-        if let Some(wanted) = self.must_be_typed(model)
-            && form.get("name") != Some(wanted.as_str())
+        if let Some(expected) = self.confirmation_text(model)
+            && form.get("name") != Some(expected.as_str())
         {
-            return Err(format!("nothing was changed: type `{}` to confirm", name(&wanted)));
+            return Err(format!("nothing was changed: type `{}` to confirm", name(&expected)));
         }
-        let of = |kind: Type| Call {
+        let call_of_type = |kind: Type| Call {
             r#type: Some(kind.into()),
             ..Call::default()
         };
         Ok(match self {
             Self::WorkloadAction {
-                act,
+                action,
                 framework,
-                subject,
+                workload,
             } => {
-                let subject = model.subject(act.kind(), framework, subject);
-                let subject =
-                    subject.ok_or_else(|| "nothing was changed: the service or job no longer exists".to_owned())?;
-                act.call(subject, form)?
+                let workload = model.workload(action.kind(), framework, workload);
+                let workload =
+                    workload.ok_or_else(|| "nothing was changed: the service or job no longer exists".to_owned())?;
+                action.call(workload, form)?
             }
             Self::Kill { framework, task } => Call {
                 kill_task: Some(call::KillTask {
@@ -200,7 +202,7 @@ impl Action {
                     task_id: task.as_str().into(),
                     ..call::KillTask::default()
                 }),
-                ..of(Type::KillTask)
+                ..call_of_type(Type::KillTask)
             },
             Self::Drain(id) => {
                 let grace = form.get("grace").map(|text| text.trim().parse::<u32>());
@@ -218,38 +220,38 @@ impl Action {
                 };
                 Call {
                     drain_agent: Some(drain),
-                    ..of(Type::DrainAgent)
+                    ..call_of_type(Type::DrainAgent)
                 }
             }
             Self::Deactivate(id) => Call {
                 deactivate_agent: Some(call::DeactivateAgent {
                     agent_id: id.as_str().into(),
                 }),
-                ..of(Type::DeactivateAgent)
+                ..call_of_type(Type::DeactivateAgent)
             },
             Self::Reactivate(id) => Call {
                 reactivate_agent: Some(call::ReactivateAgent {
                     agent_id: id.as_str().into(),
                 }),
-                ..of(Type::ReactivateAgent)
+                ..call_of_type(Type::ReactivateAgent)
             },
             Self::Gone(id) => Call {
                 mark_agent_gone: Some(call::MarkAgentGone {
                     agent_id: id.as_str().into(),
                 }),
-                ..of(Type::MarkAgentGone)
+                ..call_of_type(Type::MarkAgentGone)
             },
             Self::TearDown(id) => Call {
                 teardown: Some(call::Teardown {
                     framework_id: id.as_str().into(),
                 }),
-                ..of(Type::Teardown)
+                ..call_of_type(Type::Teardown)
             },
             Self::Quota(role) => {
                 let config = QuotaConfig {
                     role: role.clone(),
-                    guarantees: amounts(form.get("guarantee"))?,
-                    limits: amounts(form.get("limit"))?,
+                    guarantees: parse_resources(form.get("guarantee"))?,
+                    limits: parse_resources(form.get("limit"))?,
                 };
                 let update = call::UpdateQuota {
                     force: None,
@@ -258,167 +260,167 @@ impl Action {
                 };
                 Call {
                     update_quota: Some(update),
-                    ..of(Type::UpdateQuota)
+                    ..call_of_type(Type::UpdateQuota)
                 }
             }
         })
     }
 
     /// Returns the title and the form of the confirmation page, or `None` if the object does not exist.
-    pub fn question(&self, model: &Model) -> Option<(String, Confirmation)> {
-        let question = Confirmation {
+    pub fn confirmation(&self, model: &Model) -> Option<(String, Confirmation)> {
+        let confirmation = Confirmation {
             action: self.path(),
-            kept: self.pairs(),
-            back: self.subject_page(),
+            hidden_fields: self.params(),
+            back: self.return_url(),
             has_dry_run: self.has_dry_run(),
             ..Confirmation::default()
         };
-        let fields = self.must_be_typed(model).map(|wanted| Field {
+        let fields = self.confirmation_text(model).map(|expected| Field {
             name: "name",
-            label: format!("Type {} to confirm", name(&wanted)),
+            label: format!("Type {} to confirm", name(&expected)),
             value: String::new(),
             hint: String::new(),
-            must_be: wanted,
+            required_value: expected,
         });
         let fields: Vec<Field> = fields.into_iter().collect();
         Some(match self {
             Self::WorkloadAction {
-                act,
+                action,
                 framework,
-                subject,
-            } => act.question(model.subject(act.kind(), framework, subject)?, question),
+                workload,
+            } => action.confirmation(model.workload(action.kind(), framework, workload)?, confirmation),
             Self::Kill { framework, task } => {
-                let known = model.task(framework, task)?;
+                let existing = model.task(framework, task)?;
                 let owner = model
                     .framework(framework)
                     .map_or(framework.as_str(), |framework| &framework.name);
-                let shown = name(&known.id);
-                let question = Confirmation {
-                    follows: vec![
+                let display_name = name(&existing.id);
+                let confirmation = Confirmation {
+                    consequences: vec![
                         "The task gets SIGTERM, then SIGKILL after its grace period.".to_owned(),
                         format!(
                             "{} is notified, and decides whether to start a replacement.",
                             name(owner)
                         ),
                     ],
-                    undo: "This cannot be undone.".to_owned(),
-                    command: format!("proffer kill {}", quoted(&known.id)),
-                    button: format!("Kill {shown}"),
-                    ..question
+                    undo_hint: "This cannot be undone.".to_owned(),
+                    command: format!("proffer kill {}", quoted(&existing.id)),
+                    button: format!("Kill {display_name}"),
+                    ..confirmation
                 };
-                (format!("Kill {shown}?"), question)
+                (format!("Kill {display_name}?"), confirmation)
             }
             Self::Drain(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let mut follows = ends(model, agent);
-                follows.extend(drain_capacity::elsewhere(model, agent));
-                follows.push("The agent's resources are no longer offered.".to_owned());
+                let mut consequences = describe_stopped_tasks(model, agent);
+                consequences.extend(drain_capacity::describe_spare_capacity(model, agent));
+                consequences.push("The agent's resources are no longer offered.".to_owned());
                 let grace = Field {
                     name: "grace",
                     label: "Maximum grace period, in seconds".to_owned(),
                     value: String::new(),
                     hint: "leave empty to use each task's own".to_owned(),
-                    must_be: String::new(),
+                    required_value: String::new(),
                 };
-                let question = Confirmation {
-                    follows,
-                    undo: "Reactivate the agent. This does not restart its tasks.".to_owned(),
+                let confirmation = Confirmation {
+                    consequences,
+                    undo_hint: "Reactivate the agent. This does not restart its tasks.".to_owned(),
                     command: format!("proffer agents drain {}", quoted(&agent.host)),
                     fields: vec![grace],
                     button: format!("Drain {host}"),
-                    ..question
+                    ..confirmation
                 };
-                (format!("Drain {host}?"), question)
+                (format!("Drain {host}?"), confirmation)
             }
             Self::Deactivate(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let question = Confirmation {
-                    follows: vec![
+                let confirmation = Confirmation {
+                    consequences: vec![
                         "The agent's resources are no longer offered.".to_owned(),
-                        format!("Its tasks keep running: {}.", things(agent.tasks, "task")),
+                        format!("Its tasks keep running: {}.", pluralize(agent.tasks, "task")),
                     ],
-                    undo: "Reactivate the agent.".to_owned(),
+                    undo_hint: "Reactivate the agent.".to_owned(),
                     command: format!("proffer agents deactivate {}", quoted(&agent.host)),
                     button: format!("Deactivate {host}"),
-                    ..question
+                    ..confirmation
                 };
-                (format!("Deactivate {host}?"), question)
+                (format!("Deactivate {host}?"), confirmation)
             }
             Self::Reactivate(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let question = Confirmation {
-                    follows: vec!["The agent's resources are offered again.".to_owned()],
-                    undo: "Deactivate or drain the agent.".to_owned(),
+                let confirmation = Confirmation {
+                    consequences: vec!["The agent's resources are offered again.".to_owned()],
+                    undo_hint: "Deactivate or drain the agent.".to_owned(),
                     command: format!("proffer agents reactivate {}", quoted(&agent.host)),
                     button: format!("Reactivate {host}"),
-                    ..question
+                    ..confirmation
                 };
-                (format!("Reactivate {host}?"), question)
+                (format!("Reactivate {host}?"), confirmation)
             }
             Self::Gone(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let mut follows = ends(model, agent);
-                follows.push("The agent cannot register again with its id.".to_owned());
-                let question = Confirmation {
-                    follows,
-                    undo: "This cannot be undone.".to_owned(),
+                let mut consequences = describe_stopped_tasks(model, agent);
+                consequences.push("The agent cannot register again with its id.".to_owned());
+                let confirmation = Confirmation {
+                    consequences,
+                    undo_hint: "This cannot be undone.".to_owned(),
                     command: format!("proffer agents gone {}", quoted(&agent.host)),
                     fields,
                     button: format!("Mark {host} as gone"),
-                    is_final: true,
-                    ..question
+                    is_irreversible: true,
+                    ..confirmation
                 };
-                (format!("Mark {host} as gone?"), question)
+                (format!("Mark {host} as gone?"), confirmation)
             }
             Self::TearDown(id) => {
                 let framework = model.framework(id)?;
-                let shown = name(&framework.name);
-                let question = Confirmation {
-                    follows: vec![
+                let display_name = name(&framework.name);
+                let confirmation = Confirmation {
+                    consequences: vec![
                         match framework.tasks {
                             1 => "1 task is killed.".to_owned(),
-                            tasks => format!("{} are killed.", things(tasks, "task")),
+                            tasks => format!("{} are killed.", pluralize(tasks, "task")),
                         },
                         "The framework cannot subscribe again with its id.".to_owned(),
                     ],
-                    undo: "This cannot be undone.".to_owned(),
+                    undo_hint: "This cannot be undone.".to_owned(),
                     command: format!("proffer frameworks rm {}", quoted(&framework.name)),
                     fields,
-                    button: format!("Tear down {shown}"),
-                    is_final: true,
-                    ..question
+                    button: format!("Tear down {display_name}"),
+                    is_irreversible: true,
+                    ..confirmation
                 };
-                (format!("Tear down {shown}?"), question)
+                (format!("Tear down {display_name}?"), confirmation)
             }
             Self::Quota(role) => {
-                let known = model.roles.get(role)?;
+                let existing = model.roles.get(role)?;
                 let field = |field, label: &str, amounts: &BTreeMap<String, u64>| Field {
                     name: field,
                     label: label.to_owned(),
-                    value: written(amounts),
+                    value: format_resources(amounts),
                     hint: "for example cpus:40;mem:65536; leave empty for none".to_owned(),
-                    must_be: String::new(),
+                    required_value: String::new(),
                 };
-                let shown = name(role);
-                let question = Confirmation {
-                    follows: vec![
+                let display_name = name(role);
+                let confirmation = Confirmation {
+                    consequences: vec![
                         "New offers stay within the limit. Running tasks are not affected.".to_owned(),
                         "The change is rejected if the cluster cannot meet a guarantee.".to_owned(),
                     ],
-                    undo: "Set the old values again.".to_owned(),
+                    undo_hint: "Set the old values again.".to_owned(),
                     command: format!("proffer quota set {} --guarantee … --limit …", quoted(role)),
                     fields: vec![
-                        field("guarantee", "Guaranteed", &known.guarantees),
-                        field("limit", "Limit", &known.limits),
+                        field("guarantee", "Guaranteed", &existing.guarantees),
+                        field("limit", "Limit", &existing.limits),
                     ],
-                    button: format!("Set the quota of {shown}"),
-                    ..question
+                    button: format!("Set the quota of {display_name}"),
+                    ..confirmation
                 };
-                (format!("Set the quota of {shown}?"), question)
+                (format!("Set the quota of {display_name}?"), confirmation)
             }
         })
     }
@@ -429,7 +431,7 @@ fn agent<'a>(model: &'a Model, id: &str) -> Option<&'a Agent> {
 }
 
 /// Describes the tasks that stop with an agent, by framework.
-fn ends(model: &Model, agent: &Agent) -> Vec<String> {
+fn describe_stopped_tasks(model: &Model, agent: &Agent) -> Vec<String> {
     let mut owners: BTreeMap<&str, u64> = BTreeMap::new();
     let tasks = model
         .tasks
@@ -438,37 +440,40 @@ fn ends(model: &Model, agent: &Agent) -> Vec<String> {
     for task in tasks {
         let owner = task
             .framework
-            .map_or(task.framework_id.as_str(), |at| &model.frameworks[at].name);
+            .map_or(task.framework_id.as_str(), |index| &model.frameworks[index].name);
         *owners.entry(owner).or_default() += 1;
     }
-    let all: u64 = owners.values().sum();
-    if all == 0 {
-        return vec!["It has no running tasks.".to_owned()];
+    let total: u64 = owners.values().sum();
+    if total == 0 {
+        return vec!["The agent has no running tasks.".to_owned()];
     }
     let parts: Vec<String> = owners
         .iter()
         .map(|(owner, tasks)| format!("{} of {}", count(*tasks), name(owner)))
         .collect();
-    let verb = if all == 1 { "ends" } else { "end" };
-    vec![format!("{} {verb}: {}.", things(all, "task"), parts.join(", "))]
+    let verb = if total == 1 { "ends" } else { "end" };
+    vec![format!("{} {verb}: {}.", pluralize(total, "task"), parts.join(", "))]
 }
 
 /// Parses a form field as a whole number. Returns `None` if it is empty.
-fn whole(form: &Query, field: &str) -> Result<Option<u32>, String> {
+fn parse_number(form: &Query, field: &str) -> Result<Option<u32>, String> {
     let text = form.get(field).map(str::trim).filter(|text| !text.is_empty());
-    let number = text.map(|text| text.parse().map_err(|_| format!("`{}` is not a number", name(text))));
+    let number = text.map(|text| {
+        text.parse()
+            .map_err(|_| format!("the field `{field}` must be a whole number, but is `{}`", name(text)))
+    });
     number.transpose()
 }
 
 /// Formats amounts in the resource syntax, such as `cpus:4;mem:1024`.
-fn written(amounts: &BTreeMap<String, u64>) -> String {
+fn format_resources(amounts: &BTreeMap<String, u64>) -> String {
     let parts = amounts
         .iter()
         .map(|(name, amount)| format!("{name}:{}", *amount as f64 / 1000.0));
     parts.collect::<Vec<_>>().join(";")
 }
 
-fn amounts(text: Option<&str>) -> Result<BTreeMap<String, Scalar>, String> {
+fn parse_resources(text: Option<&str>) -> Result<BTreeMap<String, Scalar>, String> {
     let Some(text) = text.map(str::trim).filter(|text| !text.is_empty()) else {
         return Ok(BTreeMap::new());
     };

@@ -8,17 +8,17 @@ use std::fmt::Write as _;
 
 use crate::links;
 use crate::model::{Agent, AgentState, Model};
-use crate::state_labels::Shape;
-use crate::text::{count, name, percent, share, things};
+use crate::state_labels::Icon;
+use crate::text::{count, name, percent, pluralize, share};
 
 /// With more agents, tiles have no links.
-const LINKED_MAX: usize = 600;
+const LINKED_AGENTS_MAX: usize = 600;
 /// The width that all zones share, in pixels.
 const WIDTH: u32 = 1130;
 /// The gap between zones.
-const BETWEEN: u32 = 24;
+const ZONE_GAP: u32 = 24;
 /// The size and the gap of rack tiles on narrow screens.
-const NARROW: (u32, u32) = (21, 3);
+const NARROW_TILE: (u32, u32) = (21, 3);
 const NARROW_WIDTH: u32 = 333;
 
 /// The agent map.
@@ -27,14 +27,14 @@ pub struct Map {
     /// Its zones.
     pub zones: Vec<Zone>,
     /// The legend entries for agents that have a state symbol instead of a colour.
-    pub marks: Vec<LegendEntry>,
+    pub legend: Vec<LegendEntry>,
 }
 
 /// A legend entry.
 #[derive(Debug, Clone)]
 pub struct LegendEntry {
     /// The symbol.
-    pub shape: Shape,
+    pub shape: Icon,
     /// Its meaning, with a count.
     pub text: String,
     /// The URL of the matching agents.
@@ -86,18 +86,18 @@ pub struct Tile {
 
 /// The size and spacing of tiles.
 #[derive(Debug, Clone, Copy)]
-struct Scale {
+struct TileScale {
     tile: u32,
     gap: u32,
     rack_gap: u32,
 }
 
-impl Scale {
-    fn of(agents: usize) -> Self {
+impl TileScale {
+    fn new(agents: usize) -> Self {
         let (tile, gap) = match agents {
             0..=60 => (36, 5),
             61..=240 => (16, 3),
-            241..=LINKED_MAX => (14, 2),
+            241..=LINKED_AGENTS_MAX => (14, 2),
             601..=2500 => (7, 2),
             _ => (4, 1),
         };
@@ -114,26 +114,26 @@ impl Scale {
 }
 
 /// The CSS classes from empty to fully allocated.
-const LEVELS: [&str; 5] = ["l0", "l1", "l2", "l3", "l4"];
+const LEVEL_CLASSES: [&str; 5] = ["l0", "l1", "l2", "l3", "l4"];
 
 /// Returns the CSS class of a tile.
-fn class(agent: &Agent, kind: &str) -> &'static str {
+fn tile_class(agent: &Agent, kind: &str) -> &'static str {
     match agent.state {
         AgentState::Unreachable | AgentState::Disconnected => "lbad",
         AgentState::Draining | AgentState::Drained | AgentState::DiskFull => "lwarn",
         AgentState::Deactivated => "loff",
         AgentState::Recovered => "lpale",
-        AgentState::Active => level(share(agent.allocated.get(kind), agent.total.get(kind))),
+        AgentState::Active => level_class(share(agent.allocated.get(kind), agent.total.get(kind))),
     }
 }
 
-fn level(thousandths: u64) -> &'static str {
+fn level_class(thousandths: u64) -> &'static str {
     let index = usize::try_from(thousandths / 200).unwrap_or(usize::MAX);
-    LEVELS[index.min(LEVELS.len() - 1)]
+    LEVEL_CLASSES[index.min(LEVEL_CLASSES.len() - 1)]
 }
 
 /// Returns the SVG path of a tile at a position.
-fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
+fn tile_path(class: &str, (x, y): (u32, u32), size: u32) -> String {
     match class {
         // Slightly oversized, so that a few failed agents stand out among many.
         "lbad" => {
@@ -170,25 +170,28 @@ fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
 struct TilePath {
     shapes: String,
     /// The position of the previous tile.
-    pen: (u32, u32),
+    cursor: (u32, u32),
 }
 
 impl TilePath {
-    fn add(&mut self, class: &str, at: (u32, u32), size: u32) {
+    fn add(&mut self, class: &str, origin: (u32, u32), size: u32) {
         if matches!(class, "lbad" | "lwarn" | "loff") {
-            self.shapes += &shape(class, at, size);
+            self.shapes += &tile_path(class, origin, size);
             return;
         }
-        let from = std::mem::replace(&mut self.pen, at);
-        let (right, down) = (i64::from(at.0) - i64::from(from.0), i64::from(at.1) - i64::from(from.1));
+        let from = std::mem::replace(&mut self.cursor, origin);
+        let (right, down) = (
+            i64::from(origin.0) - i64::from(from.0),
+            i64::from(origin.1) - i64::from(from.1),
+        );
         // Writing to a `String` cannot fail.
         let _ = write!(self.shapes, "m{right} {down}h{size}v{size}h-{size}z");
     }
 }
 
 impl Map {
-    /// Draws the agents, coloured by one resource. Agents that are not `wanted` are dimmed.
-    pub fn of(model: &Model, kind: &str, wanted: impl Fn(&Agent) -> bool) -> Self {
+    /// Draws the agents, coloured by one resource. Agents that are not `is_selected` are dimmed.
+    pub fn new(model: &Model, kind: &str, is_selected: impl Fn(&Agent) -> bool) -> Self {
         let mut zones: BTreeMap<&str, BTreeMap<&str, Vec<&Agent>>> = BTreeMap::new();
         for agent in &model.agents {
             zones
@@ -198,97 +201,95 @@ impl Map {
                 .or_default()
                 .push(agent);
         }
-        let scale = Scale::of(model.agents.len());
+        let scale = TileScale::new(model.agents.len());
         let number = u32::try_from(zones.len()).unwrap_or(1).clamp(1, 4);
-        let width = (WIDTH - BETWEEN * (number - 1)) / number;
-        let is_linked = model.agents.len() <= LINKED_MAX;
+        let width = (WIDTH - ZONE_GAP * (number - 1)) / number;
+        let is_linked = model.agents.len() <= LINKED_AGENTS_MAX;
         let drawn = zones.into_iter().map(|(zone, mut racks)| {
             for agents in racks.values_mut() {
-                agents.sort_unstable_by(|one, other| (&one.host, &one.id).cmp(&(&other.host, &other.id)));
+                agents.sort_unstable_by(|left, right| (&left.host, &left.id).cmp(&(&right.host, &right.id)));
             }
-            let drawing = Drawing {
+            let renderer = Renderer {
                 kind,
                 scale,
                 width,
                 is_linked,
-                wanted: &wanted,
+                is_selected: &is_selected,
             };
-            drawing.zone(zone, &racks)
+            renderer.zone(zone, &racks)
         });
         Self {
             zones: drawn.collect(),
-            marks: marks(model),
+            legend: legend(model),
         }
     }
 }
 
-fn marks(model: &Model) -> Vec<LegendEntry> {
-    let of = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum::<u64>();
+fn legend(model: &Model) -> Vec<LegendEntry> {
+    let count_in = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum::<u64>();
     let marks = [
         (
-            of(&[AgentState::Unreachable, AgentState::Disconnected]),
-            Shape::Bad,
-            ["does not answer", "do not answer"],
+            count_in(&[AgentState::Unreachable, AgentState::Disconnected]),
+            Icon::Bad,
+            "unresponsive",
             "/ui/agents?state=silent",
         ),
         (
-            of(&[AgentState::Draining, AgentState::Drained]),
-            Shape::Warn,
-            ["drained"; 2],
+            count_in(&[AgentState::Draining, AgentState::Drained]),
+            Icon::Warn,
+            "drained",
             "/ui/agents?state=draining",
         ),
         (
-            of(&[AgentState::Deactivated]),
-            Shape::Away,
-            ["deactivated"; 2],
+            count_in(&[AgentState::Deactivated]),
+            Icon::Away,
+            "deactivated",
             "/ui/agents?state=deactivated",
         ),
     ];
-    let there = marks.into_iter().filter(|(number, ..)| *number > 0);
-    let mark = |(number, shape, words, href): (u64, Shape, [&str; 2], &'static str)| {
-        let words = words[usize::from(number != 1)];
-        LegendEntry {
+    let present = marks.into_iter().filter(|(number, ..)| *number > 0);
+    present
+        .map(|(number, shape, label, href)| LegendEntry {
             shape,
-            text: format!("{} {words}", count(number)),
+            text: format!("{} {label}", count(number)),
             href,
-        }
-    };
-    there.map(mark).collect()
+        })
+        .collect()
 }
 
-struct Drawing<'a, F> {
+struct Renderer<'a, F> {
     kind: &'a str,
-    scale: Scale,
+    scale: TileScale,
     width: u32,
     is_linked: bool,
-    wanted: &'a F,
+    is_selected: &'a F,
 }
 
-impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
+impl<F: Fn(&Agent) -> bool> Renderer<'_, F> {
     fn zone(&self, zone: &str, racks: &BTreeMap<&str, Vec<&Agent>>) -> Zone {
-        let Scale { tile, gap, rack_gap } = self.scale;
+        let TileScale { tile, gap, rack_gap } = self.scale;
         let pitch = self.scale.pitch();
         let agents: usize = racks.values().map(Vec::len).sum();
-        let largest = racks.values().map(Vec::len).max().unwrap_or(1);
-        let fitting = (self.width + gap) / pitch;
+        let largest_rack = racks.values().map(Vec::len).max().unwrap_or(1);
+        let columns_max = (self.width + gap) / pitch;
         // Draw racks taller than wide.
         let columns = match racks.len() {
-            1 => fitting.min(u32::try_from(agents).unwrap_or(u32::MAX)),
-            _ => ((largest as f64 * 0.625).sqrt().ceil() as u32).clamp(1, fitting),
+            1 => columns_max.min(u32::try_from(agents).unwrap_or(u32::MAX)),
+            _ => ((largest_rack as f64 * 0.625).sqrt().ceil() as u32).clamp(1, columns_max),
         };
-        let rows = u32::try_from(largest).unwrap_or(1).div_ceil(columns);
+        let rows = u32::try_from(largest_rack).unwrap_or(1).div_ceil(columns);
         let (rack_width, rack_height) = (columns * pitch - gap, rows * pitch - gap);
-        let beside = ((self.width + rack_gap) / (rack_width + rack_gap)).max(1);
+        let racks_per_row = ((self.width + rack_gap) / (rack_width + rack_gap)).max(1);
         let mut paths: BTreeMap<&'static str, TilePath> = BTreeMap::new();
         let mut narrow: BTreeMap<&'static str, String> = BTreeMap::new();
         let mut tiles = Vec::new();
         for (index, (rack, agents)) in (0_u32..).zip(racks) {
-            let left = index % beside * (rack_width + rack_gap);
-            let top = index / beside * (rack_height + rack_gap);
-            for (place, agent) in (0_u32..).zip(agents) {
-                let at = (left + place % columns * pitch, top + place / columns * pitch);
-                let class = if (self.wanted)(agent) {
-                    class(agent, self.kind)
+            let left = index % racks_per_row * (rack_width + rack_gap);
+            let top = index / racks_per_row * (rack_height + rack_gap);
+            for (position, agent) in (0_u32..).zip(agents) {
+                let origin = (left + position % columns * pitch, top + position / columns * pitch);
+                let class = if (self.is_selected)(agent) {
+                    tile_class(agent, self.kind)
                 } else {
                     "lpale"
                 };
@@ -297,10 +298,10 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                         href: links::agent(&agent.id),
                         title: self.title(agent),
                         class,
-                        shape: shape(class, at, tile),
+                        shape: tile_path(class, origin, tile),
                     });
                 } else {
-                    paths.entry(class).or_default().add(class, at, tile);
+                    paths.entry(class).or_default().add(class, origin, tile);
                 }
             }
             if !self.is_linked {
@@ -310,7 +311,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                 // Writing to a `String` cannot fail.
                 let _ = write!(shape, "M{left} {top}h{width}v{height}h-{width}z");
                 tiles.push(Tile {
-                    href: rack_page(zone, rack),
+                    href: rack_url(zone, rack),
                     title: self.rack_title(rack, agents),
                     class: "over",
                     shape,
@@ -321,10 +322,10 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         let number = u32::try_from(racks.len()).unwrap_or(1);
         let racks_note = match racks.len() {
             0 | 1 => String::new(),
-            racks => format!(", {}", things(racks as u64, "rack")),
+            racks => format!(", {}", pluralize(racks as u64, "rack")),
         };
-        let note = format!("{}{racks_note}", things(agents as u64, "agent"));
-        let narrow_beside = (NARROW_WIDTH + NARROW.1) / (NARROW.0 + NARROW.1);
+        let note = format!("{}{racks_note}", pluralize(agents as u64, "agent"));
+        let narrow_per_row = (NARROW_WIDTH + NARROW_TILE.1) / (NARROW_TILE.0 + NARROW_TILE.1);
         let path = |(class, shapes)| Path { class, shapes };
         Zone {
             name: if zone.is_empty() {
@@ -332,26 +333,35 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
             } else {
                 format!("Zone {}", name(zone))
             },
-            label: format!("{note}, coloured by allocated {}", crate::roles::words(self.kind)),
+            label: format!(
+                "{note}, coloured by allocated {}",
+                crate::roles::display_name(self.kind)
+            ),
             note,
             size: (
-                number.min(beside) * (rack_width + rack_gap) - rack_gap,
-                number.div_ceil(beside) * (rack_height + rack_gap) - rack_gap,
+                number.min(racks_per_row) * (rack_width + rack_gap) - rack_gap,
+                number.div_ceil(racks_per_row) * (rack_height + rack_gap) - rack_gap,
             ),
             paths: (paths.into_iter())
                 .map(|(class, outline)| path((class, outline.shapes)))
                 .collect(),
             tiles,
             racks: narrow.into_iter().map(path).collect(),
-            narrow_size: (NARROW_WIDTH, number.div_ceil(narrow_beside) * (NARROW.0 + NARROW.1)),
+            narrow_size: (
+                NARROW_WIDTH,
+                number.div_ceil(narrow_per_row) * (NARROW_TILE.0 + NARROW_TILE.1),
+            ),
         }
     }
 
     /// Draws a rack as one tile.
     fn narrow_rack(&self, index: u32, agents: &[&Agent], narrow: &mut BTreeMap<&'static str, String>) {
-        let (side, gap) = NARROW;
-        let beside = (NARROW_WIDTH + gap) / (side + gap);
-        let at = (index % beside * (side + gap), index / beside * (side + gap));
+        let (side, gap) = NARROW_TILE;
+        let racks_per_row = (NARROW_WIDTH + gap) / (side + gap);
+        let origin = (
+            index % racks_per_row * (side + gap),
+            index / racks_per_row * (side + gap),
+        );
         let is_any = |state: AgentState| agents.iter().any(|agent| agent.state == state);
         let (allocated, total) = agents.iter().fold((0, 0), |(allocated, total), agent| {
             (
@@ -359,28 +369,28 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                 total + agent.total.get(self.kind),
             )
         });
-        let level = level(share(allocated, total));
-        *narrow.entry(level).or_default() += &shape(level, at, side);
-        let mark = if is_any(AgentState::Unreachable) || is_any(AgentState::Disconnected) {
+        let level = level_class(share(allocated, total));
+        *narrow.entry(level).or_default() += &tile_path(level, origin, side);
+        let marker = if is_any(AgentState::Unreachable) || is_any(AgentState::Disconnected) {
             "lbad"
         } else if is_any(AgentState::Draining) {
             "lwarn"
         } else {
             return;
         };
-        *narrow.entry(mark).or_default() += &shape(mark, (at.0 + 5, at.1 + 5), side - 10);
+        *narrow.entry(marker).or_default() += &tile_path(marker, (origin.0 + 5, origin.1 + 5), side - 10);
     }
 
     fn title(&self, agent: &Agent) -> String {
         let host = name(&agent.host);
         match agent.state {
             AgentState::Active => {
-                let taken = share(agent.allocated.get(self.kind), agent.total.get(self.kind));
-                let kind = crate::roles::words(self.kind);
+                let allocated_share = share(agent.allocated.get(self.kind), agent.total.get(self.kind));
+                let kind = crate::roles::display_name(self.kind);
                 format!(
                     "{host}: {} % of its {kind} allocated, {}",
-                    percent(taken),
-                    things(agent.tasks, "task")
+                    percent(allocated_share),
+                    pluralize(agent.tasks, "task")
                 )
             }
             state => format!("{host}: {}", crate::state_labels::agent(state).1),
@@ -388,24 +398,24 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
     }
 
     fn rack_title(&self, rack: &str, agents: &[&Agent]) -> String {
-        let silent = agents
+        let unresponsive = agents
             .iter()
             .filter(|agent| matches!(agent.state, AgentState::Unreachable | AgentState::Disconnected))
             .count() as u64;
-        let silent = match silent {
+        let unresponsive = match unresponsive {
             0 => String::new(),
-            silent => format!(", {} of them unresponsive", count(silent)),
+            unresponsive => format!(", {} of them unresponsive", count(unresponsive)),
         };
         let rack = if rack.is_empty() {
             "No rack".to_owned()
         } else {
             format!("Rack {}", name(rack))
         };
-        format!("{rack}: {}{silent}", things(agents.len() as u64, "agent"))
+        format!("{rack}: {}{unresponsive}", pluralize(agents.len() as u64, "agent"))
     }
 }
 
-fn rack_page(zone: &str, rack: &str) -> String {
+fn rack_url(zone: &str, rack: &str) -> String {
     crate::query::Query::read("/ui/agents", "").with(&[("zone", zone), ("rack", rack)])
 }
 
@@ -446,13 +456,13 @@ mod tests {
 
     #[test]
     fn few_agents_have_links_and_many_have_few_elements() {
-        let few = Map::of(&agents(12), "cpus", |_| true);
+        let few = Map::new(&agents(12), "cpus", |_| true);
         assert_eq!(
             (few.zones.len(), few.zones[0].tiles.len(), few.zones[0].paths.len()),
             (3, 4, 0)
         );
         assert_eq!(few.zones[0].tiles.iter().filter(|tile| tile.class == "lbad").count(), 1);
-        let many = Map::of(&agents(10_000), "cpus", |_| true);
+        let many = Map::new(&agents(10_000), "cpus", |_| true);
         let elements: usize = many.zones.iter().map(|zone| zone.paths.len() + zone.tiles.len()).sum();
         assert!(elements < 800, "{elements} elements");
         let bytes: usize = many
@@ -470,14 +480,14 @@ mod tests {
     #[test]
     fn a_small_tile_is_placed_from_the_one_before_it() {
         let mut outline = TilePath::default();
-        for at in [(10, 5), (15, 5), (0, 10)] {
-            outline.add("l2", at, 4);
+        for origin in [(10, 5), (15, 5), (0, 10)] {
+            outline.add("l2", origin, 4);
         }
         assert_eq!(outline.shapes, "m10 5h4v4h-4zm5 0h4v4h-4zm-15 5h4v4h-4z");
     }
 
     #[test]
     fn an_empty_cluster_has_an_empty_map() {
-        assert!(Map::of(&Model::default(), "cpus", |_| true).zones.is_empty());
+        assert!(Map::new(&Model::default(), "cpus", |_| true).zones.is_empty());
     }
 }

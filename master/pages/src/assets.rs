@@ -38,8 +38,8 @@ pub fn hash() -> &'static str {
 
 /// Returns an asset's media type and content.
 pub fn get(name: &str) -> Option<(&'static str, &'static [u8])> {
-    let found = ASSETS.iter().find(|(known, ..)| *known == name);
-    found.map(|(_, kind, bytes)| (*kind, *bytes))
+    let found = ASSETS.iter().find(|(candidate, ..)| *candidate == name);
+    found.map(|(_, media_type, bytes)| (*media_type, *bytes))
 }
 
 /// Returns the names of all assets.

@@ -8,9 +8,9 @@ use crate::text::{self, short_clock};
 
 /// The size of the SVG view box.
 const SIZE: (f64, f64) = (600.0, 100.0);
-const SHOWN: Millis = 30 * 60_000;
+const WINDOW: Millis = 30 * 60_000;
 /// A longer gap between points breaks the line.
-const GAP: Millis = 3 * 60_000;
+const GAP_MAX: Millis = 3 * 60_000;
 /// The CSS classes of the lines.
 const CLASSES: [&str; 3] = ["v", "v two", "v three"];
 
@@ -28,36 +28,37 @@ pub enum Unit {
 }
 
 /// The possible axis maxima for seconds. Half of each is also a round number.
-const SECONDS: [f64; 14] = [
+const AXIS_SECONDS: [f64; 14] = [
     1.0, 2.0, 4.0, 10.0, 20.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 3600.0, 7200.0, 14_400.0, 86_400.0,
 ];
 
 impl Unit {
     /// Returns a round axis maximum that is at least `value`.
-    fn top(self, value: f64) -> f64 {
+    fn axis_max(self, value: f64) -> f64 {
         match self {
             Self::Bytes => value.max(1_048_576.0).log2().ceil().exp2(),
-            Self::Seconds if value <= SECONDS[SECONDS.len() - 1] => {
-                SECONDS.into_iter().find(|top| value <= *top).unwrap_or(value)
-            }
+            Self::Seconds if value <= AXIS_SECONDS[AXIS_SECONDS.len() - 1] => AXIS_SECONDS
+                .into_iter()
+                .find(|axis_max| value <= *axis_max)
+                .unwrap_or(value),
             _ => {
-                let ten = value.max(0.1).log10().floor();
-                let ten = 10_f64.powf(ten);
-                let steps = [1.0, 2.0, 4.0, 6.0, 8.0].map(|step| step * ten);
+                let magnitude = value.max(0.1).log10().floor();
+                let magnitude = 10_f64.powf(magnitude);
+                let steps = [1.0, 2.0, 4.0, 6.0, 8.0].map(|step| step * magnitude);
                 steps
                     .into_iter()
-                    .find(|top| value <= top * 1.000_001)
-                    .unwrap_or(10.0 * ten)
+                    .find(|axis_max| value <= axis_max * 1.000_001)
+                    .unwrap_or(10.0 * magnitude)
             }
         }
     }
 
     /// Formats a value.
-    pub fn write(self, value: f64) -> String {
+    pub fn format(self, value: f64) -> String {
         match self {
             Self::Number => text::amount((value * 1000.0).round() as u64),
             Self::Bytes => text::bytes(value as u64),
-            Self::Seconds => text::span((value * 1000.0) as i64),
+            Self::Seconds => text::duration((value * 1000.0) as i64),
             Self::Percent => format!("{} %", text::amount((value * 10.0).round() as u64 * 100)),
         }
     }
@@ -91,7 +92,7 @@ pub struct RenderedLine {
     /// The SVG path.
     pub path: String,
     /// The SVG path of the filled area; empty if the chart has several series.
-    pub ground: String,
+    pub area: String,
 }
 
 /// A chart.
@@ -108,68 +109,78 @@ pub struct Chart {
 }
 
 impl Chart {
-    /// Renders a chart, with a horizontal line at the allocation `held`. Returns `None` if there are too few points.
-    pub fn of(lines: Vec<Line>, held: Option<f64>, unit: Unit, now: Millis) -> Option<Self> {
-        let all = || lines.iter().flat_map(|line| &line.points);
+    /// Renders a chart, with a horizontal line at the allocation `allocated`. Returns `None` if there are too few points.
+    pub fn of(lines: Vec<Line>, allocated: Option<f64>, unit: Unit, now: Millis) -> Option<Self> {
+        let all_points = || lines.iter().flat_map(|line| &line.points);
         // End at the last point, so that a live page changes with new data rather than every second.
-        let end = all().map(|(at, _)| *at).max()?;
-        let begin = end - SHOWN;
-        let most = all().map(|(_, value)| *value).fold(held.unwrap_or_default(), f64::max);
+        let end = all_points().map(|(at, _)| *at).max()?;
+        let start = end - WINDOW;
+        let peak = all_points()
+            .map(|(_, value)| *value)
+            .fold(allocated.unwrap_or_default(), f64::max);
         if lines.iter().all(|line| line.points.len() < 2) {
             return None;
         }
-        let top = unit.top(most);
-        let height = |value: f64| SIZE.1 * (1.0 - (value / top).clamp(0.0, 1.0));
-        let place = |(at, value): &(Millis, f64)| {
-            let x = SIZE.0 * (at - begin) as f64 / SHOWN as f64;
+        let axis_max = unit.axis_max(peak);
+        let height = |value: f64| SIZE.1 * (1.0 - (value / axis_max).clamp(0.0, 1.0));
+        let position = |(at, value): &(Millis, f64)| {
+            let x = SIZE.0 * (at - start) as f64 / WINDOW as f64;
             (x, height(*value))
         };
         let draw = |(index, line): (usize, &Line)| {
-            let (mut path, mut ground) = (String::new(), String::new());
-            let shown: Vec<_> = line.points.iter().filter(|(at, _)| *at >= begin).copied().collect();
-            for piece in shown.chunk_by(|one, next| next.0 - one.0 <= GAP) {
-                let places: Vec<String> = piece.iter().map(place).map(|(x, y)| format!("{x:.1} {y:.1}")).collect();
-                let places = places.join("L");
-                path += &format!("M{places}");
-                let ends = piece.first().zip(piece.last());
-                if let Some((first, last)) = ends.filter(|_| lines.len() == 1) {
-                    ground += &format!("M{places}L{:.1} 100L{:.1} 100z", place(last).0, place(first).0);
+            let (mut path, mut area) = (String::new(), String::new());
+            let visible: Vec<_> = line.points.iter().filter(|(at, _)| *at >= start).copied().collect();
+            for segment in visible.chunk_by(|previous, next| next.0 - previous.0 <= GAP_MAX) {
+                let coordinates: Vec<String> = segment
+                    .iter()
+                    .map(position)
+                    .map(|(x, y)| format!("{x:.1} {y:.1}"))
+                    .collect();
+                let coordinates = coordinates.join("L");
+                path += &format!("M{coordinates}");
+                let endpoints = segment.first().zip(segment.last());
+                if let Some((first, last)) = endpoints.filter(|_| lines.len() == 1) {
+                    area += &format!(
+                        "M{coordinates}L{:.1} 100L{:.1} 100z",
+                        position(last).0,
+                        position(first).0
+                    );
                 }
             }
             RenderedLine {
                 name: line.name.to_owned(),
                 class: CLASSES[index.min(CLASSES.len() - 1)],
                 path,
-                ground,
+                area,
             }
         };
         let mut drawn: Vec<RenderedLine> = lines.iter().enumerate().map(draw).collect();
-        let said = lines.iter().filter_map(|line| {
+        let summaries = lines.iter().filter_map(|line| {
             let last = line.points.last()?.1;
-            let most = line.points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
+            let peak = line.points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
             Some(format!(
                 "{} {} now, peak {}",
                 line.name,
-                unit.write(last),
-                unit.write(most)
+                unit.format(last),
+                unit.format(peak)
             ))
         });
-        let mut label: Vec<String> = said.collect();
-        if let Some(held) = held.filter(|held| *held > 0.0) {
-            label.push(format!("{} allocated", unit.write(held)));
+        let mut label: Vec<String> = summaries.collect();
+        if let Some(allocated) = allocated.filter(|allocated| *allocated > 0.0) {
+            label.push(format!("{} allocated", unit.format(allocated)));
             drawn.push(RenderedLine {
                 name: "allocated".to_owned(),
                 class: "held",
-                path: format!("M0 {:.1}H600", height(held)),
-                ground: String::new(),
+                path: format!("M0 {:.1}H600", height(allocated)),
+                area: String::new(),
             });
         }
         Some(Self {
-            values: [top, top / 2.0, 0.0].map(|value| match value {
+            values: [axis_max, axis_max / 2.0, 0.0].map(|value| match value {
                 0.0 => "0".to_owned(),
-                value => unit.write(value),
+                value => unit.format(value),
             }),
-            times: [begin, begin + SHOWN / 2, end].map(|at| short_clock(at, now)),
+            times: [start, start + WINDOW / 2, end].map(|at| short_clock(at, now)),
             lines: drawn,
             label: format!("The last 30 minutes: {}", label.join("; ")),
         })
@@ -184,34 +195,34 @@ mod tests {
 
     #[test]
     fn heights_are_good_numbers() {
-        let top = |unit: Unit, value| unit.write(unit.top(value));
-        assert_eq!(top(Unit::Number, 0.0), "0.1");
-        assert_eq!(top(Unit::Number, 0.37), "0.4");
-        assert_eq!(top(Unit::Number, 225_420.0), "400,000");
-        assert_eq!(top(Unit::Percent, 11.0), "20 %");
-        assert_eq!(top(Unit::Bytes, 3e9), "4 GiB");
-        assert_eq!(top(Unit::Seconds, 252.0), "10 min");
-        assert_eq!(top(Unit::Seconds, 0.34), "1 s");
+        let axis_max = |unit: Unit, value| unit.format(unit.axis_max(value));
+        assert_eq!(axis_max(Unit::Number, 0.0), "0.1");
+        assert_eq!(axis_max(Unit::Number, 0.37), "0.4");
+        assert_eq!(axis_max(Unit::Number, 225_420.0), "400,000");
+        assert_eq!(axis_max(Unit::Percent, 11.0), "20 %");
+        assert_eq!(axis_max(Unit::Bytes, 3e9), "4 GiB");
+        assert_eq!(axis_max(Unit::Seconds, 252.0), "10 min");
+        assert_eq!(axis_max(Unit::Seconds, 0.34), "1 s");
     }
 
     #[test]
     fn a_line_breaks_where_nobody_measured() {
         let points = [0, 1, 2, 10, 11].map(|minute| (minute * MINUTE, 1.0));
         let chart = Chart::of(vec![Line::new("in use", points)], Some(2.0), Unit::Number, 12 * MINUTE).unwrap();
-        let [line, held] = &chart.lines[..] else {
+        let [line, allocated] = &chart.lines[..] else {
             panic!("{chart:?}")
         };
         assert_eq!(line.path, "M380.0 50.0L400.0 50.0L420.0 50.0M580.0 50.0L600.0 50.0");
-        assert!(line.ground.ends_with("L600.0 100L580.0 100z"), "{}", line.ground);
-        assert_eq!((held.class, held.path.as_str()), ("held", "M0 0.0H600"));
+        assert!(line.area.ends_with("L600.0 100L580.0 100z"), "{}", line.area);
+        assert_eq!((allocated.class, allocated.path.as_str()), ("held", "M0 0.0H600"));
         assert_eq!(chart.values, ["2", "1", "0"]);
         assert_eq!(chart.label, "The last 30 minutes: in use 1 now, peak 1; 2 allocated");
     }
 
     #[test]
     fn one_point_is_no_chart() {
-        let one = || vec![Line::new("in use", [(0, 1.0)])];
-        assert_eq!(Chart::of(one(), None, Unit::Number, 0), None);
+        let previous = || vec![Line::new("in use", [(0, 1.0)])];
+        assert_eq!(Chart::of(previous(), None, Unit::Number, 0), None);
         assert_eq!(Chart::of(Vec::new(), None, Unit::Number, 0), None);
     }
 }

@@ -4,7 +4,7 @@ use crate::agent_map::Map;
 use crate::chart::Chart;
 use crate::dataflow::Flow;
 use crate::model::{Amounts, KINDS, Millis};
-use crate::state_labels::Shape;
+use crate::state_labels::Icon;
 use crate::text;
 
 /// A link.
@@ -36,14 +36,14 @@ pub struct Choice {
     /// The URL.
     pub href: String,
     /// True if it is selected.
-    pub on: bool,
+    pub selected: bool,
 }
 
 /// A utilization bar. All values are percentages of the total.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bar {
     /// The allocated part.
-    pub taken: String,
+    pub allocated: String,
     /// The part in use, if known.
     pub used: Option<String>,
     /// The offered part, drawn after the allocated one.
@@ -56,18 +56,18 @@ pub struct Bar {
 
 impl Bar {
     /// Creates a bar from allocated, offered and total amounts.
-    pub fn of(taken: u64, offered: u64, whole: u64) -> Self {
-        let (taken, offered) = (
-            text::share(taken, whole).min(1000),
-            text::share(offered, whole).min(1000),
+    pub fn of(allocated: u64, offered: u64, total: u64) -> Self {
+        let (allocated, offered) = (
+            text::share(allocated, total).min(1000),
+            text::share(offered, total).min(1000),
         );
-        let mut label = format!("{} % allocated", text::percent(taken));
+        let mut label = format!("{} % allocated", text::percent(allocated));
         if offered > 0 {
             label += &format!(", {} % offered", text::percent(offered));
         }
         Self {
-            taken: text::percent(taken),
-            offered: text::percent(offered.min(1000 - taken)),
+            allocated: text::percent(allocated),
+            offered: text::percent(offered.min(1000 - allocated)),
             used: None,
             mark: None,
             label,
@@ -75,9 +75,9 @@ impl Bar {
     }
 
     /// Adds the amount in use.
-    pub fn used(mut self, used: u64, whole: u64) -> Self {
+    pub fn used(mut self, used: u64, total: u64) -> Self {
         if used > 0 {
-            let used = text::percent(text::share(used, whole).min(1000));
+            let used = text::percent(text::share(used, total).min(1000));
             self.label += &format!(", {used} % in use");
             self.used = Some(used);
         }
@@ -85,21 +85,21 @@ impl Bar {
     }
 
     /// Creates a progress bar, such as of ready instances.
-    pub fn filled(part: u64, whole: u64, word: &str) -> Self {
-        let share = text::share(part, whole).min(1000);
+    pub fn progress(part: u64, total: u64, label: &str) -> Self {
+        let share = text::share(part, total).min(1000);
         Self {
-            taken: text::percent(share),
+            allocated: text::percent(share),
             offered: text::percent(0),
             used: None,
             mark: None,
-            label: format!("{} of {} {word}", text::count(part), text::count(whole)),
+            label: format!("{} of {} {label}", text::count(part), text::count(total)),
         }
     }
 
     /// Adds the fair share marker, in thousandths.
-    pub fn marked(mut self, at: u64) -> Self {
-        self.mark = Some(text::percent(at.min(995)));
-        self.label += &format!(", fair share {} %", text::percent(at));
+    pub fn with_marker(mut self, time: u64) -> Self {
+        self.mark = Some(text::percent(time.min(995)));
+        self.label += &format!(", fair share {} %", text::percent(time));
         self
     }
 
@@ -123,7 +123,7 @@ pub enum Cell {
     /// Several links.
     Links(Vec<Link>),
     /// A state symbol with its label.
-    State(Shape, String),
+    State(Icon, String),
     /// A short time, and the full timestamp for its tooltip.
     Time(String, String),
     /// A bar.
@@ -137,8 +137,10 @@ impl Cell {
     }
 
     /// Returns a time cell, or a dash.
-    pub fn time(at: Option<Millis>, now: Millis) -> Self {
-        at.map_or_else(Self::none, |at| Self::Time(text::clock(at, now), text::whole_time(at)))
+    pub fn time(time: Option<Millis>, now: Millis) -> Self {
+        time.map_or_else(Self::none, |time| {
+            Self::Time(text::clock(time, now), text::timestamp(time))
+        })
     }
 
     /// Returns a link with a user-provided name.
@@ -156,9 +158,16 @@ pub struct TableCell {
     pub cell: Cell,
 }
 
+impl TableCell {
+    /// Creates a cell with a CSS class.
+    pub fn new(class: &'static str, cell: Cell) -> Self {
+        Self { class, cell }
+    }
+}
+
 /// A column heading.
 #[derive(Debug, Clone)]
-pub struct Head {
+pub struct ColumnHeader {
     /// The label.
     pub text: &'static str,
     /// The CSS class of its column.
@@ -167,6 +176,18 @@ pub struct Head {
     pub href: String,
     /// `ascending` or `descending` if the table is sorted by this column.
     pub sorted: &'static str,
+}
+
+impl ColumnHeader {
+    /// Creates the heading of a column that is not sortable.
+    pub fn new(text: &'static str, class: &'static str) -> Self {
+        Self {
+            text,
+            class,
+            href: String::new(),
+            sorted: "",
+        }
+    }
 }
 
 /// A row.
@@ -188,7 +209,7 @@ pub struct Filter {
     /// The current search text.
     pub text: String,
     /// The other query parameters, as hidden fields.
-    pub kept: Vec<(String, String)>,
+    pub hidden_fields: Vec<(String, String)>,
 }
 
 /// A table.
@@ -199,13 +220,13 @@ pub struct Table {
     /// The filter chips.
     pub choices: Vec<Choice>,
     /// The headings.
-    pub heads: Vec<Head>,
+    pub headers: Vec<ColumnHeader>,
     /// The rows.
     pub rows: Vec<Row>,
     /// The content shown if there are no rows.
     pub empty: Vec<Cell>,
     /// The range of rows shown; empty if all fit on one page.
-    pub place: String,
+    pub range: String,
     /// The URL of the previous page.
     pub before: String,
     /// The URL of the next page.
@@ -214,22 +235,22 @@ pub struct Table {
 
 /// A key metric at the top of a page.
 #[derive(Debug, Clone)]
-pub struct Fact {
+pub struct Stat {
     /// The label.
     pub name: &'static str,
     /// The value.
-    pub figure: String,
+    pub value: String,
     /// The unit or a remark.
     pub more: String,
 }
 
-impl Fact {
+impl Stat {
     /// Creates a key metric.
-    pub fn new(name: &'static str, figure: impl Into<String>, more: impl Into<String>) -> Self {
+    pub fn new(name: &'static str, metric: impl Into<String>, remark: impl Into<String>) -> Self {
         Self {
             name,
-            figure: figure.into(),
-            more: more.into(),
+            value: metric.into(),
+            more: remark.into(),
         }
     }
 }
@@ -244,7 +265,7 @@ pub struct Resource {
     /// The free amount.
     pub free: String,
     /// The total amount.
-    pub whole: String,
+    pub total: String,
     /// A remark.
     pub more: String,
 }
@@ -255,43 +276,43 @@ pub fn resources(
     allocated: &Amounts,
     used: &Amounts,
     offered: &Amounts,
-    more: impl Fn(&str) -> String,
+    remark: impl Fn(&str) -> String,
 ) -> Vec<Resource> {
-    let there = KINDS.iter().filter(|(kind, _)| total.get(kind) > 0);
+    let present = KINDS.iter().filter(|(kind, _)| total.get(kind) > 0);
     let resource = |(kind, name): &(&'static str, &'static str)| {
         let (whole, taken, offers) = (total.get(kind), allocated.get(kind), offered.get(kind));
         Resource {
             name,
             bar: Bar::of(taken, offers, whole).used(used.get(kind), whole),
             // Offered resources count as free.
-            free: shown(kind, whole.saturating_sub(taken)),
-            whole: shown(kind, whole),
-            more: more(kind),
+            free: format_amount(kind, whole.saturating_sub(taken)),
+            total: format_amount(kind, whole),
+            more: remark(kind),
         }
     };
-    there.map(resource).collect()
+    present.map(resource).collect()
 }
 
 /// Formats an amount of a resource with its unit.
-pub fn shown(kind: &str, amount: u64) -> String {
+pub fn format_amount(kind: &str, amount: u64) -> String {
     match kind {
-        "mem" | "disk" => text::space(amount),
+        "mem" | "disk" => text::mebibytes(amount),
         "ports" => text::count(amount),
         _ => text::amount(amount),
     }
 }
 
 /// Formats amounts in one line, such as `8 cpus, 16 GiB memory`.
-pub fn in_words(amounts: &Amounts) -> String {
-    let there = KINDS
+pub fn format_amounts(amounts: &Amounts) -> String {
+    let present = KINDS
         .iter()
         .chain([&("ports", "ports")])
         .filter(|(kind, _)| amounts.get(kind) > 0);
-    let word = |(kind, name): &(&str, &str)| match (*kind, amounts.get(kind)) {
+    let label = |(kind, name): &(&str, &str)| match (*kind, amounts.get(kind)) {
         ("ports", 1) => "1 port".to_owned(),
-        (kind, amount) => format!("{} {name}", shown(kind, amount)),
+        (kind, amount) => format!("{} {name}", format_amount(kind, amount)),
     };
-    let words: Vec<String> = there.map(word).collect();
+    let words: Vec<String> = present.map(label).collect();
     match words.is_empty() {
         true => "nothing".to_owned(),
         false => words.join(", "),
@@ -304,7 +325,7 @@ pub struct Line {
     /// The short time and the full timestamp.
     pub at: (String, String),
     /// The severity symbol, if any.
-    pub shape: Option<Shape>,
+    pub shape: Option<Icon>,
     /// The affected object.
     pub subject: Option<Link>,
     /// The description.
@@ -315,7 +336,7 @@ pub struct Line {
 #[derive(Debug, Clone)]
 pub struct FindingRow {
     /// The severity symbol.
-    pub shape: Shape,
+    pub shape: Icon,
     /// The description.
     pub sentence: String,
     /// The cause or consequence.
@@ -338,7 +359,7 @@ pub struct Log {
     /// The download URL.
     pub download: String,
     /// True if the file may still grow.
-    pub grows: bool,
+    pub may_grow: bool,
 }
 
 /// A field of a confirmation form.
@@ -353,7 +374,7 @@ pub struct Field {
     /// The help text.
     pub hint: String,
     /// The value that must be typed to enable the button; empty if any is allowed.
-    pub must_be: String,
+    pub required_value: String,
 }
 
 /// The confirmation form of an action.
@@ -362,11 +383,11 @@ pub struct Confirmation {
     /// The form's target URL.
     pub action: String,
     /// The hidden fields.
-    pub kept: Vec<(String, String)>,
+    pub hidden_fields: Vec<(String, String)>,
     /// The consequences of the action.
-    pub follows: Vec<String>,
+    pub consequences: Vec<String>,
     /// How to undo it.
-    pub undo: String,
+    pub undo_hint: String,
     /// The equivalent CLI command.
     pub command: String,
     /// The input fields.
@@ -376,11 +397,11 @@ pub struct Confirmation {
     /// True if the action supports a dry run.
     pub has_dry_run: bool,
     /// True if the action is irreversible.
-    pub is_final: bool,
+    pub is_irreversible: bool,
     /// The URL of the cancel button.
     pub back: String,
     /// The reason for a rejection; empty if there was none.
-    pub refusal: String,
+    pub error: String,
 }
 
 /// The content of a section.
@@ -395,7 +416,7 @@ pub enum Body {
     /// A table.
     Table(Table),
     /// Key metrics.
-    Facts(Vec<Fact>),
+    Stats(Vec<Stat>),
     /// Labels with values.
     Pairs(Vec<(String, Cell)>),
     /// An event feed.
@@ -418,7 +439,7 @@ pub struct Section {
     /// Its element id, unique within the page.
     pub id: &'static str,
     /// The CSS class of its width.
-    pub wide: &'static str,
+    pub width_class: &'static str,
     /// Its heading; may be empty.
     pub title: String,
     /// A remark next to the heading.
@@ -437,7 +458,7 @@ impl Section {
         let title = title.into();
         Self {
             id,
-            wide: "c12",
+            width_class: "c12",
             title,
             note: String::new(),
             choices: Vec::new(),
@@ -448,11 +469,11 @@ impl Section {
 
     /// Returns true if it is drawn as a panel.
     pub fn is_panel(&self) -> bool {
-        !matches!(self.body, Body::Findings(_) | Body::Facts(_))
+        !matches!(self.body, Body::Findings(_) | Body::Stats(_))
     }
 
     /// Returns true if it needs a colour legend.
-    pub fn has_key(&self) -> bool {
+    pub fn has_legend(&self) -> bool {
         matches!(self.body, Body::Resources(_))
     }
 
@@ -460,7 +481,7 @@ impl Section {
     pub fn label(&self) -> &str {
         match (&*self.title, &self.body) {
             ("", Body::Findings(_)) => "Findings",
-            ("", Body::Facts(_)) => "Metrics",
+            ("", Body::Stats(_)) => "Metrics",
             ("", Body::Log(_)) => "Output",
             ("", Body::Confirmation(_)) => "Confirmation",
             ("", _) => "List",
@@ -481,8 +502,8 @@ impl Section {
     }
 
     /// Sets the CSS class of the width.
-    pub fn wide(mut self, wide: &'static str) -> Self {
-        self.wide = wide;
+    pub fn wide(mut self, width_class: &'static str) -> Self {
+        self.width_class = width_class;
         self
     }
 
@@ -497,9 +518,9 @@ impl Section {
 #[derive(Debug, Clone, Default)]
 pub struct Heading {
     /// The breadcrumbs.
-    pub above: Vec<Link>,
+    pub breadcrumbs: Vec<Link>,
     /// The state symbol of the page's object.
-    pub shape: Option<Shape>,
+    pub shape: Option<Icon>,
     /// The title, which summarizes the state.
     pub title: String,
     /// The subtitle.

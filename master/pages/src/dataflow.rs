@@ -13,9 +13,9 @@ const GAP: (usize, usize) = (44, 14);
 /// The maximum length of a label.
 const LABEL_CHARS_MAX: usize = 20;
 /// A step that is blocked for this percentage of the time is shown as backpressured.
-const HELD: u64 = 50;
+const BACKPRESSURE_PERCENT: u64 = 50;
 /// The number of ordering passes.
-const SWEEPS: usize = 4;
+const ORDERING_PASSES: usize = 4;
 
 /// A step of a dataflow, before layout.
 #[derive(Debug, Clone, Default)]
@@ -31,9 +31,9 @@ pub struct Step {
     /// How busy it is, in percent.
     pub busy: u64,
     /// How much of the time it is backpressured, in percent.
-    pub held: u64,
+    pub backpressure: u64,
     /// True if it is the bottleneck.
-    pub is_slowest: bool,
+    pub is_bottleneck: bool,
 }
 
 /// A step with its position.
@@ -48,7 +48,7 @@ pub struct PositionedStep {
     /// The width of the busy part of its bar.
     pub busy: usize,
     /// The offset and width of the backpressured part of its bar.
-    pub held: Option<(usize, usize)>,
+    pub backpressure: Option<(usize, usize)>,
 }
 
 /// An edge, or a segment of one.
@@ -59,7 +59,7 @@ pub struct Edge {
     /// The stroke width in tenths of a pixel, which grows with the row rate.
     pub width: u64,
     /// True if the edge is backpressured.
-    pub is_held: bool,
+    pub is_backpressured: bool,
 }
 
 impl Edge {
@@ -91,7 +91,7 @@ enum Node {
 impl Flow {
     /// Lays out the steps. Inputs with an invalid index are ignored.
     pub fn of(steps: Vec<Step>) -> Self {
-        let column = columns(&steps);
+        let column = assign_columns(&steps);
         let count = column.iter().max().map_or(0, |last| last + 1);
         let mut layers: Vec<Vec<Node>> = vec![Vec::new(); count];
         // The edges between adjacent columns.
@@ -101,50 +101,50 @@ impl Flow {
             for &from in step
                 .inputs
                 .iter()
-                .filter(|from| column.get(**from).is_some_and(|at| *at < column[to]))
+                .filter(|from| column.get(**from).is_some_and(|layer_index| *layer_index < column[to]))
             {
-                let mut before = Node::Step(from);
-                for (at, layer) in layers.iter_mut().enumerate().take(column[to]).skip(column[from] + 1) {
-                    let pass = Node::Dummy(from, to, at);
-                    layer.push(pass);
-                    links.push((before, pass));
-                    before = pass;
+                let mut previous = Node::Step(from);
+                for (layer_index, layer) in layers.iter_mut().enumerate().take(column[to]).skip(column[from] + 1) {
+                    let dummy = Node::Dummy(from, to, layer_index);
+                    layer.push(dummy);
+                    links.push((previous, dummy));
+                    previous = dummy;
                 }
-                links.push((before, Node::Step(to)));
+                links.push((previous, Node::Step(to)));
             }
         }
-        order(&mut layers, &links);
+        order_by_barycenter(&mut layers, &links);
         let rows = layers.iter().map(Vec::len).max().unwrap_or_default();
-        let mut places: HashMap<Node, (usize, usize)> = HashMap::new();
-        for (at, layer) in layers.iter().enumerate() {
+        let mut positions: HashMap<Node, (usize, usize)> = HashMap::new();
+        for (layer_index, layer) in layers.iter().enumerate() {
             // Center short columns vertically.
             let top = (rows - layer.len()) * (HEIGHT + GAP.1) / 2;
             for (row, node) in layer.iter().enumerate() {
-                places.insert(*node, (at * (WIDTH + GAP.0), top + row * (HEIGHT + GAP.1)));
+                positions.insert(*node, (layer_index * (WIDTH + GAP.0), top + row * (HEIGHT + GAP.1)));
             }
         }
-        let most = steps.iter().map(|step| step.rows_out).max().unwrap_or_default().max(1);
+        let rate_max = steps.iter().map(|step| step.rows_out).max().unwrap_or_default().max(1);
         let lines = links.iter().map(|(from, to)| {
             let (Node::Step(source) | Node::Dummy(source, ..)) = *from;
             let step = &steps[source];
             Edge {
-                path: line(places[from], places[to], to),
-                width: 12 + ((step.rows_out as f64 / most as f64).sqrt() * 33.0) as u64,
-                is_held: step.held >= HELD,
+                path: edge_path(positions[from], positions[to], to),
+                width: 12 + ((step.rows_out as f64 / rate_max as f64).sqrt() * 33.0) as u64,
+                is_backpressured: step.backpressure >= BACKPRESSURE_PERCENT,
             }
         });
         let lines = lines.collect();
-        let wide = |percent: u64| (WIDTH - 16) * percent as usize / 100;
+        let bar_width = |percent: u64| (WIDTH - 16) * percent as usize / 100;
         let placed = steps.into_iter().enumerate().map(|(index, step)| PositionedStep {
-            at: places[&Node::Step(index)],
+            at: positions[&Node::Step(index)],
             label: match step.name.char_indices().nth(LABEL_CHARS_MAX) {
                 Some((end, _)) => format!("{}…", &step.name[..end]),
                 None => step.name.clone(),
             },
-            busy: wide(step.busy.min(100)),
-            held: Some(wide(step.held.min(100 - step.busy.min(100))))
-                .filter(|held| *held > 0)
-                .map(|held| (8 + wide(step.busy.min(100)), held)),
+            busy: bar_width(step.busy.min(100)),
+            backpressure: Some(bar_width(step.backpressure.min(100 - step.busy.min(100))))
+                .filter(|backpressure| *backpressure > 0)
+                .map(|backpressure| (8 + bar_width(step.busy.min(100)), backpressure)),
             step,
         });
         Self {
@@ -160,15 +160,19 @@ impl Flow {
 
 /// Assigns each step the length of its longest input path. The iteration is bounded, in case a scheduler reports a
 /// cycle.
-fn columns(steps: &[Step]) -> Vec<usize> {
+fn assign_columns(steps: &[Step]) -> Vec<usize> {
     let mut column = vec![0; steps.len()];
     for _ in 0..steps.len() {
         let mut changed = false;
         for (to, step) in steps.iter().enumerate() {
-            let behind = step.inputs.iter().filter_map(|from| column.get(*from));
-            let at = behind.map(|at| at + 1).max().unwrap_or_default().min(steps.len() - 1);
-            changed |= at > column[to];
-            column[to] = column[to].max(at);
+            let input_columns = step.inputs.iter().filter_map(|from| column.get(*from));
+            let layer_index = input_columns
+                .map(|layer_index| layer_index + 1)
+                .max()
+                .unwrap_or_default()
+                .min(steps.len() - 1);
+            changed |= layer_index > column[to];
+            column[to] = column[to].max(layer_index);
         }
         if !changed {
             break;
@@ -178,19 +182,19 @@ fn columns(steps: &[Step]) -> Vec<usize> {
 }
 
 /// Orders each column by barycenter, to reduce edge crossings.
-fn order(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
-    for sweep in 0..SWEEPS {
-        let forth = sweep % 2 == 0;
-        let columns: Vec<usize> = match forth {
+fn order_by_barycenter(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
+    for sweep in 0..ORDERING_PASSES {
+        let is_forward = sweep % 2 == 0;
+        let columns: Vec<usize> = match is_forward {
             true => (1..layers.len()).collect(),
             false => (0..layers.len().saturating_sub(1)).rev().collect(),
         };
-        for at in columns {
-            let beside = if forth { at - 1 } else { at + 1 };
-            let rows: HashMap<Node, usize> = layers[beside].iter().copied().zip(0..).collect();
+        for layer_index in columns {
+            let adjacent = if is_forward { layer_index - 1 } else { layer_index + 1 };
+            let rows: HashMap<Node, usize> = layers[adjacent].iter().copied().zip(0..).collect();
             let mut sums: HashMap<Node, (usize, usize)> = HashMap::new();
             for (from, to) in links {
-                let (node, neighbour) = if forth { (to, from) } else { (from, to) };
+                let (node, neighbour) = if is_forward { (to, from) } else { (from, to) };
                 if let Some(row) = rows.get(neighbour) {
                     let sum = sums.entry(*node).or_default();
                     (sum.0, sum.1) = (sum.0 + row, sum.1 + 1);
@@ -201,23 +205,24 @@ fn order(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
                 let mean = sums.get(&node).map_or(row * 1000, |(sum, count)| sum * 1000 / count);
                 (mean, row, node)
             };
-            let mut means: Vec<(usize, usize, Node)> = layers[at].iter().copied().enumerate().map(mean).collect();
+            let mut means: Vec<(usize, usize, Node)> =
+                layers[layer_index].iter().copied().enumerate().map(mean).collect();
             means.sort_by_key(|(mean, row, _)| (*mean, *row));
-            layers[at] = means.into_iter().map(|(_, _, node)| node).collect();
+            layers[layer_index] = means.into_iter().map(|(_, _, node)| node).collect();
         }
     }
 }
 
 /// Returns the SVG path between two columns, extended across the column of a dummy node.
-fn line(from: (usize, usize), to: (usize, usize), node: &Node) -> String {
+fn edge_path(from: (usize, usize), to: (usize, usize), node: &Node) -> String {
     let (x, y) = (from.0 + WIDTH, from.1 + HEIGHT / 2);
-    let (end, down) = (to.0, to.1 + HEIGHT / 2);
+    let (end, end_y) = (to.0, to.1 + HEIGHT / 2);
     let middle = (x + end) / 2;
-    let passes = match node {
+    let extension = match node {
         Node::Dummy(..) => format!("H{}", end + WIDTH),
         Node::Step(_) => String::new(),
     };
-    format!("M{x} {y}C{middle} {y} {middle} {down} {end} {down}{passes}")
+    format!("M{x} {y}C{middle} {y} {middle} {end_y} {end} {end_y}{extension}")
 }
 
 #[cfg(test)]
@@ -242,7 +247,10 @@ mod tests {
         // A diamond with one longer side.
         let diamond = steps(&[&[], &[0], &[0], &[2], &[1, 3]]);
         let flow = Flow::of(diamond.clone());
-        let columns: Vec<usize> = places(&flow).iter().map(|at| at.0 / (WIDTH + GAP.0)).collect();
+        let columns: Vec<usize> = places(&flow)
+            .iter()
+            .map(|layer_index| layer_index.0 / (WIDTH + GAP.0))
+            .collect();
         assert_eq!(columns, [0, 1, 1, 2, 3]);
         // The edge from 1 to 4 crosses the column of 3.
         assert_eq!(flow.lines.len(), 6);
@@ -260,10 +268,10 @@ mod tests {
                 .collect();
             let inputs: Vec<&[usize]> = inputs.iter().map(Vec::as_slice).collect();
             let flow = Flow::of(steps(&inputs));
-            let mut at = places(&flow);
-            at.sort_unstable();
-            at.dedup();
-            assert_eq!(at.len(), count);
+            let mut layer_index = places(&flow);
+            layer_index.sort_unstable();
+            layer_index.dedup();
+            assert_eq!(layer_index.len(), count);
             for (to, placed) in flow.steps.iter().enumerate() {
                 assert!(placed.at.0 + WIDTH <= flow.size.0 && placed.at.1 + HEIGHT <= flow.size.1);
                 assert!(inputs[to].iter().all(|from| flow.steps[*from].at.0 < placed.at.0));

@@ -1,4 +1,5 @@
-//! The texts of EXPLAIN reasons, for the web UI and `proffer why`.
+//! Descriptions of the reasons why a framework gets no offers, as the master's EXPLAIN call reports them. The web UI
+//! and `proffer why` share them.
 
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::explain::reason::Kind;
@@ -13,7 +14,7 @@ pub fn seconds_until(time: TimeInfo, now: Millis) -> f64 {
 
 /// Describes a reason.
 pub fn detail(reason: &Reason, now: Millis) -> String {
-    let left = reason.until.map(|time| seconds_until(time, now));
+    let seconds_left = reason.until.map(|time| seconds_until(time, now));
     let text = match reason.kind() {
         Kind::Unknown => "the reason is unknown to this version",
         Kind::Suppressed => "it wants no offers (SUPPRESS)",
@@ -24,7 +25,11 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
         Kind::Offered => "the free resources are in offers that it has not answered",
         Kind::InUse => "everything is in use",
         Kind::Held => {
-            let holders: Vec<String> = reason.holders.iter().map(|holder| holds(holder, now)).collect();
+            let holders: Vec<String> = reason
+                .holders
+                .iter()
+                .map(|holder| describe_holder(holder, now))
+                .collect();
             return format!("in the offers of {}", holders.join(", "));
         }
         Kind::Gang => {
@@ -43,14 +48,17 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
         Kind::Lent => {
             let names = reason.holders.iter();
             let names = names.map(|holder| format!("{} ({})", holder.framework_name, holder.role));
-            let back = match left {
+            let availability = match seconds_left {
                 Some(seconds) => format!("being preempted, available in {seconds:.0} s at the latest"),
                 None => "preempted on demand".to_owned(),
             };
-            return format!("lent as revocable to {}; {back}", names.collect::<Vec<_>>().join(", "));
+            return format!(
+                "lent as revocable to {}; {availability}",
+                names.collect::<Vec<_>>().join(", ")
+            );
         }
         Kind::Filtered => {
-            let seconds = left.unwrap_or_default();
+            let seconds = seconds_left.unwrap_or_default();
             return format!("it declined the free resources; the first offer filter expires in {seconds:.0} s");
         }
         Kind::Limit => {
@@ -75,7 +83,7 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
     text.to_owned()
 }
 
-fn holds(holder: &Holder, now: Millis) -> String {
+fn describe_holder(holder: &Holder, now: Millis) -> String {
     let (name, role, offers) = (&holder.framework_name, &holder.role, holder.offers);
     let since = holder
         .since

@@ -9,7 +9,7 @@ use crate::route::PageRoute;
 use crate::text::encoded;
 
 /// The supported placeholders.
-const NAMES: [&str; 8] = ["agent", "host", "framework", "task", "service", "job", "from", "to"];
+const PLACEHOLDERS: [&str; 8] = ["agent", "host", "framework", "task", "service", "job", "from", "to"];
 /// The default time range, for pages whose object has no start time.
 const HOUR: Millis = 60 * 60 * 1000;
 
@@ -17,7 +17,7 @@ const HOUR: Millis = 60 * 60 * 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageLink {
     text: String,
-    address: String,
+    url: String,
 }
 
 /// A list of link templates.
@@ -30,37 +30,37 @@ impl FromStr for PageLinks {
     /// Parses space-separated links like `Grafana=https://g.example/d/x?var-task={task}&from={from}`.
     fn from_str(text: &str) -> Result<Self, String> {
         text.split_whitespace()
-            .map(PageLink::read)
+            .map(PageLink::parse)
             .collect::<Result<_, _>>()
             .map(Self)
     }
 }
 
 impl PageLink {
-    fn read(text: &str) -> Result<Self, String> {
-        let wanted = "accepted: NAME=URL, with an http or https URL";
-        let (name, address) = text
+    fn parse(text: &str) -> Result<Self, String> {
+        let hint = "accepted: NAME=URL, with an http or https URL";
+        let (name, url) = text
             .split_once('=')
-            .ok_or_else(|| format!("`{text}` is not a valid link; {wanted}"))?;
-        if name.is_empty() || !is_web(address) {
-            return Err(format!("`{text}` is not a valid link; {wanted}"));
+            .ok_or_else(|| format!("`{text}` is not a valid link; {hint}"))?;
+        if name.is_empty() || !is_web(url) {
+            return Err(format!("`{text}` is not a valid link; {hint}"));
         }
         let link = Self {
             text: name.to_owned(),
-            address: address.to_owned(),
+            url: url.to_owned(),
         };
-        let foreign = link.names().find(|name| !NAMES.contains(name));
-        if let Some(name) = foreign {
+        let unknown = link.placeholders().find(|name| !PLACEHOLDERS.contains(name));
+        if let Some(name) = unknown {
             return Err(format!(
                 "unknown placeholder `{{{name}}}`; accepted: {}",
-                NAMES.map(|name| format!("{{{name}}}")).join(", ")
+                PLACEHOLDERS.map(|name| format!("{{{name}}}")).join(", ")
             ));
         }
         Ok(link)
     }
 
-    fn names(&self) -> impl Iterator<Item = &str> {
-        self.address
+    fn placeholders(&self) -> impl Iterator<Item = &str> {
+        self.url
             .split('{')
             .skip(1)
             .filter_map(|rest| rest.split_once('}').map(|(name, _)| name))
@@ -68,19 +68,19 @@ impl PageLink {
 
     /// Fills in the placeholders. Returns `None` if one has no value.
     fn fill(&self, values: &[(&str, String)]) -> Option<Link> {
-        let mut address = self.address.clone();
-        for name in self.names() {
-            let (_, value) = values.iter().find(|(known, _)| *known == name)?;
-            address = address.replace(&format!("{{{name}}}"), &encoded(value, ""));
+        let mut url = self.url.clone();
+        for name in self.placeholders() {
+            let (_, value) = values.iter().find(|(key, _)| *key == name)?;
+            url = url.replace(&format!("{{{name}}}"), &encoded(value, ""));
         }
-        Some(Link::new(self.text.replace('_', " "), address))
+        Some(Link::new(self.text.replace('_', " "), url))
     }
 }
 
 /// Returns the links whose placeholders a page can fill in.
-pub(crate) fn on(links: &[PageLink], model: &Model, now: Millis, place: &PageRoute) -> Vec<Link> {
+pub(crate) fn for_page(links: &[PageLink], model: &Model, now: Millis, route: &PageRoute) -> Vec<Link> {
     let mut from = now - HOUR;
-    let mut values: Vec<(&str, String)> = match place {
+    let mut values: Vec<(&str, String)> = match route {
         PageRoute::Agent(id) => {
             let agent = model.agents.iter().find(|agent| agent.id == *id);
             let host = agent.map(|agent| ("host", agent.host.clone()));
@@ -89,22 +89,22 @@ pub(crate) fn on(links: &[PageLink], model: &Model, now: Millis, place: &PageRou
         PageRoute::Task { framework, id } => {
             let mut tasks = model.tasks.iter();
             let task = tasks.find(|task| task.id == *id && task.framework_id == *framework);
-            from = task.and_then(|task| task.began()).unwrap_or(from);
-            let agent = task.and_then(|task| task.agent).map(|at| &model.agents[at]);
+            from = task.and_then(|task| task.start_time()).unwrap_or(from);
+            let agent = task.and_then(|task| task.agent).map(|index| &model.agents[index]);
             let agent = agent.map(|agent| [("agent", agent.id.clone()), ("host", agent.host.clone())]);
-            let own = [("framework", framework.clone()), ("task", id.clone())];
-            own.into_iter().chain(agent.into_iter().flatten()).collect()
+            let ids = [("framework", framework.clone()), ("task", id.clone())];
+            ids.into_iter().chain(agent.into_iter().flatten()).collect()
         }
         PageRoute::Service { framework, name } => vec![("framework", framework.clone()), ("service", name.clone())],
         PageRoute::Job { framework, name } => vec![("framework", framework.clone()), ("job", name.clone())],
         _ => return Vec::new(),
     };
     // Skip links with only time placeholders, which would match every page.
-    let is_about = |link: &&PageLink| link.names().any(|name| name != "from" && name != "to");
+    let has_object_placeholder = |link: &&PageLink| link.placeholders().any(|name| name != "from" && name != "to");
     values.extend([("from", from.to_string()), ("to", now.to_string())]);
     links
         .iter()
-        .filter(is_about)
+        .filter(has_object_placeholder)
         .filter_map(|link| link.fill(&values))
         .collect()
 }
@@ -119,17 +119,17 @@ mod tests {
         let text = "Grafana=https://g.example/d/x?var-task={task}&from={from} Node=http://n.example/{host}";
         let links: PageLinks = text.parse().unwrap();
         let model = healthy(3, 10);
-        let shown = |place: &PageRoute| {
-            let links = on(&links.0, &model, NOW, place).into_iter();
+        let shown = |route: &PageRoute| {
+            let links = for_page(&links.0, &model, NOW, route).into_iter();
             links.map(|link| link.text).collect::<Vec<_>>()
         };
         assert_eq!(shown(&PageRoute::Agent(model.agents[0].id.clone())), ["Node"]);
         let task = &model.tasks[0];
-        let place = PageRoute::Task {
+        let route = PageRoute::Task {
             framework: task.framework_id.clone(),
             id: task.id.clone(),
         };
-        assert_eq!(shown(&place), ["Grafana", "Node"]);
+        assert_eq!(shown(&route), ["Grafana", "Node"]);
         assert_eq!(shown(&PageRoute::Agents), [""; 0]);
         for (wrong, says) in [
             ("Grafana", "is not a valid link"),

@@ -81,7 +81,7 @@ impl Finding {
     fn new(kind: &'static str, sentence: String) -> Self {
         let severity = KINDS
             .iter()
-            .find(|(known, _)| *known == kind)
+            .find(|(candidate, _)| *candidate == kind)
             .map_or(Severity::Bad, |(_, severity)| *severity);
         Self {
             kind,
@@ -111,7 +111,7 @@ impl std::str::FromStr for IgnoreRule {
         let (kind, name) = text
             .split_once('=')
             .map_or((text, None), |(kind, name)| (kind, Some(name.to_owned())));
-        if KINDS.iter().any(|(known, _)| *known == kind) {
+        if KINDS.iter().any(|(candidate, _)| *candidate == kind) {
             let kind = kind.to_owned();
             return Ok(Self { kind, name });
         }
@@ -136,26 +136,26 @@ impl Findings {
     }
 
     /// Counts the findings that need attention, which excludes notes.
-    pub fn to_look_at(&self) -> usize {
+    pub fn issue_count(&self) -> usize {
         self.list.len() - self.count(Severity::Note)
     }
 }
 
 /// Returns all findings.
 pub fn findings(model: &Model, now: Millis) -> Vec<Finding> {
-    look(model, now, &[]).list
+    evaluate(model, now, &[]).list
 }
 
 /// Returns the findings that no rule ignores.
-pub fn look(model: &Model, now: Millis, known: &[IgnoreRule]) -> Findings {
-    let mut filter = IgnoreFilter { known, ignored: 0 };
+pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
+    let mut filter = IgnoreFilter { rules, ignored: 0 };
     let mut list = Vec::new();
-    masters::look(model, now, &mut filter, &mut list);
+    masters::check(model, now, &mut filter, &mut list);
     if model.leader.is_some() {
-        agents::look(model, now, &mut filter, &mut list);
-        frameworks::look(model, now, &mut filter, &mut list);
-        roles::look(model, now, &mut filter, &mut list);
-        workloads::look(model, now, &mut filter, &mut list);
+        agents::check(model, now, &mut filter, &mut list);
+        frameworks::check(model, now, &mut filter, &mut list);
+        roles::check(model, now, &mut filter, &mut list);
+        workloads::check(model, now, &mut filter, &mut list);
     }
     list.sort_by_key(|finding| (finding.severity, finding.since.unwrap_or(Millis::MAX)));
     Findings {
@@ -167,23 +167,24 @@ pub fn look(model: &Model, now: Millis, known: &[IgnoreRule]) -> Findings {
 /// Applies ignore rules and counts their matches.
 #[derive(Debug)]
 struct IgnoreFilter<'a> {
-    known: &'a [IgnoreRule],
+    rules: &'a [IgnoreRule],
     ignored: usize,
 }
 
 impl IgnoreFilter<'_> {
     /// Returns true unless a rule ignores the object.
     fn should_report(&mut self, kind: &str, name: &str) -> bool {
-        let is_known = |known: &IgnoreRule| known.kind == kind && known.name.as_ref().is_none_or(|known| known == name);
-        let is_known = self.known.iter().any(is_known);
-        self.ignored += usize::from(is_known);
-        !is_known
+        let is_ignored =
+            |rules: &IgnoreRule| rules.kind == kind && rules.name.as_ref().is_none_or(|rules| rules == name);
+        let is_ignored = self.rules.iter().any(is_ignored);
+        self.ignored += usize::from(is_ignored);
+        !is_ignored
     }
 }
 
-/// Returns true if a condition has held for `least`, or its start time is unknown.
-fn has_lasted(since: Option<Millis>, now: Millis, least: Millis) -> bool {
-    since.is_none_or(|since| now - since >= least)
+/// Returns true if a condition has held for `duration_min`, or its start time is unknown.
+fn has_lasted(since: Option<Millis>, now: Millis, duration_min: Millis) -> bool {
+    since.is_none_or(|since| now - since >= duration_min)
 }
 
 /// The summary at the top of the overview and of `proffer status`.
@@ -197,37 +198,41 @@ pub struct Headline {
 
 /// Summarizes the cluster's health.
 pub fn headline(model: &Model, findings: &Findings) -> Headline {
-    use crate::text::{count, things};
+    use crate::text::{count, pluralize};
     if model.leader.is_none() {
         return Headline {
-            title: "No master leads".to_owned(),
+            title: "The cluster has no leader".to_owned(),
             line: "Running tasks continue. No new tasks start until a majority of the masters is back.".to_owned(),
         };
     }
-    let (all, silent) = (model.agents.len() as u64, model.silent_agents());
-    let title = match findings.to_look_at() {
-        _ if all > 0 && silent == all => "No agent answers".to_owned(),
-        0 => "All is well".to_owned(),
+    let (total, unresponsive) = (model.agents.len() as u64, model.unresponsive_agents());
+    let title = match findings.issue_count() {
+        _ if total > 0 && unresponsive == total => "All agents are unresponsive".to_owned(),
+        0 => "The cluster is healthy".to_owned(),
         1 => "The cluster is running, with 1 issue".to_owned(),
-        several => format!("The cluster is running, with {several} issues"),
+        issues => format!("The cluster is running, with {issues} issues"),
     };
-    let agents = match (all, silent) {
-        (0, _) => "There is no agent yet".to_owned(),
-        (1, 0) => "The agent answers".to_owned(),
-        (all, 0) => format!("All {} agents answer", count(all)),
-        (all, silent) => format!("{} of {} answer", count(all - silent), things(all, "agent")),
+    let agents = match (total, unresponsive) {
+        (0, _) => "No agents are registered".to_owned(),
+        (1, 0) => "The agent is connected".to_owned(),
+        (total, 0) => format!("All {} agents are connected", count(total)),
+        (total, unresponsive) => format!(
+            "{} of {} are connected",
+            count(total - unresponsive),
+            pluralize(total, "agent")
+        ),
     };
     let tasks = match model.running() {
         0 => "no tasks are running".to_owned(),
         1 => "1 task is running".to_owned(),
         tasks => format!("{} tasks are running", count(tasks)),
     };
-    let away = model
+    let unreachable = model
         .masters
         .iter()
-        .filter(|master| master.answers == Some(false))
+        .filter(|master| master.is_reachable == Some(false))
         .count();
-    let masters = match (model.masters.len(), away) {
+    let masters = match (model.masters.len(), unreachable) {
         (0 | 1, _) => {
             return Headline {
                 title,
@@ -235,7 +240,7 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
             };
         }
         (_, 0) => "all masters are in sync".to_owned(),
-        (all, away) => format!("{} of {all} masters are in sync", all - away),
+        (total, unreachable) => format!("{} of {total} masters are in sync", total - unreachable),
     };
     Headline {
         title,

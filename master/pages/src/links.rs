@@ -34,11 +34,11 @@ pub fn job(framework_id: &str, name: &str) -> String {
 }
 
 /// Returns the URL of a workload, or of its framework if its kind has no page.
-pub fn subject(subject: &Workload) -> String {
-    match subject.kind.as_str() {
-        SERVICE => service(&subject.framework_id, &subject.name),
-        JOB => job(&subject.framework_id, &subject.name),
-        _ => framework(&subject.framework_id),
+pub fn workload(workload: &Workload) -> String {
+    match workload.kind.as_str() {
+        SERVICE => service(&workload.framework_id, &workload.name),
+        JOB => job(&workload.framework_id, &workload.name),
+        _ => framework(&workload.framework_id),
     }
 }
 

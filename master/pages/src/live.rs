@@ -7,24 +7,24 @@ use crate::site;
 
 /// A page fragment that is replaced as a whole.
 #[derive(Debug)]
-pub struct Part {
+pub struct Fragment {
     id: String,
     html: String,
     hash: u64,
 }
 
 /// Splits a page into its fragments.
-pub fn parts(html: &str) -> Vec<Part> {
-    let part = |(id, html): (&str, &str)| {
+pub fn parts(html: &str) -> Vec<Fragment> {
+    let fragment = |(id, html): (&str, &str)| {
         let mut hasher = DefaultHasher::new();
         html.hash(&mut hasher);
-        Part {
+        Fragment {
             id: id.to_owned(),
             html: html.to_owned(),
             hash: hasher.finish(),
         }
     };
-    site::parts(html).into_iter().map(part).collect()
+    site::parts(html).into_iter().map(fragment).collect()
 }
 
 /// The hashes of the fragments that one client has.
@@ -33,20 +33,24 @@ pub struct SentFragments(BTreeMap<String, u64>);
 
 impl SentFragments {
     /// Appends the events that bring the client up to date.
-    pub fn update(&mut self, parts: &[Part], out: &mut String) {
-        let mut before = "";
-        for part in parts {
-            if self.0.insert(part.id.clone(), part.hash) != Some(part.hash) {
-                event(out, "part", &format!("{} {before}\n{}", part.id, part.html));
+    pub fn update(&mut self, fragments: &[Fragment], out: &mut String) {
+        let mut previous_id = "";
+        for fragment in fragments {
+            if self.0.insert(fragment.id.clone(), fragment.hash) != Some(fragment.hash) {
+                event(
+                    out,
+                    "part",
+                    &format!("{} {previous_id}\n{}", fragment.id, fragment.html),
+                );
             }
-            before = &part.id;
+            previous_id = &fragment.id;
         }
         self.0.retain(|id, _| {
-            let is_there = parts.iter().any(|part| part.id == *id);
-            if !is_there {
+            let still_exists = fragments.iter().any(|fragment| fragment.id == *id);
+            if !still_exists {
                 event(out, "part", &format!("{id} \n"));
             }
-            is_there
+            still_exists
         });
     }
 }

@@ -11,7 +11,7 @@ use proffer_proto::v1::TaskState;
 
 pub use statuses::Statuses;
 pub use task_list::TaskList;
-pub use workload::{Figure, JOB, Part, SERVICE, Workload};
+pub use workload::{Instance, JOB, SERVICE, Workload, WorkloadMetric};
 
 /// Milliseconds since the Unix epoch, or a duration in milliseconds.
 pub type Millis = i64;
@@ -44,7 +44,7 @@ pub struct Model {
     /// The machines with planned or ongoing maintenance.
     pub machines: Vec<Machine>,
     /// The workloads that frameworks have published.
-    pub subjects: Vec<Workload>,
+    pub workloads: Vec<Workload>,
     /// The recent events, oldest first.
     pub events: Vec<Event>,
     /// The used and total bytes of framework state.
@@ -82,20 +82,20 @@ impl Amounts {
         }
     }
 
-    /// Returns the dominant share of `of`, in thousandths.
-    pub fn largest_share(&self, of: &Self) -> u64 {
-        self.largest(of).1
+    /// Returns the dominant share of `total`, in thousandths.
+    pub fn dominant_share(&self, total: &Self) -> u64 {
+        self.dominant_resource(total).1
     }
 
     /// Returns the dominant resource and its share, in thousandths.
-    pub fn largest(&self, of: &Self) -> (&'static str, u64) {
-        let shares = KINDS.map(|(kind, _)| (kind, crate::text::share(self.get(kind), of.get(kind))));
+    pub fn dominant_resource(&self, total: &Self) -> (&'static str, u64) {
+        let shares = KINDS.map(|(kind, _)| (kind, crate::text::share(self.get(kind), total.get(kind))));
         shares.into_iter().max_by_key(|(_, share)| *share).unwrap_or_default()
     }
 
     /// Subtracts `other`, saturating at zero.
     #[must_use]
-    pub fn without(&self, other: &Self) -> Self {
+    pub fn saturating_sub(&self, other: &Self) -> Self {
         Self {
             cpus: self.cpus.saturating_sub(other.cpus),
             mem: self.mem.saturating_sub(other.mem),
@@ -140,17 +140,17 @@ pub struct Master {
     /// Its raft role: `voter`, `learner` or `leaving`.
     pub role: &'static str,
     /// True if it is the leader.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Its version.
     pub version: String,
     /// The highest registry level that it supports.
     pub level: u32,
     /// True if the leader has heard from it recently. Only the leader knows this.
-    pub answers: Option<bool>,
+    pub is_reachable: Option<bool>,
     /// The number of log entries by which it lags.
-    pub behind: Option<u64>,
+    pub lag_entries: Option<u64>,
     /// When it became unreachable, if that was observed.
-    pub away_since: Option<Millis>,
+    pub unreachable_since: Option<Millis>,
 }
 
 /// The state of an agent, from worst to best.
@@ -331,24 +331,24 @@ pub struct Task {
 
 impl Task {
     /// Returns the time of its first status.
-    pub fn began(&self) -> Option<Millis> {
+    pub fn start_time(&self) -> Option<Millis> {
         self.statuses.iter().find_map(|status| status.at)
     }
 
     /// Returns the time of its latest status.
-    pub fn changed(&self) -> Option<Millis> {
-        self.statuses.changed()
+    pub fn update_time(&self) -> Option<Millis> {
+        self.statuses.update_time()
     }
 
     /// Returns the virtual path of its sandbox in the agent's file API.
     pub fn sandbox(&self) -> String {
         let executor = self.executor.as_ref().unwrap_or(&self.id);
-        let within = match self.in_pod {
+        let pod_suffix = match self.in_pod {
             true => format!("/tasks/{}", self.id),
             false => String::new(),
         };
         format!(
-            "/frameworks/{}/executors/{executor}/runs/latest{within}",
+            "/frameworks/{}/executors/{executor}/runs/latest{pod_suffix}",
             self.framework_id
         )
     }
@@ -379,7 +379,7 @@ pub struct Role {
     pub tasks: u64,
     /// Its weighted fair share of the cluster, in thousandths. `None` if the role is unused, or the viewer cannot see
     /// all roles.
-    pub fair: Option<u64>,
+    pub fair_share: Option<u64>,
     /// Its quota guarantees by resource name, in thousandths.
     pub guarantees: BTreeMap<String, u64>,
     /// Its quota limits.
@@ -419,7 +419,7 @@ pub struct Machine {
     /// The start of the maintenance window.
     pub from: Option<Millis>,
     /// The window's duration.
-    pub lasts: Option<Millis>,
+    pub duration: Option<Millis>,
     /// True if it is down.
     pub down: bool,
     /// How many tasks and executors run there.
@@ -454,11 +454,11 @@ pub struct Event {
 impl Model {
     /// Returns the total resources of all agents that are not unreachable.
     pub fn capacity(&self) -> Amounts {
-        let there = self
+        let reachable = self
             .agents
             .iter()
             .filter(|agent| agent.state != AgentState::Unreachable);
-        there.map(|agent| agent.total).sum()
+        reachable.map(|agent| agent.total).sum()
     }
 
     /// Counts the agents in a state.
@@ -467,7 +467,7 @@ impl Model {
     }
 
     /// Counts the unresponsive agents, however briefly they have been so.
-    pub fn silent_agents(&self) -> u64 {
+    pub fn unresponsive_agents(&self) -> u64 {
         let states = [AgentState::Unreachable, AgentState::Disconnected, AgentState::Recovered];
         states.map(|state| self.count_agents(state)).iter().sum()
     }

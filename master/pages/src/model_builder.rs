@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use proffer_proto::masters::MastersList;
-use proffer_proto::masters::master::Role as Part;
+use proffer_proto::masters::master::Role as RaftRole;
 use proffer_proto::permissions;
-use proffer_proto::v1::allocator::inverse_offer_status::Status as Answer;
+use proffer_proto::v1::allocator::inverse_offer_status::Status as InverseOfferStatus;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::maintenance::{ClusterStatus, Schedule};
 use proffer_proto::v1::master::response::get_subjects::Published;
@@ -16,8 +16,8 @@ use proffer_proto::v1::value::{Ranges, Scalar};
 use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler};
 
 use crate::model::{
-    Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, Machine, Master, Millis, Model, Offer,
-    Part as Piece, Status, Task, TaskList, Workload,
+    Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
+    Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
 use crate::task_source::{Active, TaskSource, role_of};
@@ -43,7 +43,7 @@ pub struct Responses {
     /// GET_MAINTENANCE_STATUS.
     pub maintenance: ClusterStatus,
     /// GET_SUBJECTS.
-    pub subjects: Vec<Published>,
+    pub workloads: Vec<Published>,
     /// GET_EVENTS, oldest first.
     pub events: Vec<get_events::Event>,
     /// GET_METRICS.
@@ -64,7 +64,7 @@ pub mod metric {
 
     const SILENT_SINCE: (&str, &str) = ("proffer/agents/", "/silent_since_ms");
     const WAITING: (&str, &str) = ("proffer/roles/", "/waiting");
-    const HELD_BACK: (&str, &str) = ("proffer/frameworks/", "/held_back");
+    const THROTTLED: (&str, &str) = ("proffer/frameworks/", "/held_back");
 
     /// Returns the metric that counts a role's frameworks that want offers and have none.
     pub fn waiting(role: &str) -> String {
@@ -72,8 +72,8 @@ pub mod metric {
     }
 
     /// Returns the metric that is 1 for a throttled framework.
-    pub fn held_back(framework_id: &str) -> String {
-        format!("{}{framework_id}{}", HELD_BACK.0, HELD_BACK.1)
+    pub fn throttled(framework_id: &str) -> String {
+        format!("{}{framework_id}{}", THROTTLED.0, THROTTLED.1)
     }
 
     /// Returns the metric with the time since which an agent has been unresponsive.
@@ -81,22 +81,22 @@ pub mod metric {
         format!("{}{agent_id}{}", SILENT_SINCE.0, SILENT_SINCE.1)
     }
 
-    fn between<'a>(name: &'a str, (begin, end): (&str, &str)) -> Option<&'a str> {
-        name.strip_prefix(begin)?.strip_suffix(end)
+    fn strip_affixes<'a>(name: &'a str, (prefix, suffix): (&str, &str)) -> Option<&'a str> {
+        name.strip_prefix(prefix)?.strip_suffix(suffix)
     }
 
     pub(super) fn role_of(name: &str) -> Option<&str> {
-        between(name, WAITING)
+        strip_affixes(name, WAITING)
     }
 
     pub(super) fn framework_of(name: &str) -> Option<&str> {
-        between(name, HELD_BACK)
+        strip_affixes(name, THROTTLED)
     }
 }
 
 impl Model {
     /// Builds a model with only the masters, for a cluster without a leader.
-    pub fn of_masters(now: Millis, masters: &MastersList) -> Self {
+    pub fn from_masters(now: Millis, masters: &MastersList) -> Self {
         let leader = masters.masters.iter().find(|master| master.leads);
         Self {
             at: now,
@@ -109,23 +109,28 @@ impl Model {
     }
 
     /// Builds a model from the leader's responses. Tasks come from `tasks`, not from `state`.
-    pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, answers: &Responses) -> Self {
-        let metrics: Metrics<'_> = answers
+    pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, responses: &Responses) -> Self {
+        let metrics: Metrics<'_> = responses
             .metrics
             .iter()
             .map(|metric| (metric.name.as_str(), metric.value.unwrap_or_default() as Millis))
             .collect();
         // All times in the responses are by the leader's clock, which may differ from the local one.
-        let taken = metrics.get(metric::TIME).copied().filter(|taken| *taken > 0);
-        let now = taken.map_or(now, |taken| now.clamp(taken, taken + METRICS_AGE_MAX));
-        let elected = answers.master.elected_time.map(of_seconds);
+        let metrics_time = metrics
+            .get(metric::TIME)
+            .copied()
+            .filter(|metrics_time| *metrics_time > 0);
+        let now = metrics_time.map_or(now, |metrics_time| {
+            now.clamp(metrics_time, metrics_time + METRICS_AGE_MAX)
+        });
+        let elected = responses.master.elected_time.map(seconds_to_millis);
         let mut model = Self {
             elected,
-            subjects: answers.subjects.iter().map(subject).collect(),
-            events: answers.events.iter().map(event).collect(),
-            ..Self::of_masters(now, &answers.masters)
+            workloads: responses.workloads.iter().map(workload).collect(),
+            events: responses.events.iter().map(event).collect(),
+            ..Self::from_masters(now, &responses.masters)
         };
-        for metric in &answers.metrics {
+        for metric in &responses.metrics {
             let value = metric.value.unwrap_or_default() as u64;
             match metric.name.as_str() {
                 metric::STATE_BYTES => model.state_bytes.get_or_insert_default().0 = value,
@@ -134,33 +139,33 @@ impl Model {
             }
         }
         read_agents(&mut model, state);
-        read_health(&mut model.agents, &metrics, taken);
-        read_frameworks(&mut model, state, &answers.metrics);
-        read_roles(&mut model, answers);
+        read_health(&mut model.agents, &metrics, metrics_time);
+        read_frameworks(&mut model, state, &responses.metrics);
+        read_roles(&mut model, responses);
         read_tasks(&mut model, tasks);
-        read_use(&mut model, state);
+        read_usage(&mut model, state);
         roles::complete(&mut model.roles);
-        if answers.hides_roles {
-            model.roles.values_mut().for_each(|role| role.fair = None);
+        if responses.hides_roles {
+            model.roles.values_mut().for_each(|role| role.fair_share = None);
         }
-        read_machines(&mut model, answers);
+        read_machines(&mut model, responses);
         model
     }
 }
 
-fn of_seconds(seconds: f64) -> Millis {
+fn seconds_to_millis(seconds: f64) -> Millis {
     (seconds * 1000.0) as Millis
 }
 
-fn of_time(time: &TimeInfo) -> Millis {
+fn time_to_millis(time: &TimeInfo) -> Millis {
     time.nanoseconds / 1_000_000
 }
 
-fn of_scalar(amount: &Scalar) -> u64 {
+fn to_thousandths(amount: &Scalar) -> u64 {
     (amount.value * 1000.0).round() as u64
 }
 
-fn length(ranges: &Ranges) -> u64 {
+fn count_values(ranges: &Ranges) -> u64 {
     let lengths = ranges
         .range
         .iter()
@@ -173,13 +178,13 @@ impl Amounts {
     pub fn of(resources: &[v1::Resource]) -> Self {
         let mut sum = Self::default();
         for resource in resources {
-            let amount = resource.scalar.as_ref().map_or(0, of_scalar);
+            let amount = resource.scalar.as_ref().map_or(0, to_thousandths);
             match resource.name.as_str() {
                 "cpus" => sum.cpus += amount,
                 "mem" => sum.mem += amount,
                 "disk" => sum.disk += amount,
                 "gpus" => sum.gpus += amount,
-                "ports" => sum.ports += resource.ranges.as_ref().map_or(0, length),
+                "ports" => sum.ports += resource.ranges.as_ref().map_or(0, count_values),
                 _ => {}
             }
         }
@@ -191,24 +196,24 @@ fn master(master: &proffer_proto::masters::Master) -> Master {
     Master {
         address: master.address.clone(),
         role: match master.role() {
-            Part::Voter => "voter",
-            Part::Learner => "learner",
-            Part::Leaving => "leaving",
-            Part::Unknown => "unknown",
+            RaftRole::Voter => "voter",
+            RaftRole::Learner => "learner",
+            RaftRole::Leaving => "leaving",
+            RaftRole::Unknown => "unknown",
         },
-        leads: master.leads,
+        is_leader: master.leads,
         version: master.version.clone(),
         level: master.level,
-        answers: if master.leads { Some(true) } else { master.reachable },
-        behind: master.behind_entries.filter(|_| !master.leads),
-        away_since: None,
+        is_reachable: if master.leads { Some(true) } else { master.reachable },
+        lag_entries: master.behind_entries.filter(|_| !master.leads),
+        unreachable_since: None,
     }
 }
 
 fn event(event: &get_events::Event) -> Event {
     Event {
         number: event.number,
-        at: of_time(&event.time),
+        at: time_to_millis(&event.time),
         kind: event.kind.clone(),
         subject: event.subject.clone(),
         message: event.message.clone().unwrap_or_default(),
@@ -219,30 +224,30 @@ fn event(event: &get_events::Event) -> Event {
 }
 
 fn read_agents(model: &mut Model, state: &GetState) {
-    let Some(known) = &state.get_agents else { return };
-    model.agents.extend(known.agents.iter().map(agent));
+    let Some(agents) = &state.get_agents else { return };
+    model.agents.extend(agents.agents.iter().map(agent));
     model
         .agents
-        .extend(known.unreachable_agents.iter().map(|unreachable| Agent {
+        .extend(agents.unreachable_agents.iter().map(|unreachable| Agent {
             state: AgentState::Unreachable,
-            since: unreachable.unreachable_time.as_ref().map(of_time),
+            since: unreachable.unreachable_time.as_ref().map(time_to_millis),
             ..agent(unreachable)
         }));
-    model.agents.extend(known.recovered_agents.iter().map(|info| Agent {
+    model.agents.extend(agents.recovered_agents.iter().map(|info| Agent {
         state: AgentState::Recovered,
         since: model.elected,
-        ..described(info)
+        ..agent_from_info(info)
     }));
 }
 
-/// Adds agent health from the metrics. `taken` is their timestamp, which older masters omit.
-fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, taken: Option<Millis>) {
+/// Adds agent health from the metrics. `metrics_time` is their timestamp, which older masters omit.
+fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, metrics_time: Option<Millis>) {
     for agent in agents.iter_mut().filter(|agent| agent.state != AgentState::Unreachable) {
         let silent_since = metrics.get(&*metric::silent_since(&agent.id)).copied();
         if agent.state == AgentState::Recovered {
             agent.since = silent_since.or(agent.since);
         } else if agent.state == AgentState::Disconnected || silent_since.is_some() {
-            (agent.state, agent.since) = (AgentState::Disconnected, silent_since.or(taken));
+            (agent.state, agent.since) = (AgentState::Disconnected, silent_since.or(metrics_time));
             agent.disk_full = false;
         } else if agent.disk_full && agent.state == AgentState::Active {
             agent.state = AgentState::DiskFull;
@@ -251,7 +256,7 @@ fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, taken: Option<Millis
 }
 
 /// Converts an `AgentInfo`.
-fn described(info: &v1::AgentInfo) -> Agent {
+fn agent_from_info(info: &v1::AgentInfo) -> Agent {
     let mut attributes: BTreeMap<String, String> = info.attributes.iter().map(attribute).collect();
     if let Some(place) = info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
         attributes
@@ -303,13 +308,13 @@ fn agent(agent: &get_agents::Agent) -> Agent {
         version: agent.version.clone(),
         disk_full: agent.disk_full(),
         state,
-        since: drain.and(agent.estimated_drain_start_time.as_ref()).map(of_time),
+        since: drain.and(agent.estimated_drain_start_time.as_ref()).map(time_to_millis),
         grace: drain.and_then(|drain| Some(drain.config.max_grace_period.as_ref()?.nanoseconds / 1_000_000)),
         registered: agent
             .reregistered_time
             .as_ref()
             .or(agent.registered_time.as_ref())
-            .map(of_time),
+            .map(time_to_millis),
         total: Amounts::of(&agent.total_resources),
         used: Amounts::of(&agent.resources_in_use),
         allocated: Amounts::of(&agent.allocated_resources),
@@ -318,7 +323,7 @@ fn agent(agent: &get_agents::Agent) -> Agent {
             .into_iter()
             .map(|(role, list)| (role, Amounts::of(&list)))
             .collect(),
-        ..described(&agent.agent_info)
+        ..agent_from_info(&agent.agent_info)
     }
 }
 
@@ -335,7 +340,9 @@ fn attribute(attribute: &v1::Attribute) -> (String, String) {
         v1::Attribute {
             scalar: Some(scalar), ..
         } => scalar.value.to_string(),
-        v1::Attribute { ranges: Some(own), .. } => ranges(own),
+        v1::Attribute {
+            ranges: Some(values), ..
+        } => ranges(values),
         v1::Attribute { set: Some(set), .. } => format!("{{{}}}", set.item.join(", ")),
         _ => String::new(),
     };
@@ -343,14 +350,13 @@ fn attribute(attribute: &v1::Attribute) -> (String, String) {
 }
 
 fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
-    let held_back: Vec<&str> = metrics
+    let throttled: Vec<&str> = metrics
         .iter()
         .filter_map(|metric| metric::framework_of(&metric.name))
         .collect();
-    let known = state.get_frameworks.as_ref().map_or(&[][..], |known| &known.frameworks);
-    for known in known {
-        let mut framework = framework(known);
-        if known.connected && held_back.contains(&framework.id.as_str()) {
+    for entry in state.get_frameworks.iter().flat_map(|list| &list.frameworks) {
+        let mut framework = framework(entry);
+        if entry.connected && throttled.contains(&framework.id.as_str()) {
             framework.state = FrameworkState::Throttled;
         }
         if matches!(
@@ -364,11 +370,11 @@ fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
                 .filter(|event| event.kind == "framework-away")
                 .map(|event| event.at);
         }
-        let place = model.frameworks.len();
-        model.offers.extend(known.offers.iter().map(|offer| {
+        let index = model.frameworks.len();
+        model.offers.extend(entry.offers.iter().map(|offer| {
             Offer {
                 id: offer.id.value.clone(),
-                framework: place,
+                framework: index,
                 agent_id: offer.agent_id.value.clone(),
                 host: offer.hostname.clone(),
                 role: offer
@@ -376,7 +382,7 @@ fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
                     .as_ref()
                     .map_or_else(String::new, |info| info.role().to_owned()),
                 resources: Amounts::of(&offer.resources),
-                until: offer.deadline.as_ref().map(of_time),
+                until: offer.deadline.as_ref().map(time_to_millis),
             }
         }));
         model.frameworks.push(framework);
@@ -388,7 +394,7 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
     let is_multi_role = info
         .capabilities
         .iter()
-        .any(|known| known.r#type() == Capability::MultiRole);
+        .any(|capability| capability.r#type() == Capability::MultiRole);
     #[allow(deprecated)]
     let roles = match info.roles.is_empty() && !is_multi_role {
         true => vec![info.role().to_owned()],
@@ -409,12 +415,12 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
             _ => FrameworkState::Active,
         },
         since: None,
-        failover_timeout: of_seconds(info.failover_timeout()),
-        registered: framework.registered_time.as_ref().map(of_time),
+        failover_timeout: seconds_to_millis(info.failover_timeout()),
+        registered: framework.registered_time.as_ref().map(time_to_millis),
         roles,
         is_shared: permissions::is_shared(info),
         capabilities: capabilities
-            .map(|known| known.r#type().as_str_name().to_owned())
+            .map(|capability| capability.r#type().as_str_name().to_owned())
             .collect(),
         allocated: Amounts::of(&framework.allocated_resources),
         offers: framework.offers.len() as u64,
@@ -451,13 +457,13 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
             }
         }
     }
-    model.tasks = TaskList::later(all_running, move || {
-        let placed = |wire: &v1::Task| Task {
-            agent: agents.get(&wire.agent_id.value).copied(),
-            framework: frameworks.get(&wire.framework_id.value).copied(),
-            ..task(wire)
+    model.tasks = TaskList::lazy(all_running, move || {
+        let convert = |message: &v1::Task| Task {
+            agent: agents.get(&message.agent_id.value).copied(),
+            framework: frameworks.get(&message.framework_id.value).copied(),
+            ..task(message)
         };
-        source.all().map(|wire| placed(&wire)).collect()
+        source.all().map(|message| convert(&message)).collect()
     });
 }
 
@@ -501,7 +507,7 @@ fn task(task: &v1::Task) -> Task {
 fn status(status: &v1::TaskStatus) -> Status {
     Status {
         state: status.state(),
-        at: status.timestamp.map(of_seconds),
+        at: status.timestamp.map(seconds_to_millis),
         source: match status.source {
             Some(_) => match status.source() {
                 Source::Master => "master",
@@ -532,21 +538,21 @@ fn message(status: &v1::TaskStatus) -> String {
     parts.join(": ")
 }
 
-fn read_roles(model: &mut Model, answers: &Responses) {
-    for role in &answers.roles.roles {
-        let known = model.roles.entry(role.name.clone()).or_default();
-        known.weight = (role.weight * 1000.0) as u64;
-        known.frameworks = role.frameworks.iter().map(|id| id.value.clone()).collect();
+fn read_roles(model: &mut Model, responses: &Responses) {
+    for role in &responses.roles.roles {
+        let entry = model.roles.entry(role.name.clone()).or_default();
+        entry.weight = (role.weight * 1000.0) as u64;
+        entry.frameworks = role.frameworks.iter().map(|id| id.value.clone()).collect();
         // This includes offered resources, which are subtracted below.
-        known.allocated = Amounts::of(&role.resources);
+        entry.allocated = Amounts::of(&role.resources);
     }
     for offer in &model.offers {
         if let Some(role) = model.roles.get_mut(&offer.role) {
             role.offered += offer.resources;
-            role.allocated = role.allocated.without(&offer.resources);
+            role.allocated = role.allocated.saturating_sub(&offer.resources);
         }
     }
-    for metric in &answers.metrics {
+    for metric in &responses.metrics {
         if let Some(role) = metric::role_of(&metric.name).and_then(|name| model.roles.get_mut(name)) {
             role.waiting = metric.value.unwrap_or_default() as u64;
         }
@@ -554,15 +560,15 @@ fn read_roles(model: &mut Model, answers: &Responses) {
     let amounts = |amounts: &BTreeMap<String, Scalar>| -> BTreeMap<String, u64> {
         amounts
             .iter()
-            .map(|(name, amount)| (name.clone(), of_scalar(amount)))
+            .map(|(name, amount)| (name.clone(), to_thousandths(amount)))
             .collect()
     };
-    for config in &answers.quota.configs {
+    for config in &responses.quota.configs {
         let role = model.roles.entry(config.role.clone()).or_default();
         role.guarantees = amounts(&config.guarantees);
         role.limits = amounts(&config.limits);
     }
-    for usage in &answers.quota.usage {
+    for usage in &responses.quota.usage {
         let Some(role) = model.roles.get_mut(&usage.role) else {
             continue;
         };
@@ -574,8 +580,8 @@ fn read_roles(model: &mut Model, answers: &Responses) {
 }
 
 /// Adds each role's usage, as the agents report it.
-fn read_use(model: &mut Model, state: &GetState) {
-    let agents = state.get_agents.iter().flat_map(|known| &known.agents);
+fn read_usage(model: &mut Model, state: &GetState) {
+    let agents = state.get_agents.iter().flat_map(|response| &response.agents);
     for resource in agents.flat_map(|agent| &agent.resources_in_use) {
         let info = resource.allocation_info.as_ref();
         if let Some(role) = info.and_then(|info| model.roles.get_mut(info.role())) {
@@ -584,23 +590,23 @@ fn read_use(model: &mut Model, state: &GetState) {
     }
 }
 
-fn read_machines(model: &mut Model, answers: &Responses) {
+fn read_machines(model: &mut Model, responses: &Responses) {
     let name = |machine: &MachineId| match machine {
         MachineId {
             hostname: Some(name), ..
         } if !name.is_empty() => name.clone(),
         machine => machine.ip.clone().unwrap_or_default(),
     };
-    for window in &answers.schedule.windows {
+    for window in &responses.schedule.windows {
         let times = &window.unavailability;
         model.machines.extend(window.machine_ids.iter().map(|machine| Machine {
             name: name(machine),
-            from: Some(of_time(&times.start)),
-            lasts: times.duration.as_ref().map(|duration| duration.nanoseconds / 1_000_000),
+            from: Some(time_to_millis(&times.start)),
+            duration: times.duration.as_ref().map(|duration| duration.nanoseconds / 1_000_000),
             ..Machine::default()
         }));
     }
-    for down in &answers.maintenance.down_machines {
+    for down in &responses.maintenance.down_machines {
         let name = name(down);
         match model.machines.iter_mut().find(|machine| machine.name == name) {
             Some(machine) => machine.down = true,
@@ -611,33 +617,33 @@ fn read_machines(model: &mut Model, answers: &Responses) {
             }),
         }
     }
-    for draining in &answers.maintenance.draining_machines {
-        let named = name(&draining.id);
-        let Some(machine) = model.machines.iter_mut().find(|machine| machine.name == named) else {
+    for draining in &responses.maintenance.draining_machines {
+        let machine_name = name(&draining.id);
+        let Some(machine) = model.machines.iter_mut().find(|machine| machine.name == machine_name) else {
             continue;
         };
         machine.running = draining.running.unwrap_or_default().into();
-        for answer in &draining.statuses {
-            let id = &answer.framework_id.value;
+        for response in &draining.statuses {
+            let id = &response.framework_id.value;
             let framework = model.frameworks.iter().find(|framework| framework.id == *id);
             let framework = framework.map_or_else(|| id.clone(), |framework| framework.name.clone());
-            match answer.status() {
-                Answer::Accept => machine.accepted.push(framework),
-                Answer::Decline => machine.declined.push(framework),
-                Answer::Unknown => {}
+            match response.status() {
+                InverseOfferStatus::Accept => machine.accepted.push(framework),
+                InverseOfferStatus::Decline => machine.declined.push(framework),
+                InverseOfferStatus::Unknown => {}
             }
         }
     }
 }
 
-fn subject(published: &Published) -> Workload {
+fn workload(published: &Published) -> Workload {
     let subject = &published.subject;
-    let figure = |figure: &scheduler::subject::Figure| Figure {
-        name: figure.name.clone(),
-        value: figure.value,
-        unit: figure.unit().to_owned(),
+    let metric = |metric: &scheduler::subject::Figure| WorkloadMetric {
+        name: metric.name.clone(),
+        value: metric.value,
+        unit: metric.unit().to_owned(),
     };
-    let part = |part: &scheduler::subject::Part| Piece {
+    let part = |part: &scheduler::subject::Part| Instance {
         name: part.name.clone(),
         task: part.task_id.as_ref().map_or_else(String::new, |id| id.value.clone()),
         condition: part.condition(),
@@ -655,9 +661,9 @@ fn subject(published: &Published) -> Workload {
         text: subject.text().to_owned(),
         reason: subject.reason().to_owned(),
         finding: subject.finding().to_owned(),
-        since: subject.since.as_ref().map(of_time),
-        figures: subject.figures.iter().map(figure).collect(),
-        parts: subject.parts.iter().map(part).collect(),
+        since: subject.since.as_ref().map(time_to_millis),
+        metrics: subject.figures.iter().map(metric).collect(),
+        instances: subject.parts.iter().map(part).collect(),
         path: subject.path().to_owned(),
         // Invalid JSON is ignored.
         details: serde_json::from_str(subject.details()).unwrap_or_default(),
@@ -707,7 +713,7 @@ mod tests {
             name,
             value: Some(value),
         };
-        let answers = Responses {
+        let responses = Responses {
             metrics: metrics.map(metric).into(),
             ..Responses::default()
         };
@@ -716,7 +722,7 @@ mod tests {
                 readers_time,
                 &state,
                 v1::master::response::GetTasks::default(),
-                &answers,
+                &responses,
             );
             model.leader = Some(String::new());
             let findings = crate::findings::findings(&model, model.at);
@@ -753,13 +759,13 @@ mod tests {
             name: name.to_owned(),
             ..v1::Role::default()
         };
-        let answers = Responses {
+        let responses = Responses {
             roles: GetRoles {
                 roles: vec![role("ads/etl"), role("shop")],
             },
             ..Responses::default()
         };
-        let model = Model::read(0, &state, v1::master::response::GetTasks::default(), &answers);
+        let model = Model::read(0, &state, v1::master::response::GetTasks::default(), &responses);
         let in_use: Vec<(&str, u64)> = model
             .roles
             .iter()

@@ -34,7 +34,7 @@ use crate::viewer::Viewer;
 #[derive(Debug, Clone, Default)]
 pub struct Extras {
     /// Why a framework or role gets no more offers.
-    pub why: Option<Result<Explain, String>>,
+    pub explanation: Option<Result<Explain, String>>,
     /// A directory listing of a sandbox.
     pub files: Option<Result<Vec<FileInfo>, String>>,
     /// The tail of a file or of a task's output.
@@ -44,9 +44,9 @@ pub struct Extras {
     /// An agent's resource usage over the last 30 minutes.
     pub usage: Option<Result<Usage, String>>,
     /// The result of a dry run.
-    pub follows: Option<Result<Vec<String>, String>>,
+    pub consequences: Option<Result<Vec<String>, String>>,
     /// The reason why an action was rejected.
-    pub refusal: String,
+    pub error: String,
 }
 
 /// The inputs of a page.
@@ -54,7 +54,7 @@ pub(crate) struct View<'a> {
     pub(crate) model: &'a Model,
     pub(crate) now: Millis,
     pub(crate) query: &'a Query,
-    pub(crate) reader: &'a Viewer,
+    pub(crate) viewer: &'a Viewer,
     pub(crate) findings: &'a Findings,
     pub(crate) extras: &'a Extras,
     /// The resources that are neither allocated nor offered.
@@ -63,7 +63,7 @@ pub(crate) struct View<'a> {
 
 impl View<'_> {
     fn may(&self, action: &Action) -> bool {
-        self.reader.may_change(self.model, action).is_ok()
+        self.viewer.may_change(self.model, action).is_ok()
     }
 
     /// Returns the button for an action, if the viewer may perform it.
@@ -77,7 +77,7 @@ impl View<'_> {
 pub(crate) struct PageContent {
     pub(crate) is_missing: bool,
     pub(crate) is_forbidden: bool,
-    pub(crate) answer: Heading,
+    pub(crate) heading: Heading,
     pub(crate) sections: Vec<Section>,
 }
 
@@ -88,28 +88,28 @@ pub(crate) enum PageResult {
 }
 
 impl From<PageContent> for PageResult {
-    fn from(shown: PageContent) -> Self {
-        Self::Page(shown)
+    fn from(content: PageContent) -> Self {
+        Self::Page(content)
     }
 }
 
 /// Builds the page for a route.
-pub(crate) fn show(view: &View<'_>, place: &PageRoute) -> PageResult {
-    match place {
+pub(crate) fn show(view: &View<'_>, route: &PageRoute) -> PageResult {
+    match route {
         PageRoute::Overview => overview::show(view).into(),
         PageRoute::Agents => agents::list(view).into(),
-        PageRoute::Agent(id) => agents::one(view, id),
+        PageRoute::Agent(id) => agents::detail(view, id),
         PageRoute::Tasks => tasks::list(view).into(),
-        PageRoute::Task { framework, id } => tasks::one(view, framework, id),
+        PageRoute::Task { framework, id } => tasks::detail(view, framework, id),
         PageRoute::File { framework, id, path } => files::show(view, framework, id, path).into(),
         PageRoute::Frameworks => frameworks::list(view).into(),
-        PageRoute::Framework(id) => frameworks::one(view, id),
+        PageRoute::Framework(id) => frameworks::detail(view, id),
         PageRoute::Services => services::list(view).into(),
-        PageRoute::Service { framework, name } => services::one(view, framework, name),
+        PageRoute::Service { framework, name } => services::detail(view, framework, name),
         PageRoute::Streaming => streaming::list(view).into(),
-        PageRoute::Job { framework, name } => streaming::one(view, framework, name),
+        PageRoute::Job { framework, name } => streaming::detail(view, framework, name),
         PageRoute::Roles => roles::list(view).into(),
-        PageRoute::Role(name) => roles::one(view, name).into(),
+        PageRoute::Role(name) => roles::detail(view, name).into(),
         PageRoute::Offers => offers::list(view).into(),
         PageRoute::Masters => masters::show(view).into(),
         PageRoute::Maintenance => maintenance::list(view).into(),
@@ -117,15 +117,15 @@ pub(crate) fn show(view: &View<'_>, place: &PageRoute) -> PageResult {
         PageRoute::Find => search::show(view),
         PageRoute::Keys => search::keys().into(),
         PageRoute::Confirm(verb) => confirm::show(view, verb).into(),
-        PageRoute::NotFound => missing("Page not found", Vec::new()).into(),
+        PageRoute::NotFound => not_found("Page not found", Vec::new()).into(),
     }
 }
 
 /// Builds a not-found page, with similar objects if there are any.
-pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> PageContent {
-    let answer = Heading {
+pub(crate) fn not_found(title: impl Into<String>, similar: Vec<Section>) -> PageContent {
+    let heading = Heading {
         title: title.into(),
-        line: match alike.is_empty() {
+        line: match similar.is_empty() {
             true => "It may have been removed, or the URL is incomplete.".to_owned(),
             false => "Similar names:".to_owned(),
         },
@@ -133,63 +133,63 @@ pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> PageCont
     };
     PageContent {
         is_missing: true,
-        answer,
+        heading,
         is_forbidden: false,
-        sections: alike,
+        sections: similar,
     }
 }
 
 /// Builds the page for a missing permission.
-fn forbidden(why: &str) -> PageContent {
-    let answer = Heading {
+fn forbidden(error: &str) -> PageContent {
+    let heading = Heading {
         title: "Permission denied".to_owned(),
-        line: plain(why),
+        line: plain(error),
         ..Heading::default()
     };
     PageContent {
         is_forbidden: true,
-        answer,
+        heading,
         ..PageContent::default()
     }
 }
 
 /// Finds an object by its id or a unique prefix. Otherwise returns all candidates.
 fn find<'a, T>(
-    things: impl Iterator<Item = &'a T> + Clone,
+    items: impl Iterator<Item = &'a T> + Clone,
     text: &str,
     id: fn(&T) -> &str,
 ) -> Result<&'a T, Vec<&'a T>> {
-    if let Some(exact) = things.clone().find(|thing| id(thing) == text) {
+    if let Some(exact) = items.clone().find(|item| id(item) == text) {
         return Ok(exact);
     }
-    let begin: Vec<&T> = things
-        .filter(|thing| !text.is_empty() && id(thing).starts_with(text))
+    let prefix_matches: Vec<&T> = items
+        .filter(|item| !text.is_empty() && id(item).starts_with(text))
         .collect();
-    match begin[..] {
-        [one] => Ok(one),
-        _ => Err(begin),
+    match prefix_matches[..] {
+        [only] => Ok(only),
+        _ => Err(prefix_matches),
     }
 }
 
 /// Builds the filter chips, each with its count. Empty filters are omitted.
-fn choices(query: &Query, parameter: &str, all: u64, kinds: &[(&str, &str, u64)]) -> Vec<Choice> {
-    let asked = query.get(parameter);
-    let every = Choice {
+fn filter_chips(query: &Query, parameter: &str, total: u64, kinds: &[(&str, &str, u64)]) -> Vec<Choice> {
+    let requested = query.get(parameter);
+    let all_chip = Choice {
         text: "All".to_owned(),
-        count: count(all),
+        count: count(total),
         href: query.with(&[(parameter, "")]),
-        on: asked.is_none(),
+        selected: requested.is_none(),
     };
-    let there = kinds
+    let present = kinds
         .iter()
-        .filter(|(key, _, number)| *number > 0 || asked == Some(*key));
+        .filter(|(key, _, number)| *number > 0 || requested == Some(*key));
     let choice = |(key, text, number): &(&str, &str, u64)| Choice {
         text: (*text).to_owned(),
         count: count(*number),
         href: query.with(&[(parameter, *key)]),
-        on: asked == Some(*key),
+        selected: requested == Some(*key),
     };
-    let choices: Vec<Choice> = std::iter::once(every).chain(there.map(choice)).collect();
+    let choices: Vec<Choice> = std::iter::once(all_chip).chain(present.map(choice)).collect();
     if choices.len() == 1 { Vec::new() } else { choices }
 }
 
@@ -200,17 +200,17 @@ fn removable_filter(query: &Query, parameter: &str, text: &str) -> Option<Choice
         text: format!("{text} {} ✕", name(value)),
         count: String::new(),
         href: query.with(&[(parameter, "")]),
-        on: true,
+        selected: true,
     })
 }
 
 /// Sets the placeholder text of an empty table.
-fn with_empty_text(mut table: Table, all: u64, things: &str, nothing: &str, query: &Query) -> Table {
+fn with_empty_text(mut table: Table, total: u64, items: &str, empty_text: &str, query: &Query) -> Table {
     if table.rows.is_empty() {
-        table.empty = match all {
-            0 => vec![Cell::Quiet(nothing.to_owned())],
-            all => vec![
-                Cell::Quiet(format!("None of {} {things} matches.", count(all))),
+        table.empty = match total {
+            0 => vec![Cell::Quiet(empty_text.to_owned())],
+            total => vec![
+                Cell::Quiet(format!("None of {} {items} matches.", count(total))),
                 Cell::Link(Link::new("Show all", query.path())),
             ],
         };
@@ -218,8 +218,8 @@ fn with_empty_text(mut table: Table, all: u64, things: &str, nothing: &str, quer
     table
 }
 
-/// Returns true if any text contains `wanted`, ignoring case.
-fn has(texts: &[&str], wanted: &str) -> bool {
-    let wanted = wanted.to_lowercase();
-    texts.iter().any(|text| text.to_lowercase().contains(&wanted))
+/// Returns true if any text contains `needle`, ignoring case.
+fn contains_ignoring_case(texts: &[&str], needle: &str) -> bool {
+    let needle = needle.to_lowercase();
+    texts.iter().any(|text| text.to_lowercase().contains(&needle))
 }

@@ -5,12 +5,12 @@
 
 use std::cmp::Ordering;
 
-use crate::components::{Cell, Head, Row, Table, TableCell};
+use crate::components::{Cell, ColumnHeader, Row, Table, TableCell};
 use crate::query::Query;
 use crate::text::{count, encoded};
 
 /// The page size.
-pub(crate) const ROWS: usize = 100;
+pub(crate) const PAGE_SIZE: usize = 100;
 
 /// A sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +22,7 @@ pub(crate) enum Key<'a> {
 }
 
 impl Key<'_> {
-    fn written(&self) -> String {
+    fn encode(&self) -> String {
         match self {
             Self::Number(number) => format!("n{number}"),
             Self::Text(text) => format!("t{text}"),
@@ -104,62 +104,62 @@ pub(crate) struct List<'a, T> {
 }
 
 /// Compares two sort keys in the given direction.
-fn compare(falls: bool, key: &Key<'_>, other: &Key<'_>) -> Ordering {
+fn compare(descending: bool, key: &Key<'_>, other: &Key<'_>) -> Ordering {
     let by_key = key.cmp(other);
-    if falls { by_key.reverse() } else { by_key }
+    if descending { by_key.reverse() } else { by_key }
 }
 
-struct Sorted<'a, T> {
+struct KeyedRow<'a, T> {
     key: Key<'a>,
     row: T,
 }
 
-/// Selects the first [`ROWS`] rows, unsorted, and returns them with the total count. It keeps few candidates, so they
+/// Selects the first [`PAGE_SIZE`] rows, unsorted, and returns them with the total count. It keeps few candidates, so they
 /// stay in the CPU cache and most rows take one comparison.
 fn first<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
-    const KEPT_MAX: usize = 8 * ROWS;
-    let cut = |kept: &mut Vec<R>| {
-        if kept.len() > ROWS {
-            kept.select_nth_unstable_by(ROWS - 1, &order);
-            kept.truncate(ROWS);
+    const CANDIDATES_MAX: usize = 8 * PAGE_SIZE;
+    let truncate = |candidates: &mut Vec<R>| {
+        if candidates.len() > PAGE_SIZE {
+            candidates.select_nth_unstable_by(PAGE_SIZE - 1, &order);
+            candidates.truncate(PAGE_SIZE);
         }
     };
-    let (mut kept, mut count, mut is_cut) = (Vec::new(), 0, false);
+    let (mut candidates, mut count, mut is_truncated) = (Vec::new(), 0, false);
     for row in rows {
         count += 1;
-        if is_cut && order(&row, &kept[ROWS - 1]).is_gt() {
+        if is_truncated && order(&row, &candidates[PAGE_SIZE - 1]).is_gt() {
             continue;
         }
-        kept.push(row);
-        if kept.len() == KEPT_MAX {
-            cut(&mut kept);
-            is_cut = true;
+        candidates.push(row);
+        if candidates.len() == CANDIDATES_MAX {
+            truncate(&mut candidates);
+            is_truncated = true;
         }
     }
-    cut(&mut kept);
-    (kept, count)
+    truncate(&mut candidates);
+    (candidates, count)
 }
 
 impl<'a, T> List<'a, T> {
     /// Builds the page that the query asks for.
     pub(crate) fn table(&self, rows: Vec<T>, query: &Query) -> Table {
         let order = query.get("sort").unwrap_or(self.order);
-        let asked = order.trim_start_matches('-');
-        let column = self.columns.iter().find(|column| column.key == asked);
+        let requested = order.trim_start_matches('-');
+        let column = self.columns.iter().find(|column| column.key == requested);
         let (column, order) = match column {
             Some(column) => (column, order),
             None => {
-                let usual = self.order.trim_start_matches('-');
-                let usual = self.columns.iter().find(|column| column.key == usual);
-                match usual.or(self.columns.first()) {
+                let default = self.order.trim_start_matches('-');
+                let default = self.columns.iter().find(|column| column.key == default);
+                match default.or(self.columns.first()) {
                     Some(column) => (column, self.order),
                     None => return Table::default(),
                 }
             }
         };
-        let falls = order.starts_with('-');
-        let all = rows.len();
-        let sorted = rows.into_iter().map(|row| Sorted {
+        let descending = order.starts_with('-');
+        let total = rows.len();
+        let sorted = rows.into_iter().map(|row| KeyedRow {
             key: (column.order)(&row),
             row,
         });
@@ -169,76 +169,76 @@ impl<'a, T> List<'a, T> {
             query.get("before").and_then(Key::read),
             query.get("after").and_then(Key::read),
         );
-        let id_of = |row: &Sorted<'a, T>| (self.id)(&row.row);
-        let in_order = |row: &Sorted<'a, T>, other: &Sorted<'a, T>| {
-            compare(falls, &row.key, &other.key).then_with(|| id_of(row).cmp(&id_of(other)))
+        let id_of = |row: &KeyedRow<'a, T>| (self.id)(&row.row);
+        let in_order = |row: &KeyedRow<'a, T>, other: &KeyedRow<'a, T>| {
+            compare(descending, &row.key, &other.key).then_with(|| id_of(row).cmp(&id_of(other)))
         };
-        let against =
-            |row: &Sorted<'a, T>, key: &Key<'_>| compare(falls, &row.key, key).then_with(|| id_of(row).cmp(&id));
-        let (mut rows, begin) = if let Some(before) = before {
-            let earlier = sorted.filter(|row| against(row, &before).is_lt());
+        let compare_to_cursor =
+            |row: &KeyedRow<'a, T>, key: &Key<'_>| compare(descending, &row.key, key).then_with(|| id_of(row).cmp(&id));
+        let (mut rows, start) = if let Some(before) = before {
+            let earlier = sorted.filter(|row| compare_to_cursor(row, &before).is_lt());
             let (rows, earlier) = first(earlier, |row, other| in_order(other, row));
-            (rows, earlier.saturating_sub(ROWS))
+            (rows, earlier.saturating_sub(PAGE_SIZE))
         } else {
-            let is_after = |row: &Sorted<'a, T>| after.is_none_or(|after| against(row, &after).is_gt());
+            let is_after = |row: &KeyedRow<'a, T>| after.is_none_or(|after| compare_to_cursor(row, &after).is_gt());
             let (rows, later) = first(sorted.filter(is_after), in_order);
-            (rows, all - later)
+            (rows, total - later)
         };
         rows.sort_unstable_by(in_order);
-        let end = begin + rows.len();
-        let place_of = |row: &Sorted<'a, T>, name: &str| {
+        let end = start + rows.len();
+        let cursor_url = |row: &KeyedRow<'a, T>, name: &str| {
             let id = match id_of(row) {
                 (id, "") => id.to_owned(),
-                (id, more) => format!("{id}\n{more}"),
+                (id, scope) => format!("{id}\n{scope}"),
             };
-            query.with(&[(name, &row.key.written()), ("id", &id)])
+            query.with(&[(name, &row.key.encode()), ("id", &id)])
         };
         Table {
-            heads: self.heads(query, column.key, falls),
-            place: match all > ROWS {
+            headers: self.headers(query, column.key, descending),
+            range: match total > PAGE_SIZE {
                 true => format!(
                     "{}–{} of {}",
-                    count(begin as u64 + 1),
+                    count(start as u64 + 1),
                     count(end as u64),
-                    count(all as u64)
+                    count(total as u64)
                 ),
                 false => String::new(),
             },
             before: rows
                 .first()
-                .filter(|_| begin > 0)
-                .map_or_else(String::new, |row| place_of(row, "before")),
+                .filter(|_| start > 0)
+                .map_or_else(String::new, |row| cursor_url(row, "before")),
             next: rows
                 .last()
-                .filter(|_| end < all)
-                .map_or_else(String::new, |row| place_of(row, "after")),
+                .filter(|_| end < total)
+                .map_or_else(String::new, |row| cursor_url(row, "after")),
             rows: rows.iter().map(|row| self.row(row)).collect(),
             ..Table::default()
         }
     }
 
-    fn row(&self, row: &Sorted<'a, T>) -> Row {
-        let place = |column: &Column<'a, T>| TableCell {
+    fn row(&self, row: &KeyedRow<'a, T>) -> Row {
+        let to_cell = |column: &Column<'a, T>| TableCell {
             class: column.class,
             cell: (column.cell)(&row.row),
         };
-        let (id, more) = (self.id)(&row.row);
+        let (id, scope) = (self.id)(&row.row);
         Row {
-            key: format!("{}/{}", encoded(id, ""), encoded(more, "")),
-            cells: self.columns.iter().map(place).collect(),
+            key: format!("{}/{}", encoded(id, ""), encoded(scope, "")),
+            cells: self.columns.iter().map(to_cell).collect(),
         }
     }
 
-    fn heads(&self, query: &Query, sorted: &str, falls: bool) -> Vec<Head> {
+    fn headers(&self, query: &Query, sorted: &str, descending: bool) -> Vec<ColumnHeader> {
         let head = |column: &Column<'a, T>| {
             let is_sorted = column.key == sorted;
-            let next_falls = if is_sorted {
-                !falls
+            let next_descending = if is_sorted {
+                !descending
             } else {
                 column.class.starts_with("num")
             };
-            let order = format!("{}{}", if next_falls { "-" } else { "" }, column.key);
-            Head {
+            let order = format!("{}{}", if next_descending { "-" } else { "" }, column.key);
+            ColumnHeader {
                 text: column.title,
                 class: column.class,
                 href: if column.key.is_empty() {
@@ -246,7 +246,7 @@ impl<'a, T> List<'a, T> {
                 } else {
                     query.with(&[("sort", &order)])
                 },
-                sorted: match (is_sorted, falls) {
+                sorted: match (is_sorted, descending) {
                     (false, _) => "",
                     (true, true) => "descending",
                     (true, false) => "ascending",
@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    fn things(number: u64) -> Vec<Thing> {
+    fn sample_rows(number: u64) -> Vec<Thing> {
         let name = |index: u64| -> &'static str { Box::leak(format!("t {index:05}").into_boxed_str()) };
         (0..number).map(|index| (name(index), index / 7)).collect()
     }
@@ -298,17 +298,17 @@ mod tests {
 
     #[test]
     fn pages_show_every_row_once_however_rows_come_and_go() {
-        let mut all = things(1234);
+        let mut total = sample_rows(1234);
         let (mut seen, mut address) = (BTreeSet::new(), "/ui/x".to_owned());
         let mut last = String::new();
         while !address.is_empty() {
-            let table = list().table(all.clone(), &query(&address));
+            let table = list().table(total.clone(), &query(&address));
             let keys = table.rows.iter().map(|row| row.key.clone());
             for key in keys {
                 assert!(seen.insert(key.clone()), "{key} twice");
             }
             // Remove the first rows, and add new ones before and after.
-            all.remove(1200 - seen.len().min(1100));
+            total.remove(1200 - seen.len().min(1100));
             (last, address) = (address, table.next);
         }
         let gone_before = 1234 - seen.len();
@@ -316,27 +316,27 @@ mod tests {
             gone_before <= 13,
             "{gone_before} rows were not shown, though at most 13 were removed"
         );
-        let table = list().table(all.clone(), &query(&last));
-        let back = list().table(all.clone(), &query(&table.before));
-        assert_eq!(back.rows.len(), ROWS);
-        assert_eq!(list().table(all, &query(&back.next)).rows[0].key, table.rows[0].key);
+        let table = list().table(total.clone(), &query(&last));
+        let back = list().table(total.clone(), &query(&table.before));
+        assert_eq!(back.rows.len(), PAGE_SIZE);
+        assert_eq!(list().table(total, &query(&back.next)).rows[0].key, table.rows[0].key);
     }
 
     #[test]
     fn headings_sort_and_turn_round() {
-        let table = list().table(things(3), &query("/ui/x?q=a"));
+        let table = list().table(sample_rows(3), &query("/ui/x?q=a"));
         assert_eq!(
-            (table.heads[1].sorted, &*table.heads[1].href),
+            (table.headers[1].sorted, &*table.headers[1].href),
             ("descending", "/ui/x?q=a&sort=size")
         );
         assert_eq!(
-            (table.heads[0].sorted, &*table.heads[0].href),
+            (table.headers[0].sorted, &*table.headers[0].href),
             ("", "/ui/x?q=a&sort=name")
         );
-        assert_eq!((&*table.place, &*table.next), ("", ""));
-        let table = list().table(things(301), &query("/ui/x?sort=name"));
-        assert_eq!((&*table.place, &*table.rows[0].key), ("1–100 of 301", "t%2000000/"));
-        let unknown = list().table(things(3), &query("/ui/x?sort=nothing&after=broken"));
+        assert_eq!((&*table.range, &*table.next), ("", ""));
+        let table = list().table(sample_rows(301), &query("/ui/x?sort=name"));
+        assert_eq!((&*table.range, &*table.rows[0].key), ("1–100 of 301", "t%2000000/"));
+        let unknown = list().table(sample_rows(3), &query("/ui/x?sort=nothing&after=broken"));
         assert_eq!(unknown.rows.len(), 3);
     }
 }

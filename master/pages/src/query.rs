@@ -3,7 +3,7 @@
 use crate::text::{decoded, encoded};
 
 /// The pagination parameters, which a change of filter or order resets.
-const PLACE: [&str; 3] = ["after", "before", "id"];
+const CURSOR_PARAMS: [&str; 3] = ["after", "before", "id"];
 
 /// A path with its query parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,32 +29,33 @@ impl Query {
 
     /// Returns a parameter's value, unless it is missing or empty.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let found = self.pairs.iter().find(|(known, _)| known == name);
+        let found = self.pairs.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
     /// Returns true if a parameter is present, even if it is empty.
     pub fn has(&self, name: &str) -> bool {
-        self.pairs.iter().any(|(known, _)| known == name)
+        self.pairs.iter().any(|(key, _)| key == name)
     }
 
     /// Returns all values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs
             .iter()
-            .filter(move |(known, _)| known == name)
+            .filter(move |(key, _)| key == name)
             .map(|(_, value)| value.as_str())
     }
 
     /// Returns the URL with some parameters changed. Empty values are omitted.
     pub fn with(&self, changes: &[(&str, &str)]) -> String {
-        let is_kept = |name: &str| !PLACE.contains(&name) && changes.iter().all(|(changed, _)| *changed != name);
-        let kept = self
+        let is_kept =
+            |name: &str| !CURSOR_PARAMS.contains(&name) && changes.iter().all(|(changed, _)| *changed != name);
+        let preserved = self
             .pairs
             .iter()
             .filter(|(name, value)| is_kept(name) && !value.is_empty());
-        let kept = kept.map(|(name, value)| (name.as_str(), value.as_str()));
-        let pairs = kept.chain(changes.iter().copied().filter(|(_, value)| !value.is_empty()));
+        let preserved = preserved.map(|(name, value)| (name.as_str(), value.as_str()));
+        let pairs = preserved.chain(changes.iter().copied().filter(|(_, value)| !value.is_empty()));
         let pairs: Vec<String> = pairs
             .map(|(name, value)| format!("{name}={}", encoded(value, ":,")))
             .collect();
@@ -64,10 +65,11 @@ impl Query {
         }
     }
 
-    /// Returns the parameters that a form must preserve when it sets `set`.
-    pub fn kept_beside(&self, set: &str) -> Vec<(String, String)> {
-        let is_kept =
-            |(name, value): &&(String, String)| name != set && !PLACE.contains(&name.as_str()) && !value.is_empty();
+    /// Returns the parameters that a form must preserve when it sets `changed`.
+    pub fn preserved_params(&self, changed: &str) -> Vec<(String, String)> {
+        let is_kept = |(name, value): &&(String, String)| {
+            name != changed && !CURSOR_PARAMS.contains(&name.as_str()) && !value.is_empty()
+        };
         self.pairs.iter().filter(is_kept).cloned().collect()
     }
 
@@ -93,6 +95,6 @@ mod tests {
             "/ui/tasks?state=failed&q=a%20b%26c&sort=-cpus"
         );
         assert_eq!(query.with(&[("q", ""), ("state", "")]), "/ui/tasks");
-        assert_eq!(query.kept_beside("q"), [("state".to_owned(), "failed".to_owned())]);
+        assert_eq!(query.preserved_params("q"), [("state".to_owned(), "failed".to_owned())]);
     }
 }

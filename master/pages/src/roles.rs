@@ -6,7 +6,7 @@ use std::ops::Bound::{Included, Unbounded};
 use crate::model::{Amounts, KINDS, Model, Role};
 
 /// The whole cluster, in thousandths.
-const ALL: u64 = 1000;
+const WHOLE_CLUSTER: u64 = 1000;
 
 /// Returns a role's parent.
 pub fn parent(name: &str) -> Option<&str> {
@@ -20,30 +20,30 @@ pub fn depth(name: &str) -> usize {
 
 /// Adds missing ancestors, sums child roles into them, and computes fair shares.
 pub(crate) fn complete(roles: &mut BTreeMap<String, Role>) {
-    let own: Vec<(String, Role)> = roles.iter().map(|(name, role)| (name.clone(), role.clone())).collect();
-    for (name, role) in &own {
-        let mut above = parent(name);
-        while let Some(name) = above {
-            let known = roles.entry(name.to_owned()).or_insert_with(|| Role {
-                weight: ALL,
+    let direct: Vec<(String, Role)> = roles.iter().map(|(name, role)| (name.clone(), role.clone())).collect();
+    for (name, role) in &direct {
+        let mut ancestor = parent(name);
+        while let Some(name) = ancestor {
+            let entry = roles.entry(name.to_owned()).or_insert_with(|| Role {
+                weight: WHOLE_CLUSTER,
                 ..Role::default()
             });
-            known.allocated += role.allocated;
-            known.in_use += role.in_use;
-            known.offered += role.offered;
-            known.tasks += role.tasks;
-            above = parent(name);
+            entry.allocated += role.allocated;
+            entry.in_use += role.in_use;
+            entry.offered += role.offered;
+            entry.tasks += role.tasks;
+            ancestor = parent(name);
         }
     }
-    share(roles);
+    assign_fair_shares(roles);
 }
 
 /// Divides each role's fair share among its active children, by weight.
-fn share(roles: &mut BTreeMap<String, Role>) {
+fn assign_fair_shares(roles: &mut BTreeMap<String, Role>) {
     let is_used = |name: &str, roles: &BTreeMap<String, Role>| {
-        let below = format!("{name}/");
+        let prefix = format!("{name}/");
         let mut all = roles.range(name.to_owned()..);
-        all.any(|(other, role)| (other == name || other.starts_with(&below)) && !role.frameworks.is_empty())
+        all.any(|(other, role)| (other == name || other.starts_with(&prefix)) && !role.frameworks.is_empty())
     };
     let mut sums: BTreeMap<Option<String>, u64> = BTreeMap::new();
     let used: Vec<String> = roles.keys().filter(|name| is_used(name, roles)).cloned().collect();
@@ -52,20 +52,20 @@ fn share(roles: &mut BTreeMap<String, Role>) {
     }
     // Parents sort before their children.
     for name in &used {
-        let above = parent(name).map(str::to_owned);
-        let whole = above
+        let ancestor = parent(name).map(str::to_owned);
+        let parent_share = ancestor
             .as_ref()
-            .map_or(ALL, |above| roles[above].fair.unwrap_or_default());
-        let sum = sums.get(&above).copied().unwrap_or(1).max(1);
+            .map_or(WHOLE_CLUSTER, |ancestor| roles[ancestor].fair_share.unwrap_or_default());
+        let sum = sums.get(&ancestor).copied().unwrap_or(1).max(1);
         if let Some(role) = roles.get_mut(name) {
-            role.fair = Some(whole * role.weight.max(1) / sum);
+            role.fair_share = Some(parent_share * role.weight.max(1) / sum);
         }
     }
 }
 
 /// Returns a role and its descendants.
-pub fn tree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a str, &'a Role)> {
-    let is_in = move |other: &str| {
+pub fn subtree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a str, &'a Role)> {
+    let is_in_subtree = move |other: &str| {
         other
             .strip_prefix(name)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -74,18 +74,18 @@ pub fn tree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a st
         .roles
         .range::<str, _>((Included(name), Unbounded))
         .take_while(move |(other, _)| other.starts_with(name));
-    all.filter(move |(other, _)| is_in(other))
+    all.filter(move |(other, _)| is_in_subtree(other))
         .map(|(other, role)| (other.as_str(), role))
 }
 
 /// Returns what a role or one of its descendants is waiting for.
-pub fn wants_below(model: &Model, free: &Amounts, name: &str) -> WaitReason {
-    let mut all = tree(model, name).map(|(name, _)| wants(model, free, name));
-    all.find(|wants| *wants != WaitReason::Nothing)
+pub fn subtree_wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
+    let mut all = subtree(model, name).map(|(name, _)| wait_reason(model, free, name));
+    all.find(|reason| *reason != WaitReason::Nothing)
         .unwrap_or(WaitReason::Nothing)
 }
 
-/// What a role is waiting for.
+/// The reason why a role is waiting for resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WaitReason {
     /// It is not waiting.
@@ -99,16 +99,16 @@ pub enum WaitReason {
 }
 
 /// Returns what a role is waiting for.
-pub fn wants(model: &Model, free: &Amounts, name: &str) -> WaitReason {
+pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     if model.roles.get(name).is_none_or(|role| role.waiting == 0) {
         return WaitReason::Nothing;
     }
     // The limits of its ancestors also apply.
-    let mut at = Some(name);
-    while let Some(limited) = at {
-        if let Some(known) = model.roles.get(limited) {
-            let used = |resource: &String| known.used.get(resource).copied().unwrap_or_default();
-            if let Some((resource, _)) = known
+    let mut current = Some(name);
+    while let Some(limited) = current {
+        if let Some(entry) = model.roles.get(limited) {
+            let used = |resource: &String| entry.used.get(resource).copied().unwrap_or_default();
+            if let Some((resource, _)) = entry
                 .limits
                 .iter()
                 .find(|(resource, limit)| used(resource) * 20 >= **limit * 19)
@@ -116,15 +116,15 @@ pub fn wants(model: &Model, free: &Amounts, name: &str) -> WaitReason {
                 return WaitReason::Limit(resource.clone());
             }
         }
-        at = parent(limited);
+        current = parent(limited);
     }
     let capacity = model.capacity();
-    let taken =
+    let is_exhausted =
         |kind: &&(&str, &'static str)| capacity.get(kind.0) > 0 && free.get(kind.0) * 100 < capacity.get(kind.0);
     KINDS
         .iter()
-        .find(taken)
-        .map_or(WaitReason::More, |(_, words)| WaitReason::InUse(words))
+        .find(is_exhausted)
+        .map_or(WaitReason::More, |(_, label)| WaitReason::InUse(label))
 }
 
 /// Returns the resources of active agents that are neither allocated nor offered.
@@ -132,16 +132,21 @@ pub fn free(model: &Model) -> Amounts {
     use crate::model::AgentState::Active;
     let offered = model.agents.iter().filter(|agent| agent.state == Active);
     offered
-        .map(|agent| agent.total.without(&agent.allocated).without(&agent.offered))
+        .map(|agent| {
+            agent
+                .total
+                .saturating_sub(&agent.allocated)
+                .saturating_sub(&agent.offered)
+        })
         .sum()
 }
 
 /// Returns the display name of a resource.
-pub fn words(resource: &str) -> &str {
+pub fn display_name(resource: &str) -> &str {
     KINDS
         .iter()
         .find(|(kind, _)| *kind == resource)
-        .map_or(resource, |(_, words)| words)
+        .map_or(resource, |(_, label)| label)
 }
 
 #[cfg(test)]
@@ -169,7 +174,7 @@ mod tests {
         ]);
         complete(&mut roles);
         assert_eq!(roles["ads"].allocated.cpus, 8);
-        let fair: Vec<u64> = roles.values().filter_map(|role| role.fair).collect();
+        let fair: Vec<u64> = roles.values().filter_map(|role| role.fair_share).collect();
         assert_eq!(fair, [250, 62, 187, 750], "ads, ads/etl, ads/web, shop");
     }
 
@@ -208,10 +213,10 @@ mod tests {
             ..Model::default()
         };
         let free = free(&model);
-        assert_eq!(wants(&model, &free, "a/b"), WaitReason::Limit("cpus".into()));
-        assert_eq!(wants(&model, &free, "c"), WaitReason::InUse("gpus"));
+        assert_eq!(wait_reason(&model, &free, "a/b"), WaitReason::Limit("cpus".into()));
+        assert_eq!(wait_reason(&model, &free, "c"), WaitReason::InUse("gpus"));
         model.agents[0].allocated.gpus = 0;
-        assert_eq!(wants(&model, &super::free(&model), "c"), WaitReason::More);
-        assert_eq!(wants(&model, &free, "d"), WaitReason::Nothing);
+        assert_eq!(wait_reason(&model, &super::free(&model), "c"), WaitReason::More);
+        assert_eq!(wait_reason(&model, &free, "d"), WaitReason::Nothing);
     }
 }

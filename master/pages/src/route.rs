@@ -97,32 +97,36 @@ impl PageRoute {
             return Self::NotFound;
         };
         let (first, rest) = rest.split_once('/').unwrap_or((rest, ""));
-        let one = |page: fn(String) -> Self| match rest.contains('/') {
+        let with_id = |page: fn(String) -> Self| match rest.contains('/') {
             true => Self::NotFound,
             false => page(decoded(rest)),
         };
         match (first, rest) {
             ("", "") => Self::Overview,
             ("agents", "") => Self::Agents,
-            ("agents", _) => one(Self::Agent),
+            ("agents", _) => with_id(Self::Agent),
             ("tasks", "") => Self::Tasks,
             ("tasks", _) => task(rest),
             ("frameworks", "") => Self::Frameworks,
-            ("frameworks", _) => one(Self::Framework),
+            ("frameworks", _) => with_id(Self::Framework),
             ("roles", "") => Self::Roles,
             // Role names may contain slashes.
             ("roles", name) => Self::Role(decoded(name)),
             ("services", "") => Self::Services,
-            ("services", _) => pair(rest).map_or(Self::NotFound, |(framework, name)| Self::Service { framework, name }),
+            ("services", _) => {
+                workload_path(rest).map_or(Self::NotFound, |(framework, name)| Self::Service { framework, name })
+            }
             ("streaming", "") => Self::Streaming,
-            ("streaming", _) => pair(rest).map_or(Self::NotFound, |(framework, name)| Self::Job { framework, name }),
+            ("streaming", _) => {
+                workload_path(rest).map_or(Self::NotFound, |(framework, name)| Self::Job { framework, name })
+            }
             ("offers", "") => Self::Offers,
             ("masters", "") => Self::Masters,
             ("maintenance", "") => Self::Maintenance,
             ("events", "") => Self::Events,
             ("find", "") => Self::Find,
             ("keys", "") => Self::Keys,
-            ("do", verb) if !verb.is_empty() => one(Self::Confirm),
+            ("do", verb) if !verb.is_empty() => with_id(Self::Confirm),
             _ => Self::NotFound,
         }
     }
@@ -146,18 +150,18 @@ impl PageRoute {
 }
 
 /// Parses a framework id and a workload name.
-fn pair(rest: &str) -> Option<(String, String)> {
+fn workload_path(rest: &str) -> Option<(String, String)> {
     let (framework, name) = rest.split_once('/')?;
     (!name.is_empty() && !name.contains('/')).then(|| (decoded(framework), decoded(name)))
 }
 
 fn task(rest: &str) -> PageRoute {
     let mut parts = rest.splitn(3, '/');
-    let (framework, id, below) = (parts.next(), parts.next(), parts.next());
+    let (framework, id, suffix) = (parts.next(), parts.next(), parts.next());
     let (Some(framework), Some(id)) = (framework.map(decoded), id.map(decoded)) else {
         return PageRoute::NotFound;
     };
-    match below.map(|below| below.split_once('/').unwrap_or((below, ""))) {
+    match suffix.map(|suffix| suffix.split_once('/').unwrap_or((suffix, ""))) {
         None | Some(("", "")) if !id.is_empty() => PageRoute::Task { framework, id },
         Some(("files", path)) => PageRoute::File {
             framework,

@@ -11,8 +11,8 @@ pub use variants::{full, named, with_every_finding};
 
 use crate::components::Log;
 use crate::model::{
-    Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, JOB, Machine, Master, Millis, Model, Offer,
-    Part, Role, SERVICE, Status, Task, Workload,
+    Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, JOB, Machine, Master, Millis, Model, Offer,
+    Role, SERVICE, Status, Task, Workload, WorkloadMetric,
 };
 use crate::pages::Extras;
 use crate::query::Query;
@@ -91,30 +91,30 @@ pub fn healthy(agents: usize, tasks: usize) -> Model {
             until: Some(NOW + 4 * MINUTE + at as Millis * 700),
         });
     }
-    model.subjects = subjects(&model);
+    model.workloads = workloads(&model);
     model.events = events(&model);
     model
 }
 
 /// Returns two services and a job.
-fn subjects(model: &Model) -> Vec<Workload> {
+fn workloads(model: &Model) -> Vec<Workload> {
     let framework = &model.frameworks[0];
-    let figure = |(name, value, unit): (&str, f64, &str)| Figure {
+    let metric = |(name, value, unit): (&str, f64, &str)| WorkloadMetric {
         name: name.to_owned(),
         value,
         unit: unit.to_owned(),
     };
     let tasks = model.tasks.iter().filter(|task| task.framework_id == framework.id);
     let tasks = tasks.filter(|task| task.state == TaskState::TaskRunning);
-    let part = |(index, task): (usize, &Task)| Part {
+    let part = |(index, task): (usize, &Task)| Instance {
         name: index.to_string(),
         task: task.id.clone(),
         condition: Condition::Good,
         state: "ready".to_owned(),
         text: String::new(),
     };
-    let parts: Vec<Part> = tasks.take(4).enumerate().map(part).collect();
-    let subject = |kind: &str, name: &str, text: &str| Workload {
+    let parts: Vec<Instance> = tasks.take(4).enumerate().map(part).collect();
+    let workload = |kind: &str, name: &str, text: &str| Workload {
         kind: kind.to_owned(),
         name: name.to_owned(),
         framework_id: framework.id.clone(),
@@ -124,7 +124,7 @@ fn subjects(model: &Model) -> Vec<Workload> {
         state: "works".to_owned(),
         text: text.to_owned(),
         since: Some(NOW - 90 * MINUTE),
-        parts: parts.clone(),
+        instances: parts.clone(),
         path: format!("/v1/{kind}s/{name}"),
         ..Workload::default()
     };
@@ -135,8 +135,8 @@ fn subjects(model: &Model) -> Vec<Workload> {
         ("version", 41.0, ""),
         ("restarts", 2.0, ""),
     ];
-    let step = |name: &str, inputs: &[&str], rows: [u64; 2], busy: u64, held: u64| {
-        json!({"name": name, "inputs": inputs, "in": rows[0], "out": rows[1], "busy": busy, "held_back": held,
+    let step = |name: &str, inputs: &[&str], rows: [u64; 2], busy: u64, allocated: u64| {
+        json!({"name": name, "inputs": inputs, "in": rows[0], "out": rows[1], "busy": busy, "held_back": allocated,
                "behind_s": 3, "state_bytes": 5 << 20, "late": 0, "rejected": 1})
     };
     let steps = [
@@ -166,18 +166,18 @@ fn subjects(model: &Model) -> Vec<Workload> {
     });
     vec![
         Workload {
-            figures: ready.map(figure).into(),
+            metrics: ready.map(metric).into(),
             details: json!({"rolls": false}),
-            ..subject(SERVICE, "checkout", "checkout has 4 of 4 instances.")
+            ..workload(SERVICE, "checkout", "checkout has 4 of 4 instances.")
         },
         Workload {
-            figures: ready.map(figure).into(),
-            ..subject(SERVICE, "search", "search has 4 of 4 instances.")
+            metrics: ready.map(metric).into(),
+            ..workload(SERVICE, "search", "search has 4 of 4 instances.")
         },
         Workload {
-            figures: job.map(figure).into(),
+            metrics: job.map(metric).into(),
             details: json!({"steps": steps, "history": history, "attempt": 8, "savepoints": [{"epoch": 812, "at_ms": NOW - MINUTE}]}),
-            ..subject(JOB, "clicks", "clicks keeps up.")
+            ..workload(JOB, "clicks", "clicks keeps up.")
         },
     ]
 }
@@ -191,12 +191,12 @@ pub fn extras(model: &Model, address: &str) -> Extras {
         size: Some(4096),
         ..FileInfo::default()
     };
-    let points = |held: &Amounts| -> Vec<UsageSample> {
+    let points = |allocated: &Amounts| -> Vec<UsageSample> {
         let wave = |point: i64| 5 + point % 11;
         let point = |point: i64| UsageSample {
             at_ms: NOW - 30_000 * (59 - point),
-            cpus: held.cpus as f64 / 1000.0 * wave(point) as f64 / 20.0,
-            mem_bytes: ((held.mem / 1000) << 20) / 60 * (20 + point).cast_unsigned().min(60),
+            cpus: allocated.cpus as f64 / 1000.0 * wave(point) as f64 / 20.0,
+            mem_bytes: ((allocated.mem / 1000) << 20) / 60 * (20 + point).cast_unsigned().min(60),
         };
         (0..60).map(point).collect()
     };
@@ -205,21 +205,23 @@ pub fn extras(model: &Model, address: &str) -> Extras {
             let Some(agent) = model.agents.iter().find(|agent| agent.id == id) else {
                 return extras;
             };
-            let wait = |point: &UsageSample| PressureSample {
+            let pressure = |point: &UsageSample| PressureSample {
                 at_ms: point.at_ms,
                 cpu: point.cpus % 7.0,
                 memory: 0.0,
                 io: 11.0,
             };
             let together = points(&agent.allocated);
-            let own = model.tasks.iter().filter(|task| task.agent_id == id);
-            let containers = own.filter(|task| !task.state.is_terminal()).map(|task| Container {
-                framework_id: task.framework_id.clone(),
-                task_id: Some(task.id.clone()),
-                in_use: points(&task.resources).split_off(59),
-            });
+            let agent_tasks = model.tasks.iter().filter(|task| task.agent_id == id);
+            let containers = agent_tasks
+                .filter(|task| !task.state.is_terminal())
+                .map(|task| Container {
+                    framework_id: task.framework_id.clone(),
+                    task_id: Some(task.id.clone()),
+                    in_use: points(&task.resources).split_off(59),
+                });
             extras.usage = Some(Ok(Usage {
-                pressure: together.iter().map(wait).collect(),
+                pressure: together.iter().map(pressure).collect(),
                 together,
                 containers: containers.collect(),
             }));
@@ -252,12 +254,12 @@ pub fn extras(model: &Model, address: &str) -> Extras {
             extras.log = Some(Ok(Log {
                 name: path,
                 text: "<h1>This is text</h1>\n".to_owned(),
-                grows: true,
+                may_grow: true,
                 ..Log::default()
             }));
         }
         PageRoute::Confirm(verb) if verb == "scale" && Query::read("", query).get("instances").is_some() => {
-            extras.follows = Some(Ok(vec!["2 instances start now: on a-00-03, b-01-07.".to_owned()]));
+            extras.consequences = Some(Ok(vec!["2 instances start now: on a-00-03, b-01-07.".to_owned()]));
         }
         _ => {}
     }
@@ -310,7 +312,7 @@ pub fn troubled(agents: usize, tasks: usize) -> Model {
         .map(|index| Machine {
             name: format!("a-62-{index:02}"),
             from: Some(NOW + 94 * MINUTE),
-            lasts: Some(30 * MINUTE),
+            duration: Some(30 * MINUTE),
             running: 7 * index,
             accepted: vec!["services".to_owned()],
             declined: if index == 2 { vec!["etl".to_owned()] } else { Vec::new() },
@@ -324,12 +326,12 @@ fn master(index: u32) -> Master {
     Master {
         address: format!("10.0.0.{index}:5050"),
         role: "voter",
-        leads: index == 1,
+        is_leader: index == 1,
         version: "0.1.0".to_owned(),
         level: 4,
-        answers: Some(true),
-        behind: (index != 1).then_some(0),
-        away_since: None,
+        is_reachable: Some(true),
+        lag_entries: (index != 1).then_some(0),
+        unreachable_since: None,
     }
 }
 
@@ -338,7 +340,7 @@ fn agent(index: usize, racks: usize, random: &mut Random) -> Agent {
     let zone = ["a", "b", "c"][rack % 3];
     let host = format!("{zone}-{:02}-{:02}", rack / 3, index / racks);
     // Some racks are fuller than others.
-    let full = 15 + rack as u64 * 37 % 55 + random.below(25);
+    let load_percent = 15 + rack as u64 * 37 % 55 + random.below(25);
     let total = Amounts {
         cpus: 32_000,
         mem: 131_072_000,
@@ -353,16 +355,16 @@ fn agent(index: usize, racks: usize, random: &mut Random) -> Agent {
         version: "0.1.0".to_owned(),
         registered: Some(NOW - 170 * MINUTE),
         used: Amounts {
-            cpus: part(total.cpus, full / 2),
-            mem: part(total.mem, full / 3),
+            cpus: part(total.cpus, load_percent / 2),
+            mem: part(total.mem, load_percent / 3),
             ..Amounts::default()
         },
         allocated: Amounts {
-            cpus: part(total.cpus, full),
-            mem: part(total.mem, full + 9),
-            disk: part(total.disk, full / 2),
+            cpus: part(total.cpus, load_percent),
+            mem: part(total.mem, load_percent + 9),
+            disk: part(total.disk, load_percent / 2),
             gpus: total.gpus / 4000 * random.below(5) * 1000,
-            ports: full / 4,
+            ports: load_percent / 4,
         },
         total,
         attributes: [
@@ -399,17 +401,17 @@ fn task(model: &Model, index: usize, random: &mut Random) -> Task {
     let agent = random.below(model.agents.len().max(1) as u64) as usize;
     let framework = random.below(4) as usize;
     let name = ["checkout", "resize", "train", "front"][framework];
-    let began = NOW - MINUTE - random.below(7_000_000) as Millis;
+    let started = NOW - MINUTE - random.below(7_000_000) as Millis;
     let mut statuses = vec![
         Status {
             state: TaskState::TaskStarting,
-            at: Some(began),
+            at: Some(started),
             source: "agent",
             ..Status::default()
         },
         Status {
             state: TaskState::TaskRunning,
-            at: Some(began + 12),
+            at: Some(started + 12),
             source: "executor",
             ..Status::default()
         },
@@ -510,11 +512,11 @@ fn fill_roles(model: &mut Model) {
 
 fn events(model: &Model) -> Vec<Event> {
     let agent = model.agents.first().cloned().unwrap_or_default();
-    let event = |number, minutes, kind: &str, subject: &str, message: &str| Event {
+    let event = |number, minutes, kind: &str, workload: &str, message: &str| Event {
         number,
         at: NOW - minutes * MINUTE,
         kind: kind.to_owned(),
-        subject: subject.to_owned(),
+        workload: workload.to_owned(),
         message: message.to_owned(),
         ..Event::default()
     };
@@ -522,7 +524,7 @@ fn events(model: &Model) -> Vec<Event> {
         event(1, 176, "master-elected", "10.0.0.1:5050", ""),
         Event {
             agent_id: Some(agent.id.clone()),
-            ..event(2, 39, "agent-unreachable", &agent.host, "it does not answer")
+            ..event(2, 39, "agent-unreachable", &agent.host, "it is unresponsive")
         },
         Event {
             agent_id: Some(agent.id.clone()),

@@ -1,4 +1,4 @@
-//! Page rendering: turns a URL and a model into HTML.
+//! Page rendering: turns a URL and a cluster model into HTML.
 
 use askama::Template;
 
@@ -49,7 +49,7 @@ impl Theme {
     }
 
     /// Reads the theme from a `Cookie` header.
-    pub fn of_cookie(header: &str) -> Self {
+    pub fn from_cookie(header: &str) -> Self {
         let mut cookies = header.split(';').filter_map(|cookie| cookie.trim().split_once('='));
         cookies
             .find(|(name, _)| *name == Self::COOKIE)
@@ -67,7 +67,7 @@ pub struct RenderRequest<'a> {
     /// The theme.
     pub theme: Theme,
     /// The user.
-    pub reader: &'a Viewer,
+    pub viewer: &'a Viewer,
     /// The master that the browser is connected to.
     pub served_by: &'a str,
     /// Its version.
@@ -86,11 +86,11 @@ pub enum Reply {
 }
 
 /// An entry of the menu.
-struct Entry {
+struct MenuEntry {
     text: &'static str,
     href: &'static str,
     count: String,
-    on: bool,
+    selected: bool,
 }
 
 #[derive(Template)]
@@ -99,83 +99,83 @@ struct Page<'a> {
     title: String,
     theme: Theme,
     cluster: &'a str,
-    menu: Vec<Vec<Entry>>,
+    menu: Vec<Vec<MenuEntry>>,
     themes: Vec<Choice>,
-    answer: Heading,
+    heading: Heading,
     sections: Vec<Section>,
     /// The same page on the other masters.
-    others: Vec<Link>,
+    other_masters: Vec<Link>,
     /// The URL of the live update stream; empty for a static page.
     live: String,
-    here: String,
+    current_url: String,
     at: String,
-    asked: RenderRequest<'a>,
+    request: RenderRequest<'a>,
     leader: Option<&'a str>,
     term: u64,
-    found: &'a str,
+    search_text: &'a str,
     hash: &'a str,
 }
 
 /// Renders the page for a request.
-pub fn reply(model: &Model, now: Millis, asked: RenderRequest<'_>, extras: &Extras) -> Reply {
-    let place = PageRoute::of(asked.path);
-    let query = Query::read(asked.path, asked.query);
-    let known: Vec<IgnoreRule> = query.all("ignore").filter_map(|known| known.parse().ok()).collect();
-    let findings = findings::look(model, now, &known);
+pub fn reply(model: &Model, now: Millis, request: RenderRequest<'_>, extras: &Extras) -> Reply {
+    let route = PageRoute::of(request.path);
+    let query = Query::read(request.path, request.query);
+    let rules: Vec<IgnoreRule> = query.all("ignore").filter_map(|rule| rule.parse().ok()).collect();
+    let findings = findings::evaluate(model, now, &rules);
     let view = View {
         model,
         now,
         query: &query,
-        reader: asked.reader,
+        viewer: request.viewer,
         findings: &findings,
         extras,
         free: roles::free(model),
     };
-    let shown = match pages::show(&view, &place) {
+    let content = match pages::show(&view, &route) {
         // Without a leader, an object cannot be reported as missing.
-        PageResult::Page(shown) if shown.is_missing && model.leader.is_none() => leaderless(&view),
-        PageResult::Page(shown) => shown,
+        PageResult::Page(content) if content.is_missing && model.leader.is_none() => leaderless(&view),
+        PageResult::Page(content) => content,
         PageResult::Redirect(address) => return Reply::Redirect(address),
     };
-    let status = match (shown.is_missing, shown.is_forbidden) {
+    let status = match (content.is_missing, content.is_forbidden) {
         (true, _) => 404,
         (false, true) => 403,
         (false, false) => 200,
     };
     let PageContent {
-        mut answer, sections, ..
-    } = shown;
-    answer
+        mut heading, sections, ..
+    } = content;
+    heading
         .actions
-        .extend(external_links::on(asked.links, model, now, &place));
-    let here = match asked.query {
-        "" => asked.path.to_owned(),
-        query => format!("{}?{query}", asked.path),
+        .extend(external_links::for_page(request.links, model, now, &route));
+    let current_url = match request.query {
+        "" => request.path.to_owned(),
+        query => format!("{}?{query}", request.path),
     };
     let is_live = !matches!(
-        place,
+        route,
         PageRoute::Confirm(_) | PageRoute::Keys | PageRoute::NotFound | PageRoute::Find
     );
     let page = Page {
-        title: format!("{} · {}", answer.title, name(&model.cluster)),
-        theme: asked.theme,
+        title: format!("{} · {}", heading.title, name(&model.cluster)),
+        theme: request.theme,
         cluster: &model.cluster,
-        menu: menu(model, &place),
-        themes: themes(asked.theme, &here),
-        answer,
+        menu: menu(model, &route),
+        themes: themes(request.theme, &current_url),
+        heading,
         sections,
-        others: others(model, asked.served_by, &here),
+        other_masters: other_masters(model, request.served_by, &current_url),
         live: if is_live {
-            format!("/ui/live?page={}", encoded(&here, "/"))
+            format!("/ui/live?page={}", encoded(&current_url, "/"))
         } else {
             String::new()
         },
-        here,
+        current_url,
         at: clock(model.at, now),
-        asked,
+        request,
         leader: model.leader.as_deref(),
         term: model.term,
-        found: query.get("q").filter(|_| place == PageRoute::Find).unwrap_or_default(),
+        search_text: query.get("q").filter(|_| route == PageRoute::Find).unwrap_or_default(),
         hash: assets::hash(),
     };
     match page.render() {
@@ -190,59 +190,59 @@ pub fn reply(model: &Model, now: Millis, asked: RenderRequest<'_>, extras: &Extr
 struct Login<'a> {
     theme: Theme,
     back: &'a str,
-    refusal: &'a str,
+    error: &'a str,
     hash: &'a str,
 }
 
 /// Renders the login page, which reveals nothing about the cluster.
-pub fn login(theme: Theme, back: &str, refusal: &str) -> String {
+pub fn login(theme: Theme, back: &str, error: &str) -> String {
     let page = Login {
         theme,
         back,
-        refusal,
+        error,
         hash: assets::hash(),
     };
     page.render().unwrap_or_default()
 }
 
 /// Returns the theme links, each of which returns to this page.
-fn themes(theme: Theme, here: &str) -> Vec<Choice> {
+fn themes(theme: Theme, current_url: &str) -> Vec<Choice> {
     let choice = |other: Theme| Choice {
         text: other.name().to_owned(),
         count: String::new(),
-        href: format!("/ui/theme/{}?back={}", other.name(), encoded(here, "/")),
-        on: other == theme,
+        href: format!("/ui/theme/{}?back={}", other.name(), encoded(current_url, "/")),
+        selected: other == theme,
     };
     [Theme::System, Theme::Light, Theme::Dark].map(choice).into()
 }
 
 /// Returns links to this page on the other reachable masters, as a fallback if this one fails.
-fn others(model: &Model, served_by: &str, here: &str) -> Vec<Link> {
+fn other_masters(model: &Model, served_by: &str, current_url: &str) -> Vec<Link> {
     let masters = model.masters.iter();
-    let others = masters.filter(|master| master.address != served_by && master.answers != Some(false));
+    let other_masters = masters.filter(|master| master.address != served_by && master.is_reachable != Some(false));
     // Scheme-relative.
-    let link = |master: &Master| Link::new(name(&master.address), format!("//{}{here}", master.address));
-    others.map(link).collect()
+    let link = |master: &Master| Link::new(name(&master.address), format!("//{}{current_url}", master.address));
+    other_masters.map(link).collect()
 }
 
 /// Returns the overview, which is all that can be shown without a leader.
 fn leaderless(view: &View<'_>) -> PageContent {
     match pages::show(view, &PageRoute::Overview) {
-        PageResult::Page(shown) => shown,
+        PageResult::Page(content) => content,
         PageResult::Redirect(_) => PageContent::default(),
     }
 }
 
-fn menu(model: &Model, place: &PageRoute) -> Vec<Vec<Entry>> {
-    let here = place.menu();
-    let entry = |text, href: &'static str, number: Option<usize>| Entry {
+fn menu(model: &Model, route: &PageRoute) -> Vec<Vec<MenuEntry>> {
+    let current_url = route.menu();
+    let entry = |text, href: &'static str, number: Option<usize>| MenuEntry {
         text,
         href,
         // Without a leader, only the number of masters is known.
         count: number
             .filter(|_| model.leader.is_some() || href == "/ui/masters")
             .map_or_else(String::new, |number| count(number as u64)),
-        on: here == href,
+        selected: current_url == href,
     };
     let active = model.frameworks.iter().map(|framework| framework.tasks as usize).sum();
     vec![
@@ -250,8 +250,12 @@ fn menu(model: &Model, place: &PageRoute) -> Vec<Vec<Entry>> {
             entry("Cluster", "/ui/", None),
             entry("Agents", "/ui/agents", Some(model.agents.len())),
             entry("Tasks", "/ui/tasks", Some(active)),
-            entry("Services", "/ui/services", Some(model.of_kind(SERVICE).count())),
-            entry("Streaming", "/ui/streaming", Some(model.of_kind(JOB).count())),
+            entry(
+                "Services",
+                "/ui/services",
+                Some(model.workloads_of_kind(SERVICE).count()),
+            ),
+            entry("Streaming", "/ui/streaming", Some(model.workloads_of_kind(JOB).count())),
             entry("Frameworks", "/ui/frameworks", Some(model.frameworks.len())),
             entry("Roles", "/ui/roles", Some(model.roles.len())),
             entry("Offers", "/ui/offers", Some(model.offers.len())),
@@ -265,12 +269,12 @@ fn menu(model: &Model, place: &PageRoute) -> Vec<Vec<Entry>> {
 
 /// Splits a page into its live fragments, by element id. User text is escaped, so it cannot contain a marker.
 pub fn parts(html: &str) -> Vec<(&str, &str)> {
-    let begin = html.split("<!--part ").skip(1);
+    let marked = html.split("<!--part ").skip(1);
     let part = |rest: &'_ str| -> Option<(usize, usize, usize)> {
         let id = rest.find("-->")?;
         Some((id, id + 3, rest.find("<!--end-->")?))
     };
-    begin
+    marked
         .filter_map(|rest| part(rest).map(|(id, from, to)| (&rest[..id], rest[from..to].trim())))
         .collect()
 }

@@ -1,4 +1,4 @@
-//! The symbols and labels of agent, framework and task states.
+//! The status icons and labels of agent, framework and task states.
 
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
@@ -6,9 +6,9 @@ use proffer_proto::v1::scheduler::subject::Condition;
 use crate::model::{AgentState, FrameworkState, Status, Task, is_failed};
 use crate::text;
 
-/// A state symbol. Each has its own shape and colour, and is always shown with a label.
+/// A status icon. Each has its own shape and colour, and is always shown with a label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Shape {
+pub enum Icon {
     /// A diamond.
     Bad,
     /// A triangle.
@@ -21,7 +21,7 @@ pub enum Shape {
     Good,
 }
 
-impl Shape {
+impl Icon {
     /// Returns the CSS class.
     pub fn class(self) -> &'static str {
         match self {
@@ -35,55 +35,55 @@ impl Shape {
 }
 
 /// Returns the symbol of a workload's health.
-pub(crate) fn condition(condition: Condition) -> Shape {
+pub(crate) fn condition(condition: Condition) -> Icon {
     match condition {
-        Condition::Good => Shape::Good,
-        Condition::Changing => Shape::Busy,
-        Condition::Troubled => Shape::Warn,
-        Condition::Bad => Shape::Bad,
-        Condition::Away | Condition::Unknown => Shape::Away,
+        Condition::Good => Icon::Good,
+        Condition::Changing => Icon::Busy,
+        Condition::Troubled => Icon::Warn,
+        Condition::Bad => Icon::Bad,
+        Condition::Away | Condition::Unknown => Icon::Away,
     }
 }
 
 /// Returns the symbol and label of an agent's state.
-pub(crate) fn agent(state: AgentState) -> (Shape, &'static str) {
+pub(crate) fn agent(state: AgentState) -> (Icon, &'static str) {
     match state {
-        AgentState::Unreachable => (Shape::Bad, "unreachable"),
-        AgentState::Draining => (Shape::Busy, "draining"),
-        AgentState::Disconnected => (Shape::Bad, "disconnected"),
-        AgentState::DiskFull => (Shape::Bad, "out of disk space"),
-        AgentState::Recovered => (Shape::Away, "not reregistered"),
-        AgentState::Drained => (Shape::Away, "drained"),
-        AgentState::Deactivated => (Shape::Away, "deactivated"),
-        AgentState::Active => (Shape::Good, "active"),
+        AgentState::Unreachable => (Icon::Bad, "unreachable"),
+        AgentState::Draining => (Icon::Busy, "draining"),
+        AgentState::Disconnected => (Icon::Bad, "disconnected"),
+        AgentState::DiskFull => (Icon::Bad, "out of disk space"),
+        AgentState::Recovered => (Icon::Away, "not reregistered"),
+        AgentState::Drained => (Icon::Away, "drained"),
+        AgentState::Deactivated => (Icon::Away, "deactivated"),
+        AgentState::Active => (Icon::Good, "active"),
     }
 }
 
 /// Returns the symbol and label of a framework's state.
-pub(crate) fn framework(state: FrameworkState) -> (Shape, &'static str) {
+pub(crate) fn framework(state: FrameworkState) -> (Icon, &'static str) {
     match state {
-        FrameworkState::Disconnected => (Shape::Bad, "disconnected"),
-        FrameworkState::Throttled => (Shape::Warn, "throttled"),
-        FrameworkState::Recovered => (Shape::Away, "not resubscribed"),
-        FrameworkState::Removing => (Shape::Busy, "removing"),
-        FrameworkState::Active => (Shape::Good, "active"),
+        FrameworkState::Disconnected => (Icon::Bad, "disconnected"),
+        FrameworkState::Throttled => (Icon::Warn, "throttled"),
+        FrameworkState::Recovered => (Icon::Away, "not resubscribed"),
+        FrameworkState::Removing => (Icon::Busy, "removing"),
+        FrameworkState::Active => (Icon::Good, "active"),
     }
 }
 
 /// Returns the symbol and label of a task's state. Only failures get the `Bad` symbol.
-pub(crate) fn task(state: TaskState) -> (Shape, &'static str) {
+pub(crate) fn task(state: TaskState) -> (Icon, &'static str) {
     match state {
-        TaskState::TaskStaging | TaskState::TaskStarting => (Shape::Busy, "starting"),
-        TaskState::TaskRunning => (Shape::Good, "running"),
-        TaskState::TaskKilling => (Shape::Busy, "stopping"),
-        TaskState::TaskFinished => (Shape::Away, "finished"),
-        TaskState::TaskKilled => (Shape::Away, "killed"),
-        TaskState::TaskFailed => (Shape::Bad, "failed"),
-        TaskState::TaskError => (Shape::Bad, "refused"),
-        TaskState::TaskLost | TaskState::TaskDropped => (Shape::Bad, "lost"),
-        TaskState::TaskUnreachable => (Shape::Bad, "unreachable"),
-        TaskState::TaskGone | TaskState::TaskGoneByOperator => (Shape::Away, "gone"),
-        TaskState::TaskUnknown => (Shape::Away, "unknown"),
+        TaskState::TaskStaging | TaskState::TaskStarting => (Icon::Busy, "starting"),
+        TaskState::TaskRunning => (Icon::Good, "running"),
+        TaskState::TaskKilling => (Icon::Busy, "stopping"),
+        TaskState::TaskFinished => (Icon::Away, "finished"),
+        TaskState::TaskKilled => (Icon::Away, "killed"),
+        TaskState::TaskFailed => (Icon::Bad, "failed"),
+        TaskState::TaskError => (Icon::Bad, "refused"),
+        TaskState::TaskLost | TaskState::TaskDropped => (Icon::Bad, "lost"),
+        TaskState::TaskUnreachable => (Icon::Bad, "unreachable"),
+        TaskState::TaskGone | TaskState::TaskGoneByOperator => (Icon::Away, "gone"),
+        TaskState::TaskUnknown => (Icon::Away, "unknown"),
     }
 }
 
@@ -94,10 +94,13 @@ pub(crate) fn reason(task: &Task) -> String {
     };
     match status.reason {
         "CONTAINER_LIMITATION_MEMORY" => {
-            return format!("it exceeded its memory limit of {}", text::space(task.resources.mem));
+            return format!(
+                "it exceeded its memory limit of {}",
+                text::mebibytes(task.resources.mem)
+            );
         }
         "CONTAINER_LIMITATION_DISK" => {
-            return format!("it exceeded its disk limit of {}", text::space(task.resources.disk));
+            return format!("it exceeded its disk limit of {}", text::mebibytes(task.resources.disk));
         }
         "MAX_COMPLETION_TIME_REACHED" => return "it exceeded its maximum completion time".to_owned(),
         _ => {}
@@ -110,8 +113,8 @@ pub(crate) fn reason(task: &Task) -> String {
 
 /// Describes how a task's process exited.
 pub(crate) fn exit(status: &Status) -> Option<String> {
-    let waited = status.exit?;
-    let (code, signal) = (waited >> 8 & 0xff, waited & 0x7f);
+    let wait_status = status.exit?;
+    let (code, signal) = (wait_status >> 8 & 0xff, wait_status & 0x7f);
     Some(match signal {
         0 => format!("its command exited with code {code}"),
         9 => "it was killed (signal 9)".to_owned(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_units::calendar::{Date, DateTime};
 pub use proffer_units::{
-    format_bytes as bytes, format_count as count, format_mebibytes as space, format_thousandths as amount,
+    format_bytes as bytes, format_count as count, format_mebibytes as mebibytes, format_thousandths as amount,
 };
 use proffer_units::{format_duration, format_timestamp};
 
@@ -12,18 +12,18 @@ use proffer_units::{format_duration, format_timestamp};
 const NAME_CHARS_MAX: usize = 120;
 
 /// Formats a count with its noun, such as `1 task` or `2 tasks`.
-pub fn things(number: u64, one: &str) -> String {
+pub fn pluralize(number: u64, noun: &str) -> String {
     match number {
-        1 => format!("1 {one}"),
-        _ => format!("{} {one}s", count(number)),
+        1 => format!("1 {noun}"),
+        _ => format!("{} {noun}s", count(number)),
     }
 }
 
 /// Returns `part / whole` in thousandths.
-pub fn share(part: u64, whole: u64) -> u64 {
-    match whole {
+pub fn share(part: u64, total: u64) -> u64 {
+    match total {
         0 => 0,
-        _ => u64::try_from(u128::from(part) * 1000 / u128::from(whole)).unwrap_or(u64::MAX),
+        _ => u64::try_from(u128::from(part) * 1000 / u128::from(total)).unwrap_or(u64::MAX),
     }
 }
 
@@ -33,7 +33,7 @@ pub fn percent(thousandths: u64) -> String {
 }
 
 /// Formats a duration given in milliseconds, such as `4 min 12 s`. Negative durations become zero.
-pub fn span(millis: i64) -> String {
+pub fn duration(millis: i64) -> String {
     format_duration(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
@@ -46,13 +46,13 @@ pub fn clock(millis: i64, now: i64) -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
-    let (at, today) = (date_time(millis), date_time(now));
-    let Date { year, month, day } = at.date;
+    let (position, today) = (date_time(millis), date_time(now));
+    let Date { year, month, day } = position.date;
     let DateTime {
         hour, minute, second, ..
-    } = at;
+    } = position;
     let month = MONTHS[month as usize - 1];
-    if at.date == today.date {
+    if position.date == today.date {
         format!("{hour:02}:{minute:02}:{second:02}")
     } else if year == today.date.year {
         format!("{day} {month} {hour:02}:{minute:02}")
@@ -71,7 +71,7 @@ pub fn short_clock(millis: i64, now: i64) -> String {
 }
 
 /// Formats a full UTC timestamp, such as `2026-03-01 12:30:05 UTC`.
-pub fn whole_time(millis: i64) -> String {
+pub fn timestamp(millis: i64) -> String {
     format_timestamp(millis.div_euclid(1000))
         .replace('T', " ")
         .replace('Z', " UTC")
@@ -79,36 +79,38 @@ pub fn whole_time(millis: i64) -> String {
 
 /// Sanitizes user text for one line: control and bidirectional characters are replaced with visible symbols.
 pub fn plain(text: &str) -> String {
-    text.chars().map(|letter| visible(letter).unwrap_or(letter)).collect()
+    text.chars()
+        .map(|character| visible(character).unwrap_or(character))
+        .collect()
 }
 
 /// Sanitizes program output: keeps line breaks, strips terminal escape sequences, and replaces other control
 /// characters.
-pub fn written(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\n' | '\t' => shown.push(letter),
+pub fn sanitize_output(text: &str) -> String {
+    let mut sanitized = String::with_capacity(text.len());
+    let mut chars = text.chars().peekable();
+    while let Some(character) = chars.next() {
+        match character {
+            '\n' | '\t' => sanitized.push(character),
             // Show every state of a line that was overwritten with carriage returns.
-            '\r' if letters.peek() == Some(&'\n') => {}
-            '\r' => shown.push('\n'),
-            '\u{1b}' => match letters.next() {
+            '\r' if chars.peek() == Some(&'\n') => {}
+            '\r' => sanitized.push('\n'),
+            '\u{1b}' => match chars.next() {
                 // Skip to the end of a control sequence or a title.
-                Some('[') => drop(letters.find(|letter| ('@'..='~').contains(letter))),
-                Some(']') => drop(letters.find(|letter| matches!(letter, '\u{7}' | '\u{1b}'))),
+                Some('[') => drop(chars.find(|character| ('@'..='~').contains(character))),
+                Some(']') => drop(chars.find(|character| matches!(character, '\u{7}' | '\u{1b}'))),
                 _ => {}
             },
-            letter => shown.push(visible(letter).unwrap_or(letter)),
+            character => sanitized.push(visible(character).unwrap_or(character)),
         }
     }
-    shown
+    sanitized
 }
 
 /// Returns the visible replacement of an invisible character.
-fn visible(letter: char) -> Option<char> {
-    match letter {
-        '\0'..='\u{1f}' => char::from_u32(0x2400 + letter as u32),
+fn visible(character: char) -> Option<char> {
+    match character {
+        '\0'..='\u{1f}' => char::from_u32(0x2400 + character as u32),
         '\u{7f}' => Some('\u{2421}'),
         '\u{80}'..='\u{9f}'
         | '\u{200b}'..='\u{200f}'
@@ -122,18 +124,21 @@ fn visible(letter: char) -> Option<char> {
 /// Sanitizes a user-provided name like [`plain`], and truncates a long one in the middle.
 pub fn name(text: &str) -> String {
     let text = plain(text);
-    let letters = text.chars().count();
-    if letters <= NAME_CHARS_MAX {
+    let chars = text.chars().count();
+    if chars <= NAME_CHARS_MAX {
         return text;
     }
     let half = NAME_CHARS_MAX / 2;
-    let (begin, end) = (text.chars().take(half), text.chars().skip(letters - half));
+    let (begin, end) = (text.chars().take(half), text.chars().skip(chars - half));
     begin.chain(['…']).chain(end).collect()
 }
 
 /// Splits our own text at backticks. The flag is true for code spans.
 pub fn pieces(text: &str) -> impl Iterator<Item = (bool, &str)> {
-    let parts = text.split('`').enumerate().map(|(at, part)| (at % 2 == 1, part));
+    let parts = text
+        .split('`')
+        .enumerate()
+        .map(|(position, part)| (position % 2 == 1, part));
     parts.filter(|(_, part)| !part.is_empty())
 }
 
@@ -152,29 +157,29 @@ pub fn encoded(text: &str, keep: &str) -> String {
 
 /// Percent-decodes text. Invalid UTF-8 is replaced.
 pub fn decoded(text: &str) -> String {
-    let digit = |at: usize| {
+    let digit = |position: usize| {
         text.as_bytes()
-            .get(at)
+            .get(position)
             .and_then(|digit| char::from(*digit).to_digit(16))
     };
     let mut bytes = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(byte) = text.as_bytes().get(at) {
-        match (*byte, digit(at + 1), digit(at + 2)) {
+    let mut position = 0;
+    while let Some(byte) = text.as_bytes().get(position) {
+        match (*byte, digit(position + 1), digit(position + 2)) {
             (b'%', Some(high), Some(low)) => {
                 bytes.push((high * 16 + low) as u8);
-                at += 2;
+                position += 2;
             }
             (byte, ..) => bytes.push(byte),
         }
-        at += 1;
+        position += 1;
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Quotes a name for a shell.
 pub(crate) fn quoted(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:@".contains(letter);
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:@".contains(character);
     match !text.is_empty() && text.chars().all(is_plain) {
         true => text.to_owned(),
         false => format!("'{}'", plain(text).replace('\'', r"'\''")),
@@ -189,20 +194,20 @@ mod tests {
     fn numbers_are_short_and_exact_where_it_matters() {
         assert_eq!(percent(share(314, 1000)), "31.4");
         assert_eq!(
-            (share(1, 0), things(1, "task"), things(1200, "task")),
+            (share(1, 0), pluralize(1, "task"), pluralize(1200, "task")),
             (0, "1 task".into(), "1,200 tasks".into())
         );
     }
 
     #[test]
     fn negative_spans_are_zero() {
-        assert_eq!([252_000, -5].map(span), ["4 min 12 s", "0 s"]);
+        assert_eq!([252_000, -5].map(duration), ["4 min 12 s", "0 s"]);
     }
 
     #[test]
     fn times_of_today_have_no_date() {
         let now = 1_798_761_599_000;
-        assert_eq!(whole_time(now), "2026-12-31 23:59:59 UTC");
+        assert_eq!(timestamp(now), "2026-12-31 23:59:59 UTC");
         assert_eq!(
             (clock(now, now), short_clock(now, now)),
             ("23:59:59".into(), "23:59".into())
@@ -215,7 +220,7 @@ mod tests {
     fn names_cannot_hide_what_they_are() {
         assert_eq!(plain("a\u{1b}[31mb\u{202e}c\n"), "a␛[31mb\u{fffd}c␊");
         assert_eq!(
-            written("\u{1b}[1;31mred\u{1b}[0m\r\n50 %\r60 %\t\u{1b}]0;title\u{7}\u{8}"),
+            sanitize_output("\u{1b}[1;31mred\u{1b}[0m\r\n50 %\r60 %\t\u{1b}]0;title\u{7}\u{8}"),
             "red\n50 %\n60 %\t␈"
         );
         let long = name(&"x".repeat(10_000));

@@ -71,10 +71,10 @@ impl UsageSample {
 impl Usage {
     /// Returns the latest sample of each task, by framework id and task id.
     pub fn by_task(&self) -> HashMap<(&str, &str), UsageSample> {
-        let now = |container: &'_ Container| container.in_use.last().copied();
+        let latest = |container: &'_ Container| container.in_use.last().copied();
         let tasks = self.containers.iter().filter_map(|container| {
             let ids = (container.framework_id.as_str(), container.task_id.as_deref()?);
-            Some((ids, now(container)?))
+            Some((ids, latest(container)?))
         });
         tasks.collect()
     }
@@ -82,36 +82,36 @@ impl Usage {
     /// Returns a task's samples.
     pub fn of(&self, task: &Task) -> &[UsageSample] {
         let mut containers = self.containers.iter();
-        let own = containers.find(|container| {
+        let matching = containers.find(|container| {
             container.framework_id == task.framework_id && container.task_id.as_deref() == Some(task.id.as_str())
         });
-        own.map_or(&[], |own| &own.in_use)
+        matching.map_or(&[], |matching| &matching.in_use)
     }
 }
 
 /// Renders the CPU and memory charts, each with a line at the allocation.
-pub(crate) fn charts(points: &[UsageSample], held: (u64, u64), now: Millis) -> [Option<Chart>; 2] {
+pub(crate) fn charts(points: &[UsageSample], allocated: (u64, u64), latest: Millis) -> [Option<Chart>; 2] {
     let line =
         |value: fn(&UsageSample) -> f64| Line::new("in use", points.iter().map(|point| (point.at_ms, value(point))));
-    let mem_bytes = held.1 as f64 / 1000.0 * 1_048_576.0;
+    let mem_bytes = allocated.1 as f64 / 1000.0 * 1_048_576.0;
     [
         Chart::of(
             vec![line(|point| point.cpus)],
-            Some(held.0 as f64 / 1000.0),
+            Some(allocated.0 as f64 / 1000.0),
             Unit::Number,
-            now,
+            latest,
         ),
         Chart::of(
             vec![line(|point| point.mem_bytes as f64)],
             Some(mem_bytes),
             Unit::Bytes,
-            now,
+            latest,
         ),
     ]
 }
 
 /// Renders the pressure chart.
-pub(crate) fn pressure(points: &[PressureSample], now: Millis) -> Option<Chart> {
+pub(crate) fn pressure(points: &[PressureSample], latest: Millis) -> Option<Chart> {
     let line = |name, value: fn(&PressureSample) -> f64| {
         Line::new(name, points.iter().map(|point| (point.at_ms, value(point))))
     };
@@ -120,5 +120,5 @@ pub(crate) fn pressure(points: &[PressureSample], now: Millis) -> Option<Chart> 
         line("memory", |point| point.memory),
         line("disk", |point| point.io),
     ];
-    Chart::of(lines, None, Unit::Percent, now)
+    Chart::of(lines, None, Unit::Percent, latest)
 }

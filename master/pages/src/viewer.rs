@@ -41,18 +41,18 @@ impl Viewer {
             return Err("The web UI is read-only.".to_owned());
         }
         let Some(grants) = &self.grants else { return Ok(()) };
-        let anywhere = |right| match grants.has(right) || grants.has(Right::Run) && right != Right::Operate {
+        let require_any_role = |right| match grants.has(right) || grants.has(Right::Run) && right != Right::Operate {
             true => Ok(()),
             false => Err(refusal(&self.name, right, None)),
         };
         match action {
             Action::Drain(_) | Action::Deactivate(_) | Action::Reactivate(_) | Action::Gone(_) => {
-                anywhere(Right::Operate)
+                require_any_role(Right::Operate)
             }
             Action::Quota(role) => self.require(Right::Manage, role),
             Action::Kill { framework, task } => {
                 let Some(task) = model.task(framework, task) else {
-                    return anywhere(Right::Manage);
+                    return require_any_role(Right::Manage);
                 };
                 let framework = model.framework(framework);
                 let is_shared = framework.is_some_and(|framework| framework.is_shared);
@@ -62,7 +62,7 @@ impl Viewer {
                 }
             }
             Action::TearDown(id) => match model.framework(id) {
-                None => anywhere(Right::Manage),
+                None => require_any_role(Right::Manage),
                 Some(framework) if framework.principal == self.name && grants.has(Right::Run) => Ok(()),
                 // It may have roles that the viewer cannot see.
                 Some(framework) if framework.is_shared || framework.roles.is_empty() => {
@@ -74,12 +74,12 @@ impl Viewer {
                     .try_for_each(|role| self.require(Right::Manage, role)),
             },
             Action::WorkloadAction {
-                act,
+                action: workload_action,
                 framework,
-                subject,
-            } => match model.subject(act.kind(), framework, subject) {
-                Some(subject) => self.require(Right::Run, &subject.role),
-                None => anywhere(Right::Run),
+                workload,
+            } => match model.workload(workload_action.kind(), framework, workload) {
+                Some(workload) => self.require(Right::Run, &workload.role),
+                None => require_any_role(Right::Run),
             },
         }
     }

@@ -46,7 +46,7 @@ fn write(model: &Model, address: &str) -> anyhow::Result<String> {
         path,
         query,
         theme: Theme::System,
-        reader: &reader,
+        viewer: &reader,
         served_by: "10.0.0.2:5050",
         version: "0.1.0",
         links: &[],

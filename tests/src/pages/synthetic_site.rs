@@ -101,7 +101,7 @@ fn page(model: &Model, target: &str) -> Reply {
         path,
         query,
         theme: Theme::System,
-        reader: &reader,
+        viewer: &reader,
         served_by: "10.0.0.2:5050",
         version: "0.1.0",
         links: &[],

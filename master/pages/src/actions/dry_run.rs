@@ -8,15 +8,15 @@ use proffer_proto::v1::master::{Call, Response};
 use serde_json::Value;
 
 use super::workloads::WorkloadAction;
-use super::{Action, whole};
-use crate::components::shown;
+use super::{Action, parse_number};
+use crate::components::format_amount;
 use crate::model::Model;
 use crate::query::Query;
-use crate::roles::words;
-use crate::text::{count, name, plain, things};
+use crate::roles::display_name;
+use crate::text::{count, name, plain, pluralize};
 
 /// The maximum number of agents that a preview names.
-const HOSTS: usize = 4;
+const HOSTS_MAX: usize = 4;
 
 impl Action {
     /// Returns true if the action supports a dry run.
@@ -25,14 +25,14 @@ impl Action {
             self,
             Self::Quota(_)
                 | Self::WorkloadAction {
-                    act: WorkloadAction::Scale | WorkloadAction::RollBack,
+                    action: WorkloadAction::Scale | WorkloadAction::RollBack,
                     ..
                 }
         )
     }
 
     /// Builds the dry-run call, or returns `None` while the form is empty. `versions` is the service's version history.
-    pub fn rehearsal(&self, model: &Model, form: &Query, versions: &Value) -> Option<Call> {
+    pub fn dry_run_call(&self, model: &Model, form: &Query, versions: &Value) -> Option<Call> {
         match self {
             Self::Quota(_) => {
                 // An empty field is a value too. Only a freshly opened page has no field at all.
@@ -42,30 +42,30 @@ impl Action {
                 Some(call)
             }
             Self::WorkloadAction {
-                act,
+                action,
                 framework,
-                subject,
+                workload,
             } => {
-                let subject = model.subject(act.kind(), framework, subject)?;
-                let spec = match act {
+                let workload = model.workload(action.kind(), framework, workload)?;
+                let spec = match action {
                     WorkloadAction::Scale => {
                         let mut spec = versions["spec"].clone();
                         spec.as_object_mut()?
-                            .insert("instances".to_owned(), whole(form, "instances").ok()??.into());
+                            .insert("instances".to_owned(), parse_number(form, "instances").ok()??.into());
                         spec
                     }
                     WorkloadAction::RollBack => {
-                        let wanted = whole(form, "to").ok()??;
+                        let target_version = parse_number(form, "to").ok()??;
                         let mut history = versions["history"].as_array()?.iter();
-                        let version = history.find(|version| version["version"] == wanted)?;
+                        let version = history.find(|version| version["version"] == target_version)?;
                         version["spec"].clone()
                     }
                     _ => return None,
                 };
                 let ask = call::Ask {
-                    framework_id: subject.framework_id.as_str().into(),
+                    framework_id: workload.framework_id.as_str().into(),
                     method: "POST".to_owned(),
-                    path: format!("{}/plan", subject.path),
+                    path: format!("{}/plan", workload.path),
                     body: Some(spec.to_string().into_bytes()),
                     ..call::Ask::default()
                 };
@@ -98,25 +98,29 @@ pub fn describe_dry_run(response: &Response) -> Result<Vec<String>, String> {
             false => violations,
         });
     }
-    let ask = response.ask.as_ref().ok_or("there was no response")?;
+    let ask = response
+        .ask
+        .as_ref()
+        .ok_or("the master's response has no dry-run result")?;
     expansion::check_json(ask.body()).map_err(|_| "the scheduler's response is too large")?;
     let plan: Value = serde_json::from_slice(ask.body()).unwrap_or_default();
     match ask.status {
-        200..300 => Ok(sentences(&plan)),
-        status => Err(plan["error"]
-            .as_str()
-            .map_or_else(|| format!("the scheduler answered with status {status}"), plain)),
+        200..300 => Ok(describe_plan(&plan)),
+        status => Err(plan["error"].as_str().map_or_else(
+            || format!("the scheduler rejected the dry run with HTTP status {status}"),
+            plain,
+        )),
     }
 }
 
 /// Describes a plan of the services scheduler.
-fn sentences(plan: &Value) -> Vec<String> {
+fn describe_plan(plan: &Value) -> Vec<String> {
     let list = |field: &str| plan[field].as_array().map_or(&[][..], Vec::as_slice);
     let number = |field: &str| plan[field].as_u64().unwrap_or_default();
-    let mut said = Vec::new();
+    let mut sentences = Vec::new();
     if number("replaces") > 0 {
-        let (replaces, ready) = (things(number("replaces"), "instance"), count(number("least_ready")));
-        said.push(format!(
+        let (replaces, ready) = (pluralize(number("replaces"), "instance"), count(number("least_ready")));
+        sentences.push(format!(
             "{replaces} {} replaced in a rolling update. {ready} stay ready meanwhile.",
             if number("replaces") == 1 { "is" } else { "are" }
         ));
@@ -127,68 +131,74 @@ fn sentences(plan: &Value) -> Vec<String> {
         for start in starts {
             *hosts.entry(start["host"].as_str().unwrap_or_default()).or_default() += 1;
         }
-        let mut named: Vec<String> = hosts
+        let mut host_names: Vec<String> = hosts
             .iter()
-            .take(HOSTS)
+            .take(HOSTS_MAX)
             .map(|(host, number)| match number {
                 1 => name(host),
                 number => format!("{} ({})", name(host), count(*number)),
             })
             .collect();
-        if hosts.len() > HOSTS {
-            named.push(format!("{} more agents", count((hosts.len() - HOSTS) as u64)));
+        if hosts.len() > HOSTS_MAX {
+            host_names.push(format!("{} more agents", count((hosts.len() - HOSTS_MAX) as u64)));
         }
         let verb = if starts.len() == 1 { "starts" } else { "start" };
-        let starts = things(starts.len() as u64, "instance");
-        said.push(format!("{starts} {verb} now: on {}.", named.join(", ")));
+        let starts = pluralize(starts.len() as u64, "instance");
+        sentences.push(format!("{starts} {verb} now: on {}.", host_names.join(", ")));
     }
     if number("without_place") > 0 {
         let verb = if number("without_place") == 1 { "finds" } else { "find" };
-        let why = plan["obstacles"].as_str().map(|why| format!(": {}", plain(why)));
-        said.push(format!(
+        let obstacles = plan["obstacles"]
+            .as_str()
+            .map(|obstacles| format!(": {}", plain(obstacles)));
+        sentences.push(format!(
             "{} {verb} no capacity now{}",
-            things(number("without_place"), "instance"),
-            ended(why.unwrap_or_default())
+            pluralize(number("without_place"), "instance"),
+            with_full_stop(obstacles.unwrap_or_default())
         ));
     }
-    let ends = list("ends");
-    if !ends.is_empty() {
-        let verb = if ends.len() == 1 { "ends" } else { "end" };
-        said.push(format!("{} {verb} permanently.", things(ends.len() as u64, "instance")));
+    let stops = list("ends");
+    if !stops.is_empty() {
+        let verb = if stops.len() == 1 { "ends" } else { "end" };
+        sentences.push(format!(
+            "{} {verb} permanently.",
+            pluralize(stops.len() as u64, "instance")
+        ));
     }
-    said.extend(
+    sentences.extend(
         list("quota")
             .iter()
             .filter(|quota| quota["beyond_limit"] == true)
             .map(|quota| {
                 let resource = quota["resource"].as_str().unwrap_or_default();
-                let amount = |field: &str| shown(resource, (quota[field].as_f64().unwrap_or_default() * 1000.0) as u64);
+                let amount =
+                    |field: &str| format_amount(resource, (quota[field].as_f64().unwrap_or_default() * 1000.0) as u64);
                 format!(
                     "This exceeds the limit of {}: it uses {} of {} {}, and needs {} more.",
                     name(quota["role"].as_str().unwrap_or_default()),
                     amount("used"),
                     amount("limit"),
-                    words(resource),
+                    display_name(resource),
                     amount("more"),
                 )
             }),
     );
-    said.extend(list("recalls").iter().map(|recall| {
-        let tasks = recall["tasks"].as_array().map_or(0, Vec::len) as u64;
-        let host = name(recall["host"].as_str().unwrap_or_default());
+    sentences.extend(list("recalls").iter().map(|preemption| {
+        let tasks = preemption["tasks"].as_array().map_or(0, Vec::len) as u64;
+        let host = name(preemption["host"].as_str().unwrap_or_default());
         format!(
             "Revocable resources are preempted on {host}, where {} may be killed.",
-            things(tasks, "revocable task")
+            pluralize(tasks, "revocable task")
         )
     }));
-    if said.is_empty() {
-        said.push("Nothing changes.".to_owned());
+    if sentences.is_empty() {
+        sentences.push("Nothing changes.".to_owned());
     }
-    said
+    sentences
 }
 
 /// Ensures that the text ends with a full stop.
-fn ended(text: String) -> String {
+fn with_full_stop(text: String) -> String {
     match text.ends_with('.') {
         true => text,
         false => text + ".",

@@ -4,11 +4,11 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{self, Type};
 use serde_json::{Value, json};
 
-use super::whole;
+use super::parse_number;
 use crate::components::{Confirmation, Field};
 use crate::model::{JOB, SERVICE, Workload};
 use crate::query::Query;
-use crate::text::{count, name, things};
+use crate::text::{count, name, pluralize};
 
 /// An action on a service or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,13 +46,13 @@ const VERBS: [(WorkloadAction, &str); 8] = [
 impl WorkloadAction {
     /// Parses a URL verb.
     pub(super) fn read(verb: &str) -> Option<Self> {
-        let act = VERBS.iter().find(|(_, known)| *known == verb);
-        act.map(|(act, _)| *act)
+        let action = VERBS.iter().find(|(_, candidate)| *candidate == verb);
+        action.map(|(action, _)| *action)
     }
 
     pub(super) fn verb(self) -> &'static str {
-        let act = VERBS.iter().find(|(act, _)| *act == self);
-        act.map_or("", |(_, verb)| verb)
+        let action = VERBS.iter().find(|(action, _)| *action == self);
+        action.map_or("", |(_, verb)| verb)
     }
 
     /// Returns the kind of workload that the action applies to.
@@ -64,17 +64,20 @@ impl WorkloadAction {
     }
 
     /// Builds the proxied request from the submitted form.
-    pub(super) fn call(self, subject: &Workload, form: &Query) -> Result<Call, String> {
-        let wanted = |field: &str| whole(form, field)?.ok_or_else(|| "nothing was changed: enter a number".to_owned());
-        let (method, below, body) = match self {
-            Self::Scale => ("POST", "/scale", json!({ "instances": wanted("instances")? })),
+    pub(super) fn call(self, workload: &Workload, form: &Query) -> Result<Call, String> {
+        let required_number = |field: &str| {
+            parse_number(form, field)?
+                .ok_or_else(|| "nothing was changed: the field `{field}` needs a number".to_owned())
+        };
+        let (method, suffix, body) = match self {
+            Self::Scale => ("POST", "/scale", json!({ "instances": required_number("instances")? })),
             Self::Restart => ("POST", "/restart", Value::Null),
-            Self::RollBack => match whole(form, "to")? {
+            Self::RollBack => match parse_number(form, "to")? {
                 Some(version) => ("POST", "/rollback", json!({ "version": version })),
                 None => ("POST", "/rollback", Value::Null),
             },
             Self::Remove => ("DELETE", "", Value::Null),
-            Self::Rescale => ("POST", "/rescale", json!({ "workers": wanted("workers")? })),
+            Self::Rescale => ("POST", "/rescale", json!({ "workers": required_number("workers")? })),
             Self::RestartJob => ("POST", "/restart", Value::Null),
             Self::StopJob => ("POST", "/stop", Value::Null),
             Self::CancelJob => ("POST", "/cancel", Value::Null),
@@ -87,9 +90,9 @@ impl WorkloadAction {
             format!("?version={}", crate::text::encoded(version, ""))
         });
         let ask = call::Ask {
-            framework_id: subject.framework_id.as_str().into(),
+            framework_id: workload.framework_id.as_str().into(),
             method: method.to_owned(),
-            path: format!("{}{below}{version}", subject.path),
+            path: format!("{}{suffix}{version}", workload.path),
             body: (!body.is_null()).then(|| body.to_string().into_bytes()),
             ..call::Ask::default()
         };
@@ -101,36 +104,36 @@ impl WorkloadAction {
     }
 
     /// Returns the title and the form of the confirmation page.
-    pub(super) fn question(self, subject: &Workload, question: Confirmation) -> (String, Confirmation) {
-        let (shown, id) = (name(&subject.name), subject.arguments());
+    pub(super) fn confirmation(self, workload: &Workload, confirmation: Confirmation) -> (String, Confirmation) {
+        let (display_name, id) = (name(&workload.name), workload.arguments());
         let field = |field, label: &str, value: String, hint: &str| Field {
             name: field,
             label: label.to_owned(),
             value,
             hint: hint.to_owned(),
-            must_be: String::new(),
+            required_value: String::new(),
         };
-        let wanted = subject.number("wanted");
-        let instances = things(wanted, "instance");
-        let (title, verb, follows, undo, command, fields) = match self {
+        let desired = workload.number("wanted");
+        let instances = pluralize(desired, "instance");
+        let (title, verb, consequences, undo, command, fields) = match self {
             Self::Scale => (
-                format!("Scale {shown}?"),
+                format!("Scale {display_name}?"),
                 "Scale",
                 vec![
                     format!(
                         "It is configured for {}, and {} are ready.",
                         instances,
-                        count(subject.number("ready"))
+                        count(workload.number("ready"))
                     ),
                     "New instances start where there is capacity. Surplus ones stop after their grace period."
                         .to_owned(),
                 ],
                 "Scale it back.".to_owned(),
                 format!("proffer service scale {id} …"),
-                vec![field("instances", "Instances", wanted.to_string(), "")],
+                vec![field("instances", "Instances", desired.to_string(), "")],
             ),
             Self::Restart => (
-                format!("Restart {shown}?"),
+                format!("Restart {display_name}?"),
                 "Restart",
                 vec![
                     format!("All {instances} are replaced in a rolling update."),
@@ -141,12 +144,12 @@ impl WorkloadAction {
                 Vec::new(),
             ),
             Self::RollBack => (
-                format!("Roll back {shown}?"),
+                format!("Roll back {display_name}?"),
                 "Roll back",
                 vec![
                     format!(
                         "The instances of version {} are replaced in a rolling update.",
-                        subject.number("version")
+                        workload.number("version")
                     ),
                     "The earlier version gets a new number.".to_owned(),
                 ],
@@ -160,7 +163,7 @@ impl WorkloadAction {
                 )],
             ),
             Self::Remove => (
-                format!("Stop and remove {shown}?"),
+                format!("Stop and remove {display_name}?"),
                 "Stop",
                 vec![
                     format!("All {instances} are stopped."),
@@ -169,23 +172,23 @@ impl WorkloadAction {
                 "Run it again from its file.".to_owned(),
                 format!("proffer service stop {id}"),
                 vec![Field {
-                    must_be: subject.name.clone(),
-                    ..field("name", &format!("Type {shown} to confirm"), String::new(), "")
+                    required_value: workload.name.clone(),
+                    ..field("name", &format!("Type {display_name} to confirm"), String::new(), "")
                 }],
             ),
             Self::Rescale => (
-                format!("Rescale {shown}?"),
+                format!("Rescale {display_name}?"),
                 "Rescale",
                 vec![format!(
                     "It has {} now. It pauses briefly and resumes from a savepoint.",
-                    things(wanted, "worker")
+                    pluralize(desired, "worker")
                 )],
                 "Rescale it to the previous number.".to_owned(),
                 format!("proffer stream rescale {id} …"),
-                vec![field("workers", "Workers", wanted.to_string(), "")],
+                vec![field("workers", "Workers", desired.to_string(), "")],
             ),
             Self::RestartJob => (
-                format!("Restart {shown}?"),
+                format!("Restart {display_name}?"),
                 "Restart",
                 vec!["It resumes from its latest snapshot with new workers.".to_owned()],
                 "Not needed.".to_owned(),
@@ -193,7 +196,7 @@ impl WorkloadAction {
                 Vec::new(),
             ),
             Self::StopJob => (
-                format!("Stop {shown}?"),
+                format!("Stop {display_name}?"),
                 "Stop",
                 vec!["It takes a savepoint, and its workers stop.".to_owned()],
                 "Restart it: it resumes from the savepoint.".to_owned(),
@@ -201,7 +204,7 @@ impl WorkloadAction {
                 Vec::new(),
             ),
             Self::CancelJob => (
-                format!("Cancel {shown}?"),
+                format!("Cancel {display_name}?"),
                 "Cancel",
                 vec!["Its workers stop immediately. Uncommitted output is recomputed if it is restarted.".to_owned()],
                 "Restart it: it resumes from its latest snapshot.".to_owned(),
@@ -209,20 +212,20 @@ impl WorkloadAction {
                 Vec::new(),
             ),
         };
-        let mut kept = question.kept.clone();
+        let mut hidden_fields = confirmation.hidden_fields.clone();
         if self.kind() == SERVICE {
-            kept.push(("version".to_owned(), subject.number("version").to_string()));
+            hidden_fields.push(("version".to_owned(), workload.number("version").to_string()));
         }
-        let question = Confirmation {
-            kept,
-            follows,
-            undo,
+        let confirmation = Confirmation {
+            hidden_fields,
+            consequences,
+            undo_hint: undo,
             command,
             fields,
-            button: format!("{verb} {shown}"),
-            is_final: self == Self::Remove,
-            ..question
+            button: format!("{verb} {display_name}"),
+            is_irreversible: self == Self::Remove,
+            ..confirmation
         };
-        (title, question)
+        (title, confirmation)
     }
 }

@@ -3,18 +3,18 @@
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;
 use crate::model::{FrameworkState, Millis, Model};
-use crate::text::{count, quoted, span};
+use crate::text::{count, duration, quoted};
 
 /// A restarted scheduler reconnects within this time. The masters may have needed 10 s to detect the disconnect.
-const AWAY: Millis = 3_000;
+const RECONNECT_GRACE: Millis = 3_000;
 /// A scheduler finds a new leader within this time.
-const NOT_BACK: Millis = 10_000;
-const HELD: Millis = 10_000;
+const FAILOVER_GRACE: Millis = 10_000;
+const THROTTLED_GRACE: Millis = 10_000;
 
-pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     for framework in &model.frameworks {
         let name = &framework.name;
-        let is_away = matches!(
+        let is_disconnected = matches!(
             framework.state,
             FrameworkState::Disconnected | FrameworkState::Recovered
         );
@@ -22,21 +22,28 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
         let since = framework
             .since
             .or(model.elected.filter(|_| framework.state == FrameworkState::Recovered));
-        let least = if framework.since.is_some() { AWAY } else { NOT_BACK };
-        if is_away
+        let grace = if framework.since.is_some() {
+            RECONNECT_GRACE
+        } else {
+            FAILOVER_GRACE
+        };
+        if is_disconnected
             && framework.tasks > 0
-            && has_lasted(since, now, least)
+            && has_lasted(since, now, grace)
             && filter.should_report("framework-away", name)
         {
-            let ends = match since.map(|since| since + framework.failover_timeout - now) {
-                Some(left) if left > 0 => format!("are killed in {}", span(left)),
-                _ => format!("are killed {} after the disconnect", span(framework.failover_timeout)),
+            let kill_notice = match since.map(|since| since + framework.failover_timeout - now) {
+                Some(remaining) if remaining > 0 => format!("are killed in {}", duration(remaining)),
+                _ => format!(
+                    "are killed {} after the disconnect",
+                    duration(framework.failover_timeout)
+                ),
             };
             let tasks = match framework.tasks {
-                1 => format!("Its task {}.", ends.replacen("are", "is", 1)),
-                tasks => format!("Its {} tasks {ends}.", count(tasks)),
+                1 => format!("Its task {}.", kill_notice.replacen("are", "is", 1)),
+                tasks => format!("Its {} tasks {kill_notice}.", count(tasks)),
             };
-            list.push(Finding {
+            findings.push(Finding {
                 reason: format!("{tasks} Restart its scheduler."),
                 names: vec![name.clone()],
                 since,
@@ -46,9 +53,10 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
                 ..Finding::new("framework-away", format!("{name} is disconnected."))
             });
         }
-        let holds = framework.state == FrameworkState::Throttled && has_lasted(framework.since, now, HELD);
-        if holds && filter.should_report("offers-held", name) {
-            list.push(Finding {
+        let is_hoarding =
+            framework.state == FrameworkState::Throttled && has_lasted(framework.since, now, THROTTLED_GRACE);
+        if is_hoarding && filter.should_report("offers-held", name) {
+            findings.push(Finding {
                 reason: "Until it responds in time, it is offered only resources that no other framework wants."
                     .to_owned(),
                 names: vec![name.clone()],

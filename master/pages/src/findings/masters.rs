@@ -5,51 +5,61 @@ use crate::model::{Master, Millis, Model};
 use crate::text;
 
 /// A master that restarts for an upgrade is back within this time.
-const AWAY: Millis = 10_000;
+const RESTART_GRACE: Millis = 10_000;
 
-pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     if model.leader.is_none() {
         if filter.should_report("no-leader", "") {
-            list.push(Finding {
+            findings.push(Finding {
                 reason: "Running tasks continue; no new tasks start.".to_owned(),
                 page: "/ui/masters".to_owned(),
                 link: "Show the masters",
                 command: "proffer masters ls".to_owned(),
-                ..Finding::new("no-leader", "No master leads.".to_owned())
+                ..Finding::new("no-leader", "The cluster has no leader.".to_owned())
             });
         }
         return;
     }
     let voters: Vec<&Master> = model.masters.iter().filter(|master| master.role != "learner").collect();
-    let away: Vec<&&Master> = voters.iter().filter(|master| master.answers == Some(false)).collect();
-    let first = away.iter().filter_map(|master| master.away_since).min();
-    let survives_no_loss = voters.len() - away.len() <= voters.len() / 2 + 1;
-    let (kind, consequence) = match survives_no_loss {
+    let unreachable: Vec<&&Master> = voters
+        .iter()
+        .filter(|master| master.is_reachable == Some(false))
+        .collect();
+    let earliest = unreachable.iter().filter_map(|master| master.unreachable_since).min();
+    let has_no_spare = voters.len() - unreachable.len() <= voters.len() / 2 + 1;
+    let (kind, consequence) = match has_no_spare {
         true => ("no-spare-master", ": one more failure would lose the quorum"),
         false => ("master-away", ""),
     };
-    if let Some(one) = away.first()
-        && has_lasted(first, now, AWAY)
-        && filter.should_report(kind, &one.address)
+    if let Some(only) = unreachable.first()
+        && has_lasted(earliest, now, RESTART_GRACE)
+        && filter.should_report(kind, &only.address)
     {
-        let names: Vec<String> = away.iter().map(|master| master.address.clone()).collect();
-        let are = if names.len() == 1 { "is" } else { "are" };
-        list.push(Finding {
-            reason: format!("{} of {} masters are in sync.", voters.len() - away.len(), voters.len()),
-            since: first,
+        let names: Vec<String> = unreachable.iter().map(|master| master.address.clone()).collect();
+        let verb = if names.len() == 1 { "is" } else { "are" };
+        findings.push(Finding {
+            reason: format!(
+                "{} of {} masters are in sync.",
+                voters.len() - unreachable.len(),
+                voters.len()
+            ),
+            since: earliest,
             page: "/ui/masters".to_owned(),
             link: "Show the masters",
             command: "proffer masters ls".to_owned(),
             names: names.clone(),
-            ..Finding::new(kind, format!("{} {are} unreachable{consequence}.", names.join(" and ")))
+            ..Finding::new(
+                kind,
+                format!("{} {verb} unreachable{consequence}.", names.join(" and ")),
+            )
         });
     }
-    if let Some((used, all)) = model.state_bytes
-        && text::share(used, all) > 800
+    if let Some((used, limit)) = model.state_bytes
+        && text::share(used, limit) > 800
         && filter.should_report("space-low", "state")
     {
-        let percent = text::share(used, all) / 10;
-        list.push(Finding {
+        let percent = text::share(used, limit) / 10;
+        findings.push(Finding {
             reason: "Raise --state-bytes-max on all masters, or delete framework state that is no longer needed."
                 .to_owned(),
             names: vec!["state".to_owned()],
@@ -60,7 +70,7 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
                 "space-low",
                 format!(
                     "Framework state uses {percent} % of its {} limit in the masters.",
-                    text::bytes(all)
+                    text::bytes(limit)
                 ),
             )
         });

@@ -3,16 +3,16 @@
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;
 use crate::model::{Millis, Model};
-use crate::roles::{WaitReason, free, tree, wants, words};
-use crate::text::{amount, quoted, space};
+use crate::roles::{WaitReason, display_name, free, subtree, wait_reason};
+use crate::text::{amount, mebibytes, quoted};
 
 /// Short waits are normal between offers. A longer one indicates a shortage.
-const WAITS: Millis = 60_000;
+const WAIT_GRACE: Millis = 60_000;
 
-pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     let free = free(model);
     for (name, role) in &model.roles {
-        let mut waiting = tree(model, name).filter(|(_, role)| role.waiting > 0);
+        let mut waiting = subtree(model, name).filter(|(_, role)| role.waiting > 0);
         let since = match waiting.next() {
             None => continue,
             Some((_, first)) => waiting
@@ -20,12 +20,12 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
                 .chain(first.waiting_since)
                 .min(),
         };
-        if !has_lasted(since, now, WAITS) {
+        if !has_lasted(since, now, WAIT_GRACE) {
             continue;
         }
         let used = |resource: &str| role.used.get(resource).copied().unwrap_or_default();
         let mut guarantees = role.guarantees.iter();
-        let lacking = guarantees.find(|(resource, guarantee)| used(resource) < **guarantee);
+        let unmet = guarantees.find(|(resource, guarantee)| used(resource) < **guarantee);
         let finding = Finding {
             names: vec![name.clone()],
             since,
@@ -34,27 +34,30 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
             command: format!("proffer why {}", quoted(name)),
             ..Finding::new("role-starved", String::new())
         };
-        if let Some((resource, guarantee)) = lacking {
+        if let Some((resource, guarantee)) = unmet {
             if filter.should_report("role-starved", name) {
-                let shown = |amount_of: u64| {
+                let format_value = |value: u64| {
                     if matches!(&**resource, "mem" | "disk") {
-                        space(amount_of)
+                        mebibytes(value)
                     } else {
-                        amount(amount_of)
+                        amount(value)
                     }
                 };
-                let (has, promised) = (shown(used(resource)), shown(*guarantee));
-                list.push(Finding {
-                    sentence: format!("{name} has {has} of {promised} guaranteed {}.", words(resource)),
+                let (current, guaranteed) = (format_value(used(resource)), format_value(*guarantee));
+                findings.push(Finding {
+                    sentence: format!(
+                        "{name} has {current} of {guaranteed} guaranteed {}.",
+                        display_name(resource)
+                    ),
                     reason: "It wants more resources, but gets no offers.".to_owned(),
                     ..finding
                 });
             }
             continue;
         }
-        let (sentence, reason) = match wants(model, &free, name) {
+        let (sentence, reason) = match wait_reason(model, &free, name) {
             WaitReason::Limit(resource) => (
-                format!("{name} is at its limit for {}.", words(&resource)),
+                format!("{name} is at its limit for {}.", display_name(&resource)),
                 "Its frameworks want more than its quota allows.".to_owned(),
             ),
             WaitReason::InUse(resource) => (format!("{name} waits for {resource}: all are in use."), String::new()),
@@ -62,7 +65,7 @@ pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, li
         };
         if filter.should_report("role-waits", name) {
             let severity = super::Severity::Note;
-            list.push(Finding {
+            findings.push(Finding {
                 kind: "role-waits",
                 severity,
                 sentence,

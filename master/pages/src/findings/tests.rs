@@ -25,10 +25,10 @@ fn a_healthy_cluster_has_nothing_to_look_at() {
     let findings = look(&model, NOW, &[]);
     assert_eq!(findings.list, []);
     let said = headline(&model, &findings);
-    assert_eq!(said.title, "All is well");
+    assert_eq!(said.title, "The cluster is healthy");
     assert_eq!(
         said.line,
-        "All 100 agents answer, 950 tasks are running, and all masters are in sync."
+        "All 100 agents are connected, 950 tasks are running, and all masters are in sync."
     );
 }
 
@@ -41,11 +41,11 @@ fn the_worst_comes_first_and_similar_things_share_a_line() {
     );
     let sentence = sentence(&model, "agent-away");
     assert!(
-        sentence.starts_with("9 agents do not answer, all of them in rack "),
+        sentence.starts_with("9 agents are unresponsive, all of them in rack "),
         "{sentence}"
     );
     let findings = look(&model, NOW, &[]);
-    assert_eq!(findings.to_look_at(), 3, "a note is nothing to look at");
+    assert_eq!(findings.issue_count(), 3, "a note is nothing to look at");
     assert_eq!(
         headline(&model, &findings).title,
         "The cluster is running, with 3 issues"
@@ -55,16 +55,16 @@ fn the_worst_comes_first_and_similar_things_share_a_line() {
 #[test]
 fn conditions_count_when_they_have_held() {
     let mut model = healthy(10, 10);
-    model.masters[2].answers = Some(false);
-    model.masters[2].away_since = Some(NOW - 9_000);
+    model.masters[2].is_reachable = Some(false);
+    model.masters[2].unreachable_since = Some(NOW - 9_000);
     assert_eq!(kinds(&model), [""; 0]);
-    model.masters[2].away_since = Some(NOW - 10_000);
+    model.masters[2].unreachable_since = Some(NOW - 10_000);
     assert_eq!(
         sentence(&model, "no-spare-master"),
         "10.0.0.3:5050 is unreachable: one more failure would lose the quorum."
     );
     // The start time is unknown.
-    model.masters[2].away_since = None;
+    model.masters[2].unreachable_since = None;
     assert_eq!(kinds(&model), ["no-spare-master"]);
     model.masters[2].role = "learner";
     assert_eq!(kinds(&model), [""; 0]);
@@ -125,8 +125,8 @@ fn agents_are_away_long_before_they_are_unreachable() {
         assert_eq!(kinds(&model), ["agent-away"]);
         model.agents[1].state = state;
         let said = headline(&model, &look(&model, NOW, &[]));
-        assert_eq!(said.title, "No agent answers");
-        assert!(said.line.starts_with("0 of 2 agents answer"), "{said:?}");
+        assert_eq!(said.title, "All agents are unresponsive");
+        assert!(said.line.starts_with("0 of 2 agents are connected"), "{said:?}");
     }
 }
 
@@ -153,40 +153,40 @@ fn names_in_advised_commands_are_quoted() {
 fn a_master_that_a_larger_group_can_spare_is_a_warning() {
     let mut model = healthy(2, 0);
     model.masters.extend_from_within(1..);
-    model.masters[2].answers = Some(false);
+    model.masters[2].is_reachable = Some(false);
     assert_eq!(sentence(&model, "master-away"), "10.0.0.3:5050 is unreachable.");
 }
 
 #[test]
 fn services_and_jobs_are_told_of_when_it_has_lasted() {
     let mut model = healthy(10, 100);
-    let service = &mut model.subjects[0];
+    let service = &mut model.workloads[0];
     (service.finding, service.since) = ("service-short".to_owned(), Some(NOW - 59_000));
     service.text = "checkout has 3 of 4 instances.".to_owned();
     assert_eq!(kinds(&model), [""; 0]);
-    model.subjects[0].since = Some(NOW - 60_000);
+    model.workloads[0].since = Some(NOW - 60_000);
     let found = &findings(&model, NOW)[0];
     assert_eq!((found.kind, found.severity), ("service-short", Severity::Warn));
     assert_eq!(found.sentence, "checkout has 3 of 4 instances.");
     assert_eq!(found.command, "proffer service show checkout");
-    let ready = model.subjects[0]
-        .figures
+    let ready = model.workloads[0]
+        .metrics
         .iter_mut()
-        .find(|figure| figure.name == "ready");
+        .find(|metric| metric.name == "ready");
     ready.unwrap().value = 0.0;
     assert_eq!(
         findings(&model, NOW)[0].severity,
         Severity::Bad,
         "fewer than it must have"
     );
-    model.subjects[0].finding = "of-a-later-version".to_owned();
+    model.workloads[0].finding = "of-a-later-version".to_owned();
     assert_eq!(kinds(&model), [""; 0]);
     // Many findings of one kind are combined.
-    let job = model.subjects[2].clone();
+    let job = model.workloads[2].clone();
     for index in 0..12 {
         let mut job = job.clone();
         (job.name, job.finding) = (format!("job-{index}"), "job-behind".to_owned());
-        model.subjects.push(job);
+        model.workloads.push(job);
     }
     assert_eq!(sentence(&model, "job-behind"), "12 jobs are lagging or not running.");
 }

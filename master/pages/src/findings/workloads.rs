@@ -16,81 +16,87 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 6] = [
 ];
 
 /// A waiting job is not running at all, so it is reported sooner than a lagging one.
-const JOB_WAITS: Millis = 10_000;
+const WAITING_JOB_GRACE: Millis = 10_000;
 
 /// More findings of one kind are combined.
 const LISTED_MAX: usize = 3;
 
-pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
-    for (kind, held, several) in WORKLOAD_FINDINGS {
-        let found = model.subjects.iter().filter(|subject| subject.finding == kind);
-        let held = |subject: &Workload| match subject.kind == JOB && subject.state == "waits" {
-            true => JOB_WAITS,
-            false => held,
+pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
+    for (kind, grace, plural_text) in WORKLOAD_FINDINGS {
+        let affected = model.workloads.iter().filter(|workload| workload.finding == kind);
+        let grace = |workload: &Workload| match workload.kind == JOB && workload.state == "waits" {
+            true => WAITING_JOB_GRACE,
+            false => grace,
         };
-        let found: Vec<&Workload> = found
-            .filter(|subject| {
-                has_lasted(subject.since, now, held(subject)) && filter.should_report(kind, &subject.name)
+        let affected: Vec<&Workload> = affected
+            .filter(|workload| {
+                has_lasted(workload.since, now, grace(workload)) && filter.should_report(kind, &workload.name)
             })
             .collect();
-        match found.len() {
-            ..=LISTED_MAX => list.extend(found.into_iter().map(|subject| one(kind, subject))),
-            _ => list.push(many(kind, several, &found)),
+        match affected.len() {
+            ..=LISTED_MAX => findings.extend(affected.into_iter().map(|workload| single_finding(kind, workload))),
+            _ => findings.push(combined_finding(kind, plural_text, &affected)),
         }
     }
 }
 
-fn one(kind: &'static str, subject: &Workload) -> Finding {
-    let command = if subject.kind == JOB { "stream" } else { "service" };
-    let finding = Finding::new(kind, subject.text.clone());
+fn single_finding(kind: &'static str, workload: &Workload) -> Finding {
+    let command = if workload.kind == JOB { "stream" } else { "service" };
+    let finding = Finding::new(kind, workload.text.clone());
     Finding {
-        severity: severity(finding.severity, subject),
-        reason: subject.reason.clone(),
-        names: vec![subject.name.clone()],
-        since: subject.since,
-        page: links::subject(subject),
+        severity: severity(finding.severity, workload),
+        reason: workload.reason.clone(),
+        names: vec![workload.name.clone()],
+        since: workload.since,
+        page: links::workload(workload),
         link: "Show it",
-        command: format!("proffer {command} show {}", subject.arguments()),
+        command: format!("proffer {command} show {}", workload.arguments()),
         ..finding
     }
 }
 
-fn many(kind: &'static str, several: &str, found: &[&Workload]) -> Finding {
-    let is_job = found.iter().any(|subject| subject.kind == JOB);
+fn combined_finding(kind: &'static str, plural_text: &str, affected: &[&Workload]) -> Finding {
+    let is_job = affected.iter().any(|workload| workload.kind == JOB);
     let (page, command) = match is_job {
         true => ("/ui/streaming", "proffer stream ls"),
         false => ("/ui/services", "proffer service ls"),
     };
-    let first: Vec<String> = found
+    let first_names: Vec<String> = affected
         .iter()
         .take(LISTED_MAX)
-        .map(|subject| name(&subject.name))
+        .map(|workload| name(&workload.name))
         .collect();
-    let finding = Finding::new(kind, format!("{} {several}.", count(found.len() as u64)));
-    let worst = found.iter().map(|subject| severity(finding.severity, subject)).min();
+    let finding = Finding::new(kind, format!("{} {plural_text}.", count(affected.len() as u64)));
+    let worst = affected
+        .iter()
+        .map(|workload| severity(finding.severity, workload))
+        .min();
     Finding {
         severity: worst.unwrap_or(finding.severity),
         reason: format!(
             "{} and {} more.",
-            first.join(", "),
-            count((found.len() - LISTED_MAX) as u64)
+            first_names.join(", "),
+            count((affected.len() - LISTED_MAX) as u64)
         ),
-        names: found.iter().map(|subject| subject.name.clone()).collect(),
-        since: found.iter().filter_map(|subject| subject.since).min(),
+        names: affected.iter().map(|workload| workload.name.clone()).collect(),
+        since: affected.iter().filter_map(|workload| workload.since).min(),
         page: page.to_owned(),
         link: "Show them",
         command: format!(
             "{command}{}",
-            found.first().map(|first| first.framework_flag()).unwrap_or_default()
+            affected
+                .first()
+                .map(|first_names| first_names.framework_flag())
+                .unwrap_or_default()
         ),
         ..finding
     }
 }
 
 /// Raises the severity for a service that is below its minimum of ready instances.
-fn severity(usual: Severity, subject: &Workload) -> Severity {
-    match (subject.figure("ready"), subject.figure("minimum")) {
+fn severity(default: Severity, workload: &Workload) -> Severity {
+    match (workload.metric("ready"), workload.metric("minimum")) {
         (Some(ready), Some(minimum)) if ready < minimum => Severity::Bad,
-        _ => usual,
+        _ => default,
     }
 }

@@ -9,13 +9,13 @@ use super::{Millis, Status};
 pub struct Statuses {
     list: Box<[Status]>,
     /// Cached, because all tasks of a cluster are sorted by it.
-    changed: Option<Millis>,
+    update_time: Option<Millis>,
 }
 
 impl Statuses {
     /// Returns the time of the latest status.
-    pub(super) fn changed(&self) -> Option<Millis> {
-        self.changed
+    pub(super) fn update_time(&self) -> Option<Millis> {
+        self.update_time
     }
 }
 
@@ -23,7 +23,10 @@ impl FromIterator<Status> for Statuses {
     fn from_iter<I: IntoIterator<Item = Status>>(statuses: I) -> Self {
         let list: Box<[Status]> = statuses.into_iter().collect();
         let changed = list.iter().rev().find_map(|status| status.at);
-        Self { list, changed }
+        Self {
+            list,
+            update_time: changed,
+        }
     }
 }
 

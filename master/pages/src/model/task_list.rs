@@ -13,7 +13,7 @@ use super::{Millis, Task, is_failed};
 #[derive(Clone, Default)]
 pub struct TaskList {
     rows: OnceLock<Vec<Task>>,
-    read: Option<Arc<dyn Fn() -> Vec<Task> + Send + Sync>>,
+    load: Option<Arc<dyn Fn() -> Vec<Task> + Send + Sync>>,
     /// The number of running tasks, if known without loading.
     running: Option<u64>,
     statistics: OnceLock<TaskStatistics>,
@@ -29,11 +29,11 @@ pub(crate) struct TaskStatistics {
 }
 
 impl TaskList {
-    /// Creates a list that `read` loads on first use.
-    pub fn later(running: u64, read: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
+    /// Creates a list that `load` loads on first use.
+    pub fn lazy(running: u64, load: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
         Self {
             rows: OnceLock::new(),
-            read: Some(Arc::new(read)),
+            load: Some(Arc::new(load)),
             running: Some(running),
             statistics: OnceLock::new(),
         }
@@ -50,7 +50,7 @@ impl TaskList {
             for task in self.iter() {
                 *statistics.states.entry(task.state).or_default() += 1;
                 if is_failed(task.state) {
-                    statistics.failures.extend(task.changed());
+                    statistics.failures.extend(task.update_time());
                 }
             }
             statistics
@@ -60,7 +60,7 @@ impl TaskList {
     /// Returns the tasks, loading them if necessary.
     pub fn rows(&self) -> &Vec<Task> {
         self.rows
-            .get_or_init(|| self.read.as_ref().map_or_else(Vec::new, |read| read()))
+            .get_or_init(|| self.load.as_ref().map_or_else(Vec::new, |load| load()))
     }
 }
 

@@ -37,9 +37,9 @@ pub struct Workload {
     /// When it entered that state.
     pub since: Option<Millis>,
     /// Its metrics.
-    pub figures: Vec<Figure>,
+    pub metrics: Vec<WorkloadMetric>,
     /// Its instances or workers.
-    pub parts: Vec<Part>,
+    pub instances: Vec<Instance>,
     /// Its path in the scheduler's API; empty if it accepts no requests.
     pub path: String,
     /// Details that are specific to its kind.
@@ -48,7 +48,7 @@ pub struct Workload {
 
 /// A metric of a workload.
 #[derive(Debug, Clone, Default)]
-pub struct Figure {
+pub struct WorkloadMetric {
     /// Its name.
     pub name: String,
     /// Its value.
@@ -59,7 +59,7 @@ pub struct Figure {
 
 /// An instance, worker or similar member of a workload.
 #[derive(Debug, Clone, Default)]
-pub struct Part {
+pub struct Instance {
     /// Its name.
     pub name: String,
     /// Its task's id; empty if it has none.
@@ -87,26 +87,27 @@ impl Workload {
     }
 
     /// Returns a metric, if it was published.
-    pub fn figure(&self, name: &str) -> Option<f64> {
-        let mut figures = self.figures.iter();
-        figures.find(|figure| figure.name == name).map(|figure| figure.value)
+    pub fn metric(&self, name: &str) -> Option<f64> {
+        let mut metrics = self.metrics.iter();
+        metrics.find(|metric| metric.name == name).map(|metric| metric.value)
     }
 
     /// Returns a metric as a whole number, or 0 if it was not published.
     pub fn number(&self, name: &str) -> u64 {
-        self.figure(name).unwrap_or_default().max(0.0) as u64
+        self.metric(name).unwrap_or_default().max(0.0) as u64
     }
 }
 
 impl Model {
     /// Returns the workloads of a kind.
-    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Workload> + Clone {
-        self.subjects.iter().filter(move |subject| subject.kind == kind)
+    pub fn workloads_of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Workload> + Clone {
+        self.workloads.iter().filter(move |workload| workload.kind == kind)
     }
 
     /// Finds a workload.
-    pub fn subject(&self, kind: &str, framework_id: &str, name: &str) -> Option<&Workload> {
-        let mut subjects = self.subjects.iter();
-        subjects.find(|subject| subject.kind == kind && subject.framework_id == framework_id && subject.name == name)
+    pub fn workload(&self, kind: &str, framework_id: &str, name: &str) -> Option<&Workload> {
+        let mut workloads = self.workloads.iter();
+        workloads
+            .find(|workload| workload.kind == kind && workload.framework_id == framework_id && workload.name == name)
     }
 }

@@ -1,6 +1,9 @@
 //! The agent list and the page of one agent.
 
-use super::{PageContent, PageResult, View, choices, find, has, missing, removable_filter, tasks, with_empty_text};
+use super::{
+    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, not_found, removable_filter, tasks,
+    with_empty_text,
+};
 use crate::actions::Action;
 use crate::agent_map::Map;
 use crate::components::{self, Bar, Body, Cell, Filter, Heading, Link, Section, Table};
@@ -8,7 +11,7 @@ use crate::links;
 use crate::model::{Agent, AgentState, Amounts, Millis};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::text::{self, clock, count, name, share, span, things};
+use crate::text::{self, clock, count, duration, name, pluralize, share};
 use crate::{state_labels, usage};
 
 /// The state filters: URL value, label and states.
@@ -27,61 +30,65 @@ const STATES: [(&str, &str, &[AgentState]); 6] = [
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
     let (model, query) = (view.model, view.query);
-    let all = model.agents.len() as u64;
-    let number = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum();
+    let total = model.agents.len() as u64;
+    let count_in = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum();
     let kinds: Vec<(&str, &str, u64)> = STATES
         .iter()
-        .map(|(key, text, states)| (*key, *text, number(states)))
+        .map(|(key, text, states)| (*key, *text, count_in(states)))
         .collect();
     let states = query
         .get("state")
-        .and_then(|asked| STATES.iter().find(|(key, ..)| *key == asked));
-    let [zone, rack, sought] = ["zone", "rack", "q"].map(|parameter| query.get(parameter));
-    let is_wanted = |agent: &Agent| {
-        let is = |kind: &str, wanted: Option<&str>| {
-            wanted.is_none_or(|wanted| agent.attributes.get(kind).is_some_and(|own| own == wanted))
+        .and_then(|requested| STATES.iter().find(|(key, ..)| *key == requested));
+    let [zone, rack, search_text] = ["zone", "rack", "q"].map(|parameter| query.get(parameter));
+    let matches_filter = |agent: &Agent| {
+        let has_attribute = |kind: &str, wanted: Option<&str>| {
+            wanted.is_none_or(|wanted| agent.attributes.get(kind).is_some_and(|value| value == wanted))
         };
         let texts = || {
             let texts = [&agent.host, &agent.id].into_iter().chain(agent.attributes.values());
             texts.map(String::as_str).collect::<Vec<_>>()
         };
         states.is_none_or(|(.., states)| states.contains(&agent.state))
-            && is("zone", zone)
-            && is("rack", rack)
-            && sought.is_none_or(|wanted| has(&texts(), wanted))
+            && has_attribute("zone", zone)
+            && has_attribute("rack", rack)
+            && search_text.is_none_or(|wanted| contains_ignoring_case(&texts(), wanted))
     };
-    let rows: Vec<&Agent> = model.agents.iter().filter(|agent| is_wanted(agent)).collect();
-    let mut shown = choices(query, "state", all, &kinds);
-    shown.extend(removable_filter(query, "zone", "Zone"));
-    shown.extend(removable_filter(query, "rack", "Rack"));
+    let rows: Vec<&Agent> = model.agents.iter().filter(|agent| matches_filter(agent)).collect();
+    let mut chips = filter_chips(query, "state", total, &kinds);
+    chips.extend(removable_filter(query, "zone", "Zone"));
+    chips.extend(removable_filter(query, "rack", "Rack"));
     let table = Table {
         filter: Some(Filter {
             action: query.path().to_owned(),
             hint: "Name, id or attribute",
             text: query.get("q").unwrap_or_default().to_owned(),
-            kept: query.kept_beside("q"),
+            hidden_fields: query.preserved_params("q"),
         }),
-        choices: shown,
+        choices: chips,
         ..table(view, rows, query)
     };
-    let nothing = "No agent has registered. Start one with `proffer agent --master ADDRESS`.";
-    let table = with_empty_text(table, all, "agents", nothing, query);
+    let empty_text = "No agent has registered. Start one with `proffer agent --master ADDRESS`.";
+    let table = with_empty_text(table, total, "agents", empty_text, query);
     let mut sections = Vec::new();
-    if all > 12 {
-        let map = Map::of(model, "cpus", is_wanted);
+    if total > 12 {
+        let map = Map::new(model, "cpus", matches_filter);
         sections.push(Section::new("map", "Map", Body::Map(map)).note("by allocated cpus"));
     }
     sections.push(Section::new("list", "", Body::Table(table)));
-    let silent = model.silent_agents();
-    let title = match (all, silent) {
-        (0, _) => "There is no agent yet".to_owned(),
-        (1, 0) => "The agent answers".to_owned(),
-        (all, 0) => format!("All {} agents answer", count(all)),
-        (all, 1) => format!("1 of {} does not answer", things(all, "agent")),
-        (all, silent) => format!("{} of {} do not answer", count(silent), things(all, "agent")),
+    let unresponsive = model.unresponsive_agents();
+    let title = match (total, unresponsive) {
+        (0, _) => "No agents are registered".to_owned(),
+        (1, 0) => "The agent is connected".to_owned(),
+        (total, 0) => format!("All {} agents are connected", count(total)),
+        (total, 1) => format!("1 of {} is unresponsive", pluralize(total, "agent")),
+        (total, unresponsive) => format!(
+            "{} of {} are unresponsive",
+            count(unresponsive),
+            pluralize(total, "agent")
+        ),
     };
     PageContent {
-        answer: Heading {
+        heading: Heading {
             title,
             ..Heading::default()
         },
@@ -90,23 +97,23 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     }
 }
 
-type Of<'a> = Column<'a, &'a Agent>;
+type Col<'a> = Column<'a, &'a Agent>;
 
 /// Builds a table of agents.
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) -> Table {
     let now = view.now;
     let has_racks = rows.iter().any(|agent| !agent.rack().is_empty());
     let mut columns = vec![
-        Of::text(
+        Col::text(
             "state",
             "State",
             |agent| Key::Number(agent.state as i64),
             |agent| {
-                let (shape, word) = state_labels::agent(agent.state);
-                Cell::State(shape, word.to_owned())
+                let (shape, label) = state_labels::agent(agent.state);
+                Cell::State(shape, label.to_owned())
             },
         ),
-        Of::text(
+        Col::text(
             "agent",
             "Agent",
             |agent| Key::Text(&agent.host),
@@ -114,7 +121,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
         ),
     ];
     if has_racks {
-        columns.push(Of::text(
+        columns.push(Col::text(
             "rack",
             "Rack",
             |agent| Key::Text(agent.rack()),
@@ -122,33 +129,39 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
         ));
     }
     columns.extend([
-        Of::text("cpus", "cpus", |agent| taken(agent, "cpus"), |agent| bar(agent, "cpus")).class("bars"),
-        Of::number(
+        Col::text(
+            "cpus",
+            "cpus",
+            |agent| allocated_share(agent, "cpus"),
+            |agent| bar(agent, "cpus"),
+        )
+        .class("bars"),
+        Col::number(
             "free-cpus",
             "free",
             |agent| free(agent, "cpus").into(),
-            |agent| left(agent, "cpus"),
+            |agent| free_cell(agent, "cpus"),
         ),
-        Of::text(
+        Col::text(
             "memory",
             "memory",
-            |agent| taken(agent, "mem"),
+            |agent| allocated_share(agent, "mem"),
             |agent| bar(agent, "mem"),
         )
         .class("bars"),
-        Of::number(
+        Col::number(
             "free-memory",
             "free",
             |agent| free(agent, "mem").into(),
-            |agent| left(agent, "mem"),
+            |agent| free_cell(agent, "mem"),
         ),
-        Of::number(
+        Col::number(
             "tasks",
             "Tasks",
             |agent| agent.tasks.into(),
             |agent| Cell::Text(count(agent.tasks)),
         ),
-        Of::number(
+        Col::number(
             "since",
             "Since",
             |agent| Key::Number(since(agent).unwrap_or_default()),
@@ -164,20 +177,20 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
 }
 
 /// Returns true if the agent's resources are known.
-fn is_known(agent: &Agent) -> bool {
+fn has_known_resources(agent: &Agent) -> bool {
     !matches!(agent.state, AgentState::Unreachable | AgentState::Recovered)
 }
 
-fn taken(agent: &Agent, kind: &str) -> Key<'static> {
+fn allocated_share(agent: &Agent, kind: &str) -> Key<'static> {
     share(agent.allocated.get(kind), agent.total.get(kind)).into()
 }
 
 fn free(agent: &Agent, kind: &str) -> u64 {
-    agent.total.without(&agent.allocated).get(kind)
+    agent.total.saturating_sub(&agent.allocated).get(kind)
 }
 
 fn bar(agent: &Agent, kind: &str) -> Cell {
-    match is_known(agent) {
+    match has_known_resources(agent) {
         true => Cell::Bar(Bar::of(
             agent.allocated.get(kind),
             agent.offered.get(kind),
@@ -187,9 +200,9 @@ fn bar(agent: &Agent, kind: &str) -> Cell {
     }
 }
 
-fn left(agent: &Agent, kind: &str) -> Cell {
-    let shown = |amount| components::shown(kind, amount);
-    match is_known(agent) {
+fn free_cell(agent: &Agent, kind: &str) -> Cell {
+    let shown = |amount| components::format_amount(kind, amount);
+    match has_known_resources(agent) {
         true => Cell::Text(format!(
             "{} of {}",
             shown(free(agent, kind)),
@@ -204,29 +217,29 @@ fn since(agent: &Agent) -> Option<Millis> {
     agent.since.or(agent.registered)
 }
 
-pub(super) fn one(view: &View<'_>, id: &str) -> PageResult {
+pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     let agents = view.model.agents.iter();
     let agent = match find(agents.clone(), id, |agent| &agent.id) {
         Ok(agent) if agent.id == id => agent,
         Ok(agent) => return PageResult::Redirect(links::agent(&agent.id)),
-        Err(mut alike) => {
-            alike.extend(agents.filter(|agent| agent.host == id));
-            if let [one] = alike[..] {
-                return PageResult::Redirect(links::agent(&one.id));
+        Err(mut similar) => {
+            similar.extend(agents.filter(|agent| agent.host == id));
+            if let [detail] = similar[..] {
+                return PageResult::Redirect(links::agent(&detail.id));
             }
-            let table = table(view, alike.clone(), view.query);
-            let alike = (!alike.is_empty()).then(|| Section::new("alike", "Agents", Body::Table(table)));
-            return missing(format!("There is no agent {}", name(id)), alike.into_iter().collect()).into();
+            let table = table(view, similar.clone(), view.query);
+            let similar = (!similar.is_empty()).then(|| Section::new("alike", "Agents", Body::Table(table)));
+            return not_found(format!("There is no agent {}", name(id)), similar.into_iter().collect()).into();
         }
     };
-    let own = view.model.tasks.iter().filter(|task| task.agent_id == agent.id);
-    let (running, ended): (Vec<_>, Vec<_>) = own.partition(|task| !task.state.is_terminal());
+    let agent_tasks = view.model.tasks.iter().filter(|task| task.agent_id == agent.id);
+    let (running, completed): (Vec<_>, Vec<_>) = agent_tasks.partition(|task| !task.state.is_terminal());
     let resources = components::resources(&agent.total, &agent.allocated, &agent.used, &agent.offered, |kind| {
         in_use(&agent.used, kind)
     });
     let mut sections = vec![Section::new("room", "Capacity", Body::Resources(resources))];
     sections.extend(history_charts(view, agent));
-    let tasks_of = |rows| tasks::table(view, rows, view.query, tasks::Without::Agent);
+    let tasks_of = |rows| tasks::table(view, rows, view.query, tasks::OmittedColumn::Agent);
     let table = with_empty_text(
         tasks_of(running.clone()),
         0,
@@ -235,14 +248,14 @@ pub(super) fn one(view: &View<'_>, id: &str) -> PageResult {
         view.query,
     );
     sections.push(Section::new("tasks", "Tasks", Body::Table(table)).note(count(running.len() as u64)));
-    if !ended.is_empty() {
-        let note = count(ended.len() as u64);
-        sections.push(Section::new("ended", "Recently completed", Body::Table(tasks_of(ended))).note(note));
+    if !completed.is_empty() {
+        let note = count(completed.len() as u64);
+        sections.push(Section::new("ended", "Recently completed", Body::Table(tasks_of(completed))).note(note));
     }
-    sections.push(Section::new("about", "Details", Body::Pairs(about(view, agent))));
-    let (shape, word) = state_labels::agent(agent.state);
+    sections.push(Section::new("about", "Details", Body::Pairs(details(view, agent))));
+    let (shape, label) = state_labels::agent(agent.state);
     PageContent {
-        answer: answer(view, agent, shape, word),
+        heading: heading(view, agent, shape, label),
         sections,
         ..PageContent::default()
     }
@@ -253,19 +266,19 @@ pub(super) fn one(view: &View<'_>, id: &str) -> PageResult {
 fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let usage = match &view.extras.usage {
         Some(Ok(usage)) => usage,
-        Some(Err(why)) => {
-            let words = Body::Words(vec![Cell::Quiet(text::plain(why))]);
+        Some(Err(error)) => {
+            let words = Body::Words(vec![Cell::Quiet(text::plain(error))]);
             return vec![Section::new("lately", "The last 30 minutes", words)];
         }
         None => return Vec::new(),
     };
-    let held = (agent.allocated.cpus, agent.allocated.mem);
-    let [cpus, memory] = usage::charts(&usage.together, held, view.now);
-    let waits = usage::pressure(&usage.pressure, view.now);
+    let allocated = (agent.allocated.cpus, agent.allocated.mem);
+    let [cpus, memory] = usage::charts(&usage.together, allocated, view.now);
+    let pressure = usage::pressure(&usage.pressure, view.now);
     let charts = [
         ("lately-cpus", "cpus in use", cpus),
         ("lately-memory", "Memory in use", memory),
-        ("pressure", "Resource pressure", waits),
+        ("pressure", "Resource pressure", pressure),
     ];
     let shown = charts
         .into_iter()
@@ -274,42 +287,42 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     shown.collect()
 }
 
-fn answer(view: &View<'_>, agent: &Agent, shape: state_labels::Shape, word: &str) -> Heading {
+fn heading(view: &View<'_>, agent: &Agent, shape: state_labels::Icon, label: &str) -> Heading {
     let host = name(&agent.host);
-    let for_long = agent
+    let elapsed = agent
         .since
-        .map_or_else(String::new, |since| format!(" for {}", span(view.now - since)));
+        .map_or_else(String::new, |since| format!(" for {}", duration(view.now - since)));
     let title = match agent.state {
         AgentState::Active => {
-            let taken = components::shown("cpus", agent.allocated.cpus);
+            let allocated = components::format_amount("cpus", agent.allocated.cpus);
             format!(
-                "{host} is active: {taken} of {} cpus are allocated",
-                components::shown("cpus", agent.total.cpus)
+                "{host} is active: {allocated} of {} cpus are allocated",
+                components::format_amount("cpus", agent.total.cpus)
             )
         }
-        AgentState::Unreachable | AgentState::Disconnected => format!("{host} does not answer{for_long}"),
+        AgentState::Unreachable | AgentState::Disconnected => format!("{host} is unresponsive{elapsed}"),
         AgentState::Draining => format!(
-            "{host} has been draining{for_long}: {} left",
-            things(agent.tasks, "task")
+            "{host} has been draining{elapsed}: {} left",
+            pluralize(agent.tasks, "task")
         ),
-        _ => format!("{host} is {word}"),
+        _ => format!("{host} is {label}"),
     };
     let mut actions = Vec::new();
     if view.may(&Action::Drain(agent.id.clone())) {
-        let mut offer = |text: &str, action: Action| actions.push(Link::new(text, action.page()));
+        let mut add_action = |text: &str, action: Action| actions.push(Link::new(text, action.page()));
         match agent.state {
             AgentState::Draining | AgentState::Drained | AgentState::Deactivated => {
-                offer("Reactivate…", Action::Reactivate(agent.id.clone()));
+                add_action("Reactivate…", Action::Reactivate(agent.id.clone()));
             }
-            _ => offer("Deactivate…", Action::Deactivate(agent.id.clone())),
+            _ => add_action("Deactivate…", Action::Deactivate(agent.id.clone())),
         }
         if !matches!(agent.state, AgentState::Draining | AgentState::Drained) {
-            offer("Drain…", Action::Drain(agent.id.clone()));
+            add_action("Drain…", Action::Drain(agent.id.clone()));
         }
-        offer("Mark as gone…", Action::Gone(agent.id.clone()));
+        add_action("Mark as gone…", Action::Gone(agent.id.clone()));
     }
     Heading {
-        above: vec![Link::new("Agents", "/ui/agents")],
+        breadcrumbs: vec![Link::new("Agents", "/ui/agents")],
         shape: Some(shape),
         title,
         line: String::new(),
@@ -317,15 +330,19 @@ fn answer(view: &View<'_>, agent: &Agent, shape: state_labels::Shape, word: &str
     }
 }
 
-fn about(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
+fn details(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
     let mut pairs = vec![
         ("Id".to_owned(), Cell::Mono(text::plain(&agent.id))),
         ("Address".to_owned(), Cell::Mono(text::plain(&agent.address))),
         ("Version".to_owned(), Cell::Text(text::plain(&agent.version))),
     ];
     if let Some(registered) = agent.registered {
-        let shown = format!("{}, {} ago", clock(registered, view.now), span(view.now - registered));
-        pairs.push(("Registered".to_owned(), Cell::Time(shown, text::whole_time(registered))));
+        let shown = format!(
+            "{}, {} ago",
+            clock(registered, view.now),
+            duration(view.now - registered)
+        );
+        pairs.push(("Registered".to_owned(), Cell::Time(shown, text::timestamp(registered))));
     }
     pairs.push((
         "Ports".to_owned(),
@@ -339,7 +356,7 @@ fn about(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
     pairs.extend(reserved.map(|(role, amounts)| {
         (
             format!("Reserved for {}", name(role)),
-            Cell::Text(components::in_words(amounts)),
+            Cell::Text(components::format_amounts(amounts)),
         )
     }));
     let attributes = agent.attributes.iter();
@@ -352,6 +369,6 @@ fn about(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
 pub(super) fn in_use(used: &Amounts, kind: &str) -> String {
     match used.get(kind) {
         0 => String::new(),
-        amount => format!("{} in use", components::shown(kind, amount)),
+        amount => format!("{} in use", components::format_amount(kind, amount)),
     }
 }

@@ -1,45 +1,49 @@
 //! The confirmation page of an action: its consequences, how to undo it, and the equivalent command.
 
-use super::{PageContent, View, forbidden, missing};
+use super::{PageContent, View, forbidden, not_found};
 use crate::actions::Action;
 use crate::components::{Body, Confirmation, Heading, Section};
 use crate::text::plain;
 
 pub(super) fn show(view: &View<'_>, verb: &str) -> PageContent {
     let Some(action) = Action::read(verb, view.query) else {
-        return missing("Unknown action", Vec::new());
+        return not_found("Unknown action", Vec::new());
     };
-    if let Err(why) = view.reader.may_change(view.model, &action) {
-        return forbidden(&why);
+    if let Err(error) = view.viewer.may_change(view.model, &action) {
+        return forbidden(&error);
     }
-    let Some((title, question)) = action.question(view.model) else {
-        return missing("The object to change no longer exists", Vec::new());
+    let Some((title, confirmation)) = action.confirmation(view.model) else {
+        return not_found("The object to change no longer exists", Vec::new());
     };
-    let mut question = Confirmation {
-        refusal: plain(&view.extras.refusal),
-        ..question
+    let mut confirmation = Confirmation {
+        error: plain(&view.extras.error),
+        ..confirmation
     };
-    match &view.extras.follows {
-        Some(Ok(follows)) => question.follows.clone_from(follows),
-        Some(Err(why)) => question
-            .follows
-            .push(format!("No preview is available: {}", plain(why))),
+    match &view.extras.consequences {
+        Some(Ok(consequences)) => confirmation.consequences.clone_from(consequences),
+        Some(Err(error)) => confirmation
+            .consequences
+            .push(format!("No preview is available: {}", plain(error))),
         None => {}
     }
     // Keep the user's input when the page is rendered again.
-    for field in question.fields.iter_mut().filter(|field| view.query.has(field.name)) {
+    for field in confirmation
+        .fields
+        .iter_mut()
+        .filter(|field| view.query.contains_ignoring_case(field.name))
+    {
         view.query
             .get(field.name)
             .unwrap_or_default()
             .clone_into(&mut field.value);
     }
-    let answer = Heading {
+    let heading = Heading {
         title,
         ..Heading::default()
     };
     PageContent {
-        answer,
-        sections: vec![Section::new("question", "", Body::Confirmation(question))],
+        heading,
+        sections: vec![Section::new("question", "", Body::Confirmation(confirmation))],
         ..PageContent::default()
     }
 }

@@ -4,17 +4,17 @@ use super::{PageContent, View};
 use crate::components::{Body, Cell, Heading, Line, Link, Section};
 use crate::links;
 use crate::model::Event;
-use crate::state_labels::Shape;
-use crate::text::{clock, name, plain, things, whole_time};
+use crate::state_labels::Icon;
+use crate::text::{clock, name, plain, pluralize, timestamp};
 
 /// The number of events on the page.
-const EVENTS: usize = 200;
+const EVENTS_MAX: usize = 200;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let lines = lines(view, EVENTS);
+    let lines = lines(view, EVENTS_MAX);
     let title = match lines.len() {
         0 => "No events yet".to_owned(),
-        number => format!("The latest {}", things(number as u64, "change")),
+        number => format!("The latest {}", pluralize(number as u64, "change")),
     };
     let line = "Starts and exits of ordinary tasks are not listed. `proffer events -f` follows events in a terminal."
         .to_owned();
@@ -24,28 +24,28 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         )]),
         false => Body::Feed(lines),
     };
-    let answer = Heading {
-        above: vec![Link::new("Cluster", "/ui/")],
+    let heading = Heading {
+        breadcrumbs: vec![Link::new("Cluster", "/ui/")],
         title,
         line,
         ..Heading::default()
     };
     PageContent {
-        answer,
+        heading,
         sections: vec![Section::new("list", "", body)],
         ..PageContent::default()
     }
 }
 
 /// Formats the latest events.
-pub(super) fn lines(view: &View<'_>, most: usize) -> Vec<Line> {
-    let latest = view.model.events.iter().rev().take(most);
+pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<Line> {
+    let latest = view.model.events.iter().rev().take(limit);
     let line = |event: &Event| {
-        let (shape, text) = words(event);
+        let (shape, text) = describe(event);
         Line {
-            at: (clock(event.at, view.now), whole_time(event.at)),
+            at: (clock(event.at, view.now), timestamp(event.at)),
             shape,
-            subject: Some(Link::new(name(&event.subject), page(event))),
+            subject: Some(Link::new(name(&event.subject), object_url(event))),
             text,
         }
     };
@@ -53,7 +53,7 @@ pub(super) fn lines(view: &View<'_>, most: usize) -> Vec<Line> {
 }
 
 /// Returns the URL of an event's object; empty if it has no page.
-fn page(event: &Event) -> String {
+fn object_url(event: &Event) -> String {
     match event {
         Event {
             kind,
@@ -72,17 +72,17 @@ fn page(event: &Event) -> String {
 }
 
 /// Returns an event's symbol and the text that follows the object's name.
-fn words(event: &Event) -> (Option<Shape>, String) {
+fn describe(event: &Event) -> (Option<Icon>, String) {
     let (shape, text) = match event.kind.as_str() {
         "master-elected" => (None, "was elected leader"),
         "master-joined" => (None, "joined the group of masters"),
         "master-left" => (None, "left the group of masters"),
         "agent-joined" => (None, "joined the cluster"),
-        "agent-away" => (Some(Shape::Warn), "does not answer"),
-        "agent-unreachable" => (Some(Shape::Bad), "is unreachable"),
+        "agent-away" => (Some(Icon::Warn), "is unresponsive"),
+        "agent-unreachable" => (Some(Icon::Bad), "is unreachable"),
         "agent-back" => (None, "reconnected"),
         "agent-left" => (None, "left the cluster"),
-        "agent-gone" => (Some(Shape::Away), "is gone"),
+        "agent-gone" => (Some(Icon::Away), "is gone"),
         "agent-draining" => (None, "is draining"),
         "agent-drained" => (None, "is drained"),
         "agent-deactivated" => (None, "was deactivated"),
@@ -90,26 +90,26 @@ fn words(event: &Event) -> (Option<Shape>, String) {
         "maintenance-planned" => (None, "is scheduled for maintenance"),
         "maintenance-moved" => (None, "had its maintenance rescheduled"),
         "maintenance-cancelled" => (None, "had its maintenance cancelled"),
-        "machine-down" => (Some(Shape::Away), "went down for maintenance"),
+        "machine-down" => (Some(Icon::Away), "went down for maintenance"),
         "machine-up" => (None, "is up again"),
         "framework-joined" => (None, "subscribed"),
-        "framework-away" => (Some(Shape::Warn), "disconnected"),
+        "framework-away" => (Some(Icon::Warn), "disconnected"),
         "framework-back" => (None, "reconnected"),
-        "framework-removed" => (Some(Shape::Away), "was removed"),
+        "framework-removed" => (Some(Icon::Away), "was removed"),
         "task-killed" => (None, "was killed"),
         "quota-set" => (None, "has a new quota"),
         "weight-set" => (None, "has a new weight"),
         // Events that frameworks report are shown by their kind.
         other => (None, other),
     };
-    let by = match &event.framework {
+    let reporter = match &event.framework {
         Some(framework) if *framework != event.subject => format!(" ({})", name(framework)),
         _ => String::new(),
     };
-    let more = if event.message.is_empty() {
+    let details = if event.message.is_empty() {
         String::new()
     } else {
         format!(": {}", plain(&event.message))
     };
-    (shape, format!("{}{by}{more}", plain(text)))
+    (shape, format!("{}{reporter}{details}", plain(text)))
 }

@@ -2,33 +2,33 @@
 
 use proffer_proto::v1::FileInfo;
 
-use super::{PageContent, View, forbidden, missing};
-use crate::components::{Body, Cell, Head, Heading, Link, Row, Section, Table, TableCell};
+use super::{PageContent, View, forbidden, not_found};
+use crate::components::{Body, Cell, ColumnHeader, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
 use crate::state_labels;
-use crate::text::{bytes, clock, name, plain, whole_time};
+use crate::text::{bytes, clock, name, plain, timestamp};
 
 /// The file type bits of a mode.
-const KIND: u32 = 0o170_000;
-const FOLDER: u32 = 0o040_000;
+const FILE_TYPE_MASK: u32 = 0o170_000;
+const DIRECTORY_TYPE: u32 = 0o040_000;
 /// The maximum number of links to other instances. The service's page lists all.
-const OTHERS_MAX: usize = 20;
+const INSTANCE_LINKS_MAX: usize = 20;
 
 pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> PageContent {
     let Some(task) = view.model.task(framework, id) else {
-        return missing(format!("There is no task {}", name(id)), Vec::new());
+        return not_found(format!("There is no task {}", name(id)), Vec::new());
     };
-    if let Err(why) = view.reader.may_read(view.model, task) {
-        return forbidden(&why);
+    if let Err(error) = view.viewer.may_read(view.model, task) {
+        return forbidden(&error);
     }
     let file = |path: &str| links::file(framework, id, path);
-    let mut above = vec![
+    let mut breadcrumbs = vec![
         Link::new("Tasks", "/ui/tasks"),
         Link::new(name(id), links::task(framework, id)),
     ];
     let mut sections = Vec::new();
     if !path.is_empty() {
-        above.push(Link::new("Files", file("")));
+        breadcrumbs.push(Link::new("Files", file("")));
     }
     let mut actions = Vec::new();
     match &view.extras.log {
@@ -37,7 +37,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
             let section = Section::new("log", "", Body::Log(log.clone()));
             sections.push(section);
         }
-        Some(Err(why)) => sections.push(Section::new("log", "", Body::Words(vec![Cell::Quiet(plain(why))]))),
+        Some(Err(error)) => sections.push(Section::new("log", "", Body::Words(vec![Cell::Quiet(plain(error))]))),
         None => {}
     }
     match &view.extras.files {
@@ -49,18 +49,18 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
                 Body::Table(table),
             ));
         }
-        Some(Err(why)) => sections.push(Section::new("files", "", Body::Words(vec![Cell::Quiet(plain(why))]))),
+        Some(Err(error)) => sections.push(Section::new("files", "", Body::Words(vec![Cell::Quiet(plain(error))]))),
         None => {}
     }
-    sections.extend(others(view, framework, id, path));
+    sections.extend(other_instances(view, framework, id, path));
     let (shape, _) = state_labels::task(task.state);
     let title = match path {
         "" => format!("Files of {}", name(id)),
         path => name(path),
     };
     PageContent {
-        answer: Heading {
-            above,
+        heading: Heading {
+            breadcrumbs,
             shape: Some(shape),
             title,
             line: String::new(),
@@ -72,64 +72,62 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
 }
 
 /// Builds links to the same file of a workload's other instances.
-fn others(view: &View<'_>, framework: &str, id: &str, path: &str) -> Option<Section> {
-    let mut subjects = view
+fn other_instances(view: &View<'_>, framework: &str, id: &str, path: &str) -> Option<Section> {
+    let mut workloads = view
         .model
-        .subjects
+        .workloads
         .iter()
-        .filter(|subject| subject.framework_id == framework);
-    let subject = subjects.find(|subject| subject.parts.iter().any(|part| part.task == id))?;
-    let others = subject
-        .parts
+        .filter(|workload| workload.framework_id == framework);
+    let workload = workloads.find(|workload| workload.instances.iter().any(|instance| instance.task == id))?;
+    let others = workload
+        .instances
         .iter()
-        .filter(|part| !part.task.is_empty() && part.task != id);
-    let cells = others.map(|part| Cell::named(&part.task, links::file(framework, &part.task, path)));
-    let cells: Vec<Cell> = cells.take(OTHERS_MAX).collect();
+        .filter(|instance| !instance.task.is_empty() && instance.task != id);
+    let cells = others.map(|instance| Cell::named(&instance.task, links::file(framework, &instance.task, path)));
+    let cells: Vec<Cell> = cells.take(INSTANCE_LINKS_MAX).collect();
     (!cells.is_empty()).then(|| Section::new("others", "Other instances", Body::Words(cells)))
 }
 
 /// Builds a directory listing.
 fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> Table {
-    let place = |class, cell| TableCell { class, cell };
-    let head = |text, class| Head {
-        text,
-        class,
-        href: String::new(),
-        sorted: "",
-    };
     let row = |file: &FileInfo| {
-        let is_folder = file.mode() & KIND == FOLDER;
-        let last = file.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        let at = file.mtime.map(|time| time.nanoseconds / 1_000_000);
+        let is_directory = file.mode() & FILE_TYPE_MASK == DIRECTORY_TYPE;
+        let file_name = file.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let modified = file.mtime.map(|time| time.nanoseconds / 1_000_000);
         Row {
             key: file.path.clone(),
             cells: vec![
-                place(
+                TableCell::new(
                     "",
-                    Cell::named(&format!("{last}{}", if is_folder { "/" } else { "" }), link(&file.path)),
+                    Cell::named(
+                        &format!("{file_name}{}", if is_directory { "/" } else { "" }),
+                        link(&file.path),
+                    ),
                 ),
-                place(
+                TableCell::new(
                     "num",
-                    if is_folder {
+                    if is_directory {
                         Cell::none()
                     } else {
                         Cell::Text(bytes(file.size()))
                     },
                 ),
-                place(
+                TableCell::new(
                     "num",
-                    at.map_or_else(Cell::none, |at| Cell::Time(clock(at, view.now), whole_time(at))),
+                    modified.map_or_else(Cell::none, |modified| {
+                        Cell::Time(clock(modified, view.now), timestamp(modified))
+                    }),
                 ),
-                place("", Cell::Text(name(file.uid()))),
+                TableCell::new("", Cell::Text(name(file.uid()))),
             ],
         }
     };
     Table {
-        heads: vec![
-            head("Name", ""),
-            head("Size", "num"),
-            head("Modified", "num"),
-            head("Owner", ""),
+        headers: vec![
+            ColumnHeader::new("Name", ""),
+            ColumnHeader::new("Size", "num"),
+            ColumnHeader::new("Modified", "num"),
+            ColumnHeader::new("Owner", ""),
         ],
         rows: files.iter().map(row).collect(),
         empty: vec![Cell::Quiet("The directory is empty.".to_owned())],

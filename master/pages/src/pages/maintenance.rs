@@ -4,60 +4,64 @@ use super::{PageContent, View, with_empty_text};
 use crate::components::{Body, Cell, Heading, Section};
 use crate::model::Machine;
 use crate::pagination::{Column, Key, List};
-use crate::state_labels::Shape;
-use crate::text::{count, name, short_clock, span, things};
+use crate::state_labels::Icon;
+use crate::text::{count, duration, name, pluralize, short_clock};
 
-type Of<'a> = Column<'a, &'a Machine>;
+type Col<'a> = Column<'a, &'a Machine>;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
     let (model, now) = (view.model, view.now);
     let columns = vec![
-        Of::text(
+        Col::text(
             "state",
             "State",
             |machine| Key::Number(i64::from(machine.down)),
             |machine| match machine.down {
-                true => Cell::State(Shape::Away, "down".to_owned()),
-                false => Cell::State(Shape::Busy, "planned".to_owned()),
+                true => Cell::State(Icon::Away, "down".to_owned()),
+                false => Cell::State(Icon::Busy, "planned".to_owned()),
             },
         ),
-        Of::text(
+        Col::text(
             "machine",
             "Machine",
             |machine| Key::Text(&machine.name),
             |machine| Cell::Text(name(&machine.name)),
         ),
-        Of::text(
+        Col::text(
             "from",
             "Start",
             |machine| Key::Number(machine.from.unwrap_or_default()),
             move |machine| Cell::time(machine.from, now),
         ),
-        Of::number(
+        Col::number(
             "lasts",
             "Duration",
-            |machine| Key::Number(machine.lasts.unwrap_or_default()),
-            |machine| machine.lasts.map_or_else(Cell::none, |lasts| Cell::Text(span(lasts))),
+            |machine| Key::Number(machine.duration.unwrap_or_default()),
+            |machine| {
+                machine
+                    .duration
+                    .map_or_else(Cell::none, |window| Cell::Text(duration(window)))
+            },
         ),
-        Of::number(
+        Col::number(
             "running",
             "Still running",
             |machine| machine.running.into(),
             |machine| Cell::Text(count(machine.running)),
         ),
-        Of::text(
+        Col::text(
             "accepted",
             "Accepted",
             |machine| Key::Number(machine.accepted.len() as i64),
             |machine| Cell::Text(name(&machine.accepted.join(", "))),
         ),
-        Of::text(
+        Col::text(
             "declined",
             "Declined",
             |machine| Key::Number(-(machine.declined.len() as i64)),
             |machine| match machine.declined.is_empty() {
                 true => Cell::none(),
-                false => Cell::State(Shape::Warn, name(&machine.declined.join(", "))),
+                false => Cell::State(Icon::Warn, name(&machine.declined.join(", "))),
             },
         ),
     ];
@@ -66,10 +70,10 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         id: |machine| (&machine.name, ""),
         order: "from",
     };
-    let all = model.machines.len() as u64;
+    let total = model.machines.len() as u64;
     let table = list.table(model.machines.iter().collect(), view.query);
-    let nothing = "No maintenance is planned. `proffer maintenance schedule` plans one.";
-    let table = with_empty_text(table, all, "machines", nothing, view.query);
+    let empty_text = "No maintenance is planned. `proffer maintenance schedule` plans one.";
+    let table = with_empty_text(table, total, "machines", empty_text, view.query);
     let planned = || model.machines.iter().filter(|machine| !machine.down);
     let next = planned().filter_map(|machine| machine.from).min();
     let title = match (next, planned().count() as u64) {
@@ -77,24 +81,24 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             let verb = if number == 1 { "goes" } else { "go" };
             format!(
                 "{} {verb} down, the first at {}",
-                things(number, "machine"),
+                pluralize(number, "machine"),
                 short_clock(at, now)
             )
         }
-        (Some(_), number) => format!("{} should be down by now", things(number, "machine")),
-        (None, _) if all > 0 => format!(
+        (Some(_), number) => format!("{} should be down by now", pluralize(number, "machine")),
+        (None, _) if total > 0 => format!(
             "{} down",
-            if all == 1 {
+            if total == 1 {
                 "1 machine is".to_owned()
             } else {
-                format!("{all} machines are")
+                format!("{total} machines are")
             }
         ),
         _ => "No maintenance is planned".to_owned(),
     };
     let sections = vec![Section::new("list", "", Body::Table(table))];
     PageContent {
-        answer: Heading {
+        heading: Heading {
             title,
             ..Heading::default()
         },

@@ -6,24 +6,24 @@ use crate::links;
 use crate::model::Offer;
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::text::{name, span, things, whole_time};
+use crate::text::{duration, name, pluralize, timestamp};
 
-type Of<'a> = Column<'a, &'a Offer>;
+type Col<'a> = Column<'a, &'a Offer>;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let all = view.model.offers.len() as u64;
+    let total = view.model.offers.len() as u64;
     let table = table(view, view.model.offers.iter().collect(), view.query);
-    let table = with_empty_text(table, all, "offers", "There are no outstanding offers.", view.query);
-    let title = match all {
+    let table = with_empty_text(table, total, "offers", "There are no outstanding offers.", view.query);
+    let title = match total {
         0 => "No outstanding offers".to_owned(),
         1 => "1 offer is outstanding".to_owned(),
-        all => format!("{} are outstanding", things(all, "offer")),
+        total => format!("{} are outstanding", pluralize(total, "offer")),
     };
     let line = "Offered resources are unavailable to others until the framework responds. A framework's page shows why it \
      is waiting.";
     let sections = vec![Section::new("list", "", Body::Table(table))];
     PageContent {
-        answer: Heading {
+        heading: Heading {
             title,
             line: line.to_owned(),
             ..Heading::default()
@@ -39,39 +39,39 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Offer>, query: &Query) ->
     let framework = move |offer: &Offer| &model.frameworks[offer.framework];
     let columns = vec![
         // All offers have the same timeout, so the first to expire is the oldest.
-        Of::number(
+        Col::number(
             "until",
             "Expires in",
             |offer| Key::Number(offer.until.unwrap_or(i64::MAX)),
             move |offer| {
                 offer
                     .until
-                    .map_or_else(Cell::none, |until| Cell::Time(span(until - now), whole_time(until)))
+                    .map_or_else(Cell::none, |until| Cell::Time(duration(until - now), timestamp(until)))
             },
         ),
-        Of::text(
+        Col::text(
             "framework",
             "Framework",
             move |offer| Key::Text(&framework(offer).name),
             move |offer| Cell::named(&framework(offer).name, links::framework(&framework(offer).id)),
         ),
-        Of::text(
+        Col::text(
             "role",
             "Role",
             |offer| Key::Text(&offer.role),
             |offer| Cell::named(&offer.role, links::role(&offer.role)),
         ),
-        Of::text(
+        Col::text(
             "agent",
             "Agent",
             |offer| Key::Text(&offer.host),
             |offer| Cell::named(&offer.host, links::agent(&offer.agent_id)),
         ),
-        Of::number(
+        Col::number(
             "cpus",
             "Resources",
             |offer| offer.resources.cpus.into(),
-            |offer| Cell::Text(name(&components::in_words(&offer.resources))),
+            |offer| Cell::Text(name(&components::format_amounts(&offer.resources))),
         )
         .class("long"),
     ];

@@ -1,13 +1,13 @@
 //! The search page, and the list of keyboard shortcuts.
 
 use super::{PageContent, PageResult, View};
-use crate::components::{Body, Cell, Head, Heading, Link, Row, Section, Table, TableCell};
+use crate::components::{Body, Cell, ColumnHeader, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::state_labels::{self, Shape};
+use crate::state_labels::{self, Icon};
 use crate::text::{count, name, plain};
 
 /// The maximum number of results of each kind.
-const EACH: usize = 8;
+const RESULTS_PER_KIND: usize = 8;
 
 /// The searchable commands and pages, with their URLs.
 static COMMANDS: [(&str, &str); 14] = [
@@ -28,144 +28,161 @@ static COMMANDS: [(&str, &str); 14] = [
 ];
 
 /// A search result.
-struct Hit {
+struct SearchResult {
     link: Link,
-    state: Option<(Shape, &'static str)>,
-    more: String,
+    state: Option<(Icon, &'static str)>,
+    details: String,
 }
 
 /// Ranks a match: exact, prefix or substring. Lower is better.
-fn fit(text: &str, wanted: &str) -> Option<u8> {
+fn match_rank(text: &str, needle: &str) -> Option<u8> {
     let text = text.to_lowercase();
-    match text.find(wanted)? {
-        0 if text.len() == wanted.len() => Some(0),
+    match text.find(needle)? {
+        0 if text.len() == needle.len() => Some(0),
         0 => Some(1),
         _ => Some(2),
     }
 }
 
 /// Returns the best matches and the total count.
-fn best<'a, T>(
-    things: impl Iterator<Item = &'a T>,
+fn best_matches<'a, T>(
+    items: impl Iterator<Item = &'a T>,
     names: impl Fn(&'a T) -> Vec<&'a str>,
-    wanted: &str,
+    needle: &str,
 ) -> (Vec<&'a T>, usize) {
-    let rank = |thing: &'a T| names(thing).iter().filter_map(|name| fit(name, wanted)).min();
-    let mut hits: Vec<(u8, &'a T)> = things.filter_map(|thing| Some((rank(thing)?, thing))).collect();
-    let all = hits.len();
-    hits.sort_by_key(|(rank, _)| *rank);
-    (hits.into_iter().take(EACH).map(|(_, thing)| thing).collect(), all)
+    let rank = |item: &'a T| names(item).iter().filter_map(|name| match_rank(name, needle)).min();
+    let mut results: Vec<(u8, &'a T)> = items.filter_map(|item| Some((rank(item)?, item))).collect();
+    let total = results.len();
+    results.sort_by_key(|(rank, _)| *rank);
+    (
+        results
+            .into_iter()
+            .take(RESULTS_PER_KIND)
+            .map(|(_, item)| item)
+            .collect(),
+        total,
+    )
 }
 
 pub(super) fn show(view: &View<'_>) -> PageResult {
-    let (model, asked) = (view.model, view.query.get("q").unwrap_or_default().trim());
-    if asked.is_empty() {
-        let answer = Heading {
+    let (model, requested) = (view.model, view.query.get("q").unwrap_or_default().trim());
+    if requested.is_empty() {
+        let heading = Heading {
             title: "Search".to_owned(),
             line: "Enter any part of the name or id of an agent, task, framework or role.".to_owned(),
             ..Heading::default()
         };
         return PageContent {
-            answer,
+            heading,
             ..PageContent::default()
         }
         .into();
     }
-    let wanted = asked.to_lowercase();
+    let needle = requested.to_lowercase();
     let mut sections = Vec::new();
-    let mut found = 0;
-    let mut add = |id, title: &str, hits: Vec<Hit>, all: usize| {
-        found += all;
-        if !hits.is_empty() {
-            let note = if all > hits.len() {
-                format!("{} of {}", hits.len(), count(all as u64))
+    let mut match_count = 0;
+    let mut add = |id, title: &str, hits: Vec<SearchResult>, all: usize| {
+        match_count += total;
+        if !results.is_empty() {
+            let note = if total > results.len() {
+                format!("{} of {}", results.len(), count(total as u64))
             } else {
                 String::new()
             };
-            sections.push(Section::new(id, title, Body::Table(table(hits))).note(note));
+            sections.push(Section::new(id, title, Body::Table(table(results))).note(note));
         }
     };
-    let (agents, all) = best(
+    let (agents, total) = best_matches(
         model.agents.iter(),
         |agent| vec![agent.host.as_str(), agent.id.as_str()],
-        &wanted,
+        &needle,
     );
-    let hit = |agent: &&crate::model::Agent| Hit {
+    let result = |agent: &&crate::model::Agent| SearchResult {
         link: Link::new(name(&agent.host), links::agent(&agent.id)),
         state: Some(state_labels::agent(agent.state)),
-        more: name(&agent.id),
+        details: name(&agent.id),
     };
-    add("agents", "Agents", agents.iter().map(hit).collect(), all);
-    let (frameworks, all) = best(
+    add("agents", "Agents", agents.iter().map(result).collect(), total);
+    let (frameworks, total) = best_matches(
         model.frameworks.iter(),
         |framework| vec![framework.name.as_str(), framework.id.as_str()],
-        &wanted,
+        &needle,
     );
-    let hit = |framework: &&crate::model::Framework| Hit {
+    let result = |framework: &&crate::model::Framework| SearchResult {
         link: Link::new(name(&framework.name), links::framework(&framework.id)),
         state: Some(state_labels::framework(framework.state)),
-        more: name(&framework.id),
+        details: name(&framework.id),
     };
-    add("frameworks", "Frameworks", frameworks.iter().map(hit).collect(), all);
-    let (subjects, all) = best(model.subjects.iter(), |subject| vec![subject.name.as_str()], &wanted);
-    let hit = |subject: &&crate::model::Workload| Hit {
-        link: Link::new(name(&subject.name), links::subject(subject)),
-        state: Some((state_labels::condition(subject.condition), "")),
-        more: plain(&subject.text),
+    add(
+        "frameworks",
+        "Frameworks",
+        frameworks.iter().map(result).collect(),
+        total,
+    );
+    let (workloads, total) = best_matches(model.workloads.iter(), |workload| vec![workload.name.as_str()], &needle);
+    let result = |workload: &&crate::model::Workload| SearchResult {
+        link: Link::new(name(&workload.name), links::workload(workload)),
+        state: Some((state_labels::condition(workload.condition), "")),
+        details: plain(&workload.text),
     };
-    add("subjects", "Services and jobs", subjects.iter().map(hit).collect(), all);
+    add(
+        "subjects",
+        "Services and jobs",
+        workloads.iter().map(result).collect(),
+        total,
+    );
     let names: Vec<&String> = model.roles.keys().collect();
-    let (roles, all) = best(names.iter(), |role| vec![role.as_str()], &wanted);
-    let hit = |role: &&&String| Hit {
+    let (roles, total) = best_matches(names.iter(), |role| vec![role.as_str()], &needle);
+    let result = |role: &&&String| SearchResult {
         link: Link::new(name(role), links::role(role)),
         state: None,
-        more: String::new(),
+        details: String::new(),
     };
-    add("roles", "Roles", roles.iter().map(hit).collect(), all);
-    let (tasks, all) = best(
+    add("roles", "Roles", roles.iter().map(result).collect(), total);
+    let (tasks, total) = best_matches(
         model.tasks.iter(),
         |task| vec![task.id.as_str(), task.name.as_str()],
-        &wanted,
+        &needle,
     );
-    let hit = |task: &&crate::model::Task| Hit {
+    let result = |task: &&crate::model::Task| SearchResult {
         link: Link::new(name(&task.id), links::task(&task.framework_id, &task.id)),
         state: Some(state_labels::task(task.state)),
-        more: task
+        details: task
             .framework
             .map_or_else(String::new, |at| name(&model.frameworks[at].name)),
     };
-    add("tasks", "Tasks", tasks.iter().map(hit).collect(), all);
-    let (commands, all) = best(COMMANDS.iter(), |command| vec![command.0], &wanted);
-    let hit = |(text, href): &&(&str, &str)| Hit {
+    add("tasks", "Tasks", tasks.iter().map(result).collect(), total);
+    let (commands, total) = best_matches(COMMANDS.iter(), |command| vec![command.0], &needle);
+    let result = |(text, href): &&(&str, &str)| SearchResult {
         link: Link::new(*text, *href),
         state: None,
-        more: String::new(),
+        details: String::new(),
     };
     add(
         "commands",
         "Commands and pages",
-        commands.iter().map(hit).collect(),
-        all,
+        commands.iter().map(result).collect(),
+        total,
     );
-    let title = match found {
-        0 => format!("No results for {}", name(asked)),
-        1 => format!("1 result for {}", name(asked)),
-        found => format!("{} results for {}", count(found as u64), name(asked)),
+    let title = match match_count {
+        0 => format!("No results for {}", name(requested)),
+        1 => format!("1 result for {}", name(requested)),
+        match_count => format!("{} results for {}", count(match_count as u64), name(requested)),
     };
-    let line = match found {
+    let line = match match_count {
         0 => "Tasks that completed long ago are no longer listed.".to_owned(),
         _ => String::new(),
     };
     // Redirect straight to a single result.
     let only = sections.iter().find_map(|section| match &section.body {
-        Body::Table(table) if found == 1 => table.rows.first(),
+        Body::Table(table) if match_count == 1 => table.rows.first(),
         _ => None,
     });
     if let Some(Cell::Link(link)) = only.and_then(|row| row.cells.get(1)).map(|placed| &placed.cell) {
         return PageResult::Redirect(link.href.clone());
     }
     PageContent {
-        answer: Heading {
+        heading: Heading {
             title,
             line,
             ..Heading::default()
@@ -176,29 +193,27 @@ pub(super) fn show(view: &View<'_>) -> PageResult {
     .into()
 }
 
-fn table(hits: Vec<Hit>) -> Table {
-    let place = |class, cell| TableCell { class, cell };
-    let head = |text| Head {
-        text,
-        class: "",
-        href: String::new(),
-        sorted: "",
-    };
-    let row = |hit: Hit| Row {
-        key: hit.link.href.clone(),
+fn table(results: Vec<SearchResult>) -> Table {
+    let row = |result: SearchResult| Row {
+        key: result.link.href.clone(),
         cells: vec![
-            place(
+            TableCell::new(
                 "",
-                hit.state
-                    .map_or_else(Cell::none, |(shape, word)| Cell::State(shape, word.to_owned())),
+                result
+                    .state
+                    .map_or_else(Cell::none, |(shape, label)| Cell::State(shape, label.to_owned())),
             ),
-            place("", Cell::Link(hit.link)),
-            place("long", Cell::Quiet(hit.more)),
+            TableCell::new("", Cell::Link(result.link)),
+            TableCell::new("long", Cell::Quiet(result.details)),
         ],
     };
     Table {
-        heads: vec![head("State"), head("Name"), head("Details")],
-        rows: hits.into_iter().map(row).collect(),
+        headers: vec![
+            ColumnHeader::new("State", ""),
+            ColumnHeader::new("Name", ""),
+            ColumnHeader::new("Details", ""),
+        ],
+        rows: results.into_iter().map(row).collect(),
         ..Table::default()
     }
 }
@@ -214,16 +229,16 @@ pub(super) fn keys() -> PageContent {
             "go to the cluster, agents, tasks, services, streaming jobs, frameworks, roles, offers",
         ),
     ];
-    let pair = |(key, what): (&str, &str)| (key.to_owned(), Cell::Text(what.to_owned()));
+    let pair = |(key, description): (&str, &str)| (key.to_owned(), Cell::Text(description.to_owned()));
     let pairs = Body::Pairs(keys.map(pair).into());
     let line = "Shortcuts are disabled while you type, and with Ctrl, Alt or Meta.".to_owned();
-    let answer = Heading {
+    let heading = Heading {
         title: "Keyboard shortcuts".to_owned(),
         line,
         ..Heading::default()
     };
     PageContent {
-        answer,
+        heading,
         sections: vec![Section::new("keys", "", pairs)],
         ..PageContent::default()
     }

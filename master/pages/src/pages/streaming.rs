@@ -2,60 +2,60 @@
 
 use serde_json::Value;
 
-use super::services::{first_cells, head, place, tasks_of};
+use super::services::{instance_cells, instance_tasks};
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::components::{Body, Cell, Fact, Link, Row, Section, Table};
+use crate::components::{Body, Cell, ColumnHeader, Link, Row, Section, Stat, Table, TableCell};
 use crate::dataflow::{Flow, Step};
 use crate::model::{JOB, Millis, Workload};
-use crate::text::{bytes, count, name, plain, span};
+use crate::text::{bytes, count, duration, name, plain};
 
 /// A step that takes this percentage of the workers' time is a bottleneck.
-const BUSY: u64 = 80;
+const BOTTLENECK_PERCENT: u64 = 80;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let all: Vec<&Workload> = view.model.of_kind(JOB).collect();
+    let all: Vec<&Workload> = view.model.workloads_of_kind(JOB).collect();
     let mut columns = workloads::first_columns("Job");
     columns.extend([
-        workloads::Of::number(
+        workloads::Col::number(
             "behind",
             "Lag",
             |job| job.number("behind").into(),
             |job| {
-                let behind = job.figures.iter().find(|figure| figure.name == "behind");
-                let told = behind.map(|behind| [Some(workloads::shown(behind)), trend(job)]);
-                told.map_or_else(Cell::none, |told| {
-                    Cell::Text(told.into_iter().flatten().collect::<Vec<_>>().join(", "))
+                let lag = job.metrics.iter().find(|metric| metric.name == "behind");
+                let divisor = lag.map(|lag| [Some(workloads::format_metric(lag)), trend(job)]);
+                divisor.map_or_else(Cell::none, |divisor| {
+                    Cell::Text(divisor.into_iter().flatten().collect::<Vec<_>>().join(", "))
                 })
             },
         ),
-        workloads::figure("read", "Read"),
-        workloads::figure("written", "Written"),
-        workloads::figure("snapshot-age", "Snapshot"),
-        workloads::figure("workers", "Workers"),
-        workloads::figure("restarts", "Restarts"),
+        workloads::metric("read", "Read"),
+        workloads::metric("written", "Written"),
+        workloads::metric("snapshot-age", "Snapshot"),
+        workloads::metric("workers", "Workers"),
+        workloads::metric("restarts", "Restarts"),
     ]);
     columns.extend(workloads::last_columns(view));
-    let answer = workloads::headline(&all, "job");
+    let heading = workloads::headline(&all, "job");
     let number = all.len() as u64;
     let table = workloads::table(columns, all, view.query);
-    let nothing =
+    let empty_text =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
-    let table = with_empty_text(table, number, "jobs", nothing, view.query);
+    let table = with_empty_text(table, number, "jobs", empty_text, view.query);
     PageContent {
-        answer,
+        heading,
         sections: vec![Section::new("list", "", Body::Table(table))],
         ..PageContent::default()
     }
 }
 
-pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> PageResult {
+pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     let job = match workloads::find(view, JOB, framework, id) {
         Ok(job) => job,
-        Err(found) => return *found,
+        Err(result) => return *result,
     };
-    let mut sections = vec![Section::new("figures", "", Body::Facts(facts(job)))];
+    let mut sections = vec![Section::new("figures", "", Body::Stats(stats(job)))];
     let steps = job.details["steps"].as_array().map_or(&[][..], Vec::as_slice);
     if !steps.is_empty() {
         let note = "line width shows the row rate";
@@ -78,51 +78,51 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         let pairs = savepoints.iter().rev().map(pair).collect();
         sections.push(Section::new("savepoints", "Savepoints", Body::Pairs(pairs)));
     }
-    sections.push(workloads::about(view, job));
-    let act = |text: &str, act| Link::new(text, Action::act(act, job).page());
-    let has_ended = job.figure("behind").is_none();
+    sections.push(workloads::details(view, job));
+    let action = |text: &str, action| Link::new(text, Action::on_workload(action, job).page());
+    let has_ended = job.metric("behind").is_none();
     let mut actions = Vec::new();
-    if view.may(&Action::act(WorkloadAction::RestartJob, job)) && !job.path.is_empty() {
-        actions.push(act("Restart…", WorkloadAction::RestartJob));
+    if view.may(&Action::on_workload(WorkloadAction::RestartJob, job)) && !job.path.is_empty() {
+        actions.push(action("Restart…", WorkloadAction::RestartJob));
         if !has_ended {
             actions.extend([
-                act("Rescale…", WorkloadAction::Rescale),
-                act("Stop…", WorkloadAction::StopJob),
-                act("Cancel…", WorkloadAction::CancelJob),
+                action("Rescale…", WorkloadAction::Rescale),
+                action("Stop…", WorkloadAction::StopJob),
+                action("Cancel…", WorkloadAction::CancelJob),
             ]);
         }
     }
     PageContent {
-        answer: workloads::answer(view, job, Link::new("Streaming", "/ui/streaming"), actions),
+        heading: workloads::heading(view, job, Link::new("Streaming", "/ui/streaming"), actions),
         sections,
         ..PageContent::default()
     }
     .into()
 }
 
-fn facts(job: &Workload) -> Vec<Fact> {
-    let shown = |name: &str| {
-        let figure = job.figures.iter().find(|figure| figure.name == name);
-        figure.map(workloads::shown)
+fn stats(job: &Workload) -> Vec<Stat> {
+    let formatted = |name: &str| {
+        let metric = job.metrics.iter().find(|metric| metric.name == name);
+        metric.map(workloads::format_metric)
     };
     let mut facts = Vec::new();
-    let mut add = |title, figure: Option<String>, more: String| {
-        facts.extend(figure.map(|figure| Fact::new(title, figure, more)));
+    let mut add = |title, metric: Option<String>, remark: String| {
+        facts.extend(metric.map(|metric| Stat::new(title, metric, remark)));
     };
-    add("Lag", shown("behind"), trend(job).unwrap_or_default());
-    add("Read", shown("read"), String::new());
-    add("Written", shown("written"), String::new());
-    let took = shown("snapshot-took").map(|took| format!("ago, took {took}"));
-    add("Snapshot", shown("snapshot-age"), took.unwrap_or_default());
+    add("Lag", formatted("behind"), trend(job).unwrap_or_default());
+    add("Read", formatted("read"), String::new());
+    add("Written", formatted("written"), String::new());
+    let took = formatted("snapshot-took").map(|took| format!("ago, took {took}"));
+    add("Snapshot", formatted("snapshot-age"), took.unwrap_or_default());
     add(
         "Workers",
-        shown("workers"),
+        formatted("workers"),
         format!("of {}", count(job.number("wanted"))),
     );
     let attempt = job.details["attempt"].as_u64();
     add(
         "Restarted",
-        shown("restarts"),
+        formatted("restarts"),
         attempt.map_or_else(String::new, |attempt| format!("times, attempt {attempt}")),
     );
     facts
@@ -141,21 +141,21 @@ fn history_charts(view: &View<'_>, job: &Workload) -> Vec<Section> {
             Unit::Seconds,
         ),
     ];
-    let shown = charts.into_iter().filter_map(|(id, title, figure, parts, unit)| {
-        let points = history(job, figure).map(|(at, value)| (at, value / parts));
+    let formatted = charts.into_iter().filter_map(|(id, title, metric, divisor, unit)| {
+        let points = history(job, metric).map(|(at, value)| (at, value / divisor));
         let chart = Chart::of(vec![Line::new(title, points)], None, unit, view.now)?;
         Some(Section::new(id, title, Body::Chart(chart)).wide("c4"))
     });
-    shown.collect()
+    formatted.collect()
 }
 
 /// Returns the time series of a metric.
-fn history<'a>(job: &'a Workload, figure: &str) -> impl Iterator<Item = (Millis, f64)> + 'a {
+fn history<'a>(job: &'a Workload, metric: &str) -> impl Iterator<Item = (Millis, f64)> + 'a {
     let list = |name: &str| job.details["history"][name].as_array().map_or(&[][..], Vec::as_slice);
     let times = list("at_s").iter().filter_map(Value::as_i64);
     times
         .map(|at| at.saturating_mul(1000))
-        .zip(list(figure).iter().filter_map(Value::as_f64))
+        .zip(list(metric).iter().filter_map(Value::as_f64))
 }
 
 /// Formats the change of lag per minute, over the last five minutes.
@@ -167,37 +167,37 @@ fn trend(job: &Workload) -> Option<String> {
     let seconds = ((last.1 - first.1) / minutes.max(0.5)).round() as i64;
     match seconds {
         -1..=1 => None,
-        2.. => Some(format!("+{} a minute", span(seconds.saturating_mul(1000)))),
-        _ => Some(format!("−{} a minute", span(seconds.saturating_mul(-1000)))),
+        2.. => Some(format!("+{} a minute", duration(seconds.saturating_mul(1000)))),
+        _ => Some(format!("−{} a minute", duration(seconds.saturating_mul(-1000)))),
     }
 }
 
 /// Returns the indices of a step's inputs.
 fn inputs(steps: &[Value], step: &Value) -> Vec<usize> {
     let names = step["inputs"].as_array().into_iter().flatten();
-    let place = |wanted: &Value| steps.iter().position(|step| step["name"] == *wanted);
-    names.filter_map(place).collect()
+    let index_of = |wanted: &Value| steps.iter().position(|step| step["name"] == *wanted);
+    names.filter_map(index_of).collect()
 }
 
 fn flow(steps: &[Value]) -> Flow {
     let number = |step: &Value, key: &str| step[key].as_f64().unwrap_or_default().max(0.0) as u64;
-    let slowest = steps.iter().map(|step| number(step, "busy")).max().unwrap_or_default();
+    let busy_max = steps.iter().map(|step| number(step, "busy")).max().unwrap_or_default();
     let step = |step: &Value| {
-        let (busy, held) = (number(step, "busy"), number(step, "held_back"));
+        let (busy, backpressure) = (number(step, "busy"), number(step, "held_back"));
         Step {
             name: step["name"].as_str().map(name).unwrap_or_default(),
             inputs: inputs(steps, step),
             rows_out: number(step, "out"),
             lines: [
                 format!("{} rows/s", count(number(step, "in"))),
-                match held {
+                match backpressure {
                     0 => format!("{busy} % busy"),
-                    held => format!("{busy} % busy, {held} % blocked"),
+                    backpressure => format!("{busy} % busy, {backpressure} % blocked"),
                 },
             ],
             busy,
-            held,
-            is_slowest: busy >= BUSY && busy == slowest,
+            backpressure,
+            is_bottleneck: busy >= BOTTLENECK_PERCENT && busy == busy_max,
         }
     };
     Flow::of(steps.iter().map(step).collect())
@@ -206,45 +206,46 @@ fn flow(steps: &[Value]) -> Flow {
 fn table(steps: &[Value]) -> Table {
     let number = |step: &Value, key: &str| count(step[key].as_f64().unwrap_or_default().max(0.0) as u64);
     let row = |step: &Value| {
-        let read = inputs(steps, step);
-        let read = read.iter().filter_map(|at| steps[*at]["name"].as_str()).map(name);
-        let behind = step["behind_s"].as_i64();
+        let input_steps = inputs(steps, step);
+        let input_steps = input_steps
+            .iter()
+            .filter_map(|at| steps[*at]["name"].as_str())
+            .map(name);
+        let lag = step["behind_s"].as_i64();
         Row {
             key: step["name"].as_str().map(plain).unwrap_or_default(),
             cells: vec![
-                place("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
-                place("", Cell::Quiet(read.collect::<Vec<_>>().join(", "))),
-                place("num", Cell::Text(number(step, "in"))),
-                place("num", Cell::Text(number(step, "out"))),
-                place("num", Cell::Text(format!("{} %", number(step, "busy")))),
-                place("num", Cell::Text(format!("{} %", number(step, "held_back")))),
-                place(
+                TableCell::new("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
+                TableCell::new("", Cell::Quiet(input_steps.collect::<Vec<_>>().join(", "))),
+                TableCell::new("num", Cell::Text(number(step, "in"))),
+                TableCell::new("num", Cell::Text(number(step, "out"))),
+                TableCell::new("num", Cell::Text(format!("{} %", number(step, "busy")))),
+                TableCell::new("num", Cell::Text(format!("{} %", number(step, "held_back")))),
+                TableCell::new(
                     "num",
-                    behind.map_or_else(Cell::none, |behind| {
-                        Cell::Text(span(behind.max(0).saturating_mul(1000)))
-                    }),
+                    lag.map_or_else(Cell::none, |lag| Cell::Text(duration(lag.max(0).saturating_mul(1000)))),
                 ),
-                place(
+                TableCell::new(
                     "num",
                     Cell::Text(bytes(step["state_bytes"].as_u64().unwrap_or_default())),
                 ),
-                place("num", Cell::Text(number(step, "late"))),
-                place("num", Cell::Text(number(step, "rejected"))),
+                TableCell::new("num", Cell::Text(number(step, "late"))),
+                TableCell::new("num", Cell::Text(number(step, "rejected"))),
             ],
         }
     };
     Table {
-        heads: vec![
-            head("Step", ""),
-            head("Inputs", ""),
-            head("In/s", "num"),
-            head("Out/s", "num"),
-            head("Busy", "num"),
-            head("Blocked", "num"),
-            head("Lag", "num"),
-            head("State", "num"),
-            head("Late", "num"),
-            head("Rejected", "num"),
+        headers: vec![
+            ColumnHeader::new("Step", ""),
+            ColumnHeader::new("Inputs", ""),
+            ColumnHeader::new("In/s", "num"),
+            ColumnHeader::new("Out/s", "num"),
+            ColumnHeader::new("Busy", "num"),
+            ColumnHeader::new("Blocked", "num"),
+            ColumnHeader::new("Lag", "num"),
+            ColumnHeader::new("State", "num"),
+            ColumnHeader::new("Late", "num"),
+            ColumnHeader::new("Rejected", "num"),
         ],
         rows: steps.iter().map(row).collect(),
         ..Table::default()
@@ -252,25 +253,25 @@ fn table(steps: &[Value]) -> Table {
 }
 
 fn workers(view: &View<'_>, job: &Workload) -> Table {
-    let tasks = tasks_of(view, job);
-    let row = |part: &crate::model::Part| {
+    let tasks = instance_tasks(view, job);
+    let row = |part: &crate::model::Instance| {
         let task = tasks.get(part.task.as_str()).copied();
-        let mut cells = first_cells(view, job, part, task);
-        cells.push(place("long", Cell::Text(plain(&part.text))));
+        let mut cells = instance_cells(view, job, part, task);
+        cells.push(TableCell::new("long", Cell::Text(plain(&part.text))));
         Row {
             key: part.name.clone(),
             cells,
         }
     };
     Table {
-        heads: vec![
-            head("Worker", "num"),
-            head("State", ""),
-            head("Task", ""),
-            head("Agent", ""),
-            head("Message", ""),
+        headers: vec![
+            ColumnHeader::new("Worker", "num"),
+            ColumnHeader::new("State", ""),
+            ColumnHeader::new("Task", ""),
+            ColumnHeader::new("Agent", ""),
+            ColumnHeader::new("Message", ""),
         ],
-        rows: job.parts.iter().map(row).collect(),
+        rows: job.instances.iter().map(row).collect(),
         empty: vec![Cell::Quiet("It has no workers.".to_owned())],
         ..Table::default()
     }

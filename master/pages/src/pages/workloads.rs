@@ -1,87 +1,87 @@
 //! Helpers that the pages of services, jobs and other workloads share.
 
-use super::{PageResult, View, missing};
+use super::{PageResult, View, not_found};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::model::{Figure, FrameworkState, JOB, Workload};
+use crate::model::{FrameworkState, JOB, Workload, WorkloadMetric};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::state_labels::{self, Shape};
-use crate::text::{bytes, clock, count, name, plain, span, things};
+use crate::state_labels::{self, Icon};
+use crate::text::{bytes, clock, count, duration, name, plain, pluralize};
 
-pub(super) type Of<'a> = Column<'a, &'a Workload>;
+pub(super) type Col<'a> = Column<'a, &'a Workload>;
 
 /// Returns the leading columns of a workload table.
-pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Of<'a>> {
+pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Col<'a>> {
     vec![
         // Worst first.
-        Of::text(
+        Col::text(
             "state",
             "State",
-            |subject| Key::Number(state_labels::condition(subject.condition) as i64),
-            |subject| Cell::State(state_labels::condition(subject.condition), name(&subject.state)),
+            |workload| Key::Number(state_labels::condition(workload.condition) as i64),
+            |workload| Cell::State(state_labels::condition(workload.condition), name(&workload.state)),
         ),
-        Of::text(
+        Col::text(
             "name",
             title,
-            |subject| Key::Text(&subject.name),
-            |subject| Cell::named(&subject.name, links::subject(subject)),
+            |workload| Key::Text(&workload.name),
+            |workload| Cell::named(&workload.name, links::workload(workload)),
         ),
     ]
 }
 
 /// Returns the trailing columns of a workload table.
-pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Of<'a>> {
+pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Col<'a>> {
     let now = view.now;
     vec![
-        Of::text(
+        Col::text(
             "role",
             "Role",
-            |subject| Key::Text(&subject.role),
-            |subject| Cell::named(&subject.role, links::role(&subject.role)),
+            |workload| Key::Text(&workload.role),
+            |workload| Cell::named(&workload.role, links::role(&workload.role)),
         ),
-        Of::number(
+        Col::number(
             "since",
             "Since",
-            |subject| Key::Number(subject.since.unwrap_or_default()),
-            move |subject| Cell::time(subject.since, now),
+            |workload| Key::Number(workload.since.unwrap_or_default()),
+            move |workload| Cell::time(workload.since, now),
         ),
     ]
 }
 
 /// Returns a column for a metric.
-pub(super) fn figure<'a>(key: &'static str, title: &'static str) -> Of<'a> {
-    Of::number(
+pub(super) fn metric<'a>(key: &'static str, title: &'static str) -> Col<'a> {
+    Col::number(
         key,
         title,
-        move |subject| subject.number(key).into(),
-        move |subject| {
-            let figure = subject.figures.iter().find(|figure| figure.name == key);
-            figure.map_or_else(Cell::none, |figure| Cell::Text(shown(figure)))
+        move |workload| workload.number(key).into(),
+        move |workload| {
+            let metric = workload.metrics.iter().find(|metric| metric.name == key);
+            metric.map_or_else(Cell::none, |metric| Cell::Text(format_metric(metric)))
         },
     )
 }
 
 /// Formats a metric with its unit.
-pub(super) fn shown(figure: &Figure) -> String {
-    let whole = figure.value.max(0.0) as u64;
-    match figure.unit.as_str() {
-        "" if figure.value.fract() == 0.0 => count(whole),
-        "" => format!("{:.1}", figure.value),
-        "s" => span(i64::try_from(whole).unwrap_or(i64::MAX).saturating_mul(1000)),
-        "ms" => span(i64::try_from(whole).unwrap_or(i64::MAX)),
-        "bytes" => bytes(whole),
-        unit => format!("{} {}", count(whole), name(unit)),
+pub(super) fn format_metric(metric: &WorkloadMetric) -> String {
+    let rounded = metric.value.max(0.0) as u64;
+    match metric.unit.as_str() {
+        "" if metric.value.fract() == 0.0 => count(rounded),
+        "" => format!("{:.1}", metric.value),
+        "s" => duration(i64::try_from(rounded).unwrap_or(i64::MAX).saturating_mul(1000)),
+        "ms" => duration(i64::try_from(rounded).unwrap_or(i64::MAX)),
+        "bytes" => bytes(rounded),
+        unit => format!("{} {}", count(rounded), name(unit)),
     }
 }
 
 /// Builds a workload table with a name filter.
-pub(super) fn table<'a>(columns: Vec<Of<'a>>, rows: Vec<&'a Workload>, query: &Query) -> Table {
-    let wanted = query.get("q").unwrap_or_default().to_lowercase();
-    let is_wanted = |subject: &&Workload| subject.name.to_lowercase().contains(&wanted);
+pub(super) fn table<'a>(columns: Vec<Col<'a>>, rows: Vec<&'a Workload>, query: &Query) -> Table {
+    let needle = query.get("q").unwrap_or_default().to_lowercase();
+    let matches_filter = |workload: &&Workload| workload.name.to_lowercase().contains(&needle);
     let list = List {
         columns,
-        id: |subject| (&subject.name, &subject.framework_id),
+        id: |workload| (&workload.name, &workload.framework_id),
         order: "state",
     };
     Table {
@@ -89,23 +89,23 @@ pub(super) fn table<'a>(columns: Vec<Of<'a>>, rows: Vec<&'a Workload>, query: &Q
             action: query.path().to_owned(),
             hint: "Name",
             text: query.get("q").unwrap_or_default().to_owned(),
-            kept: query.kept_beside("q"),
+            hidden_fields: query.preserved_params("q"),
         }),
-        ..list.table(rows.into_iter().filter(is_wanted).collect(), query)
+        ..list.table(rows.into_iter().filter(matches_filter).collect(), query)
     }
 }
 
 /// Returns the heading of a workload list.
-pub(super) fn headline(all: &[&Workload], one: &str) -> Heading {
-    let troubled = all
+pub(super) fn headline(workloads: &[&Workload], noun: &str) -> Heading {
+    let unhealthy = workloads
         .iter()
-        .filter(|subject| state_labels::condition(subject.condition) <= Shape::Warn);
-    let title = match (all.len() as u64, troubled.count()) {
-        (0, _) => format!("No {one}s"),
-        (1, 0) => format!("1 {one}"),
-        (all, 0) => things(all, one),
-        (all, 1) => format!("1 of {} needs attention", things(all, one)),
-        (all, troubled) => format!("{troubled} of {} need attention", things(all, one)),
+        .filter(|workload| state_labels::condition(workload.condition) <= Icon::Warn);
+    let title = match (workloads.len() as u64, unhealthy.count()) {
+        (0, _) => format!("No {noun}s"),
+        (1, 0) => format!("1 {noun}"),
+        (workloads, 0) => pluralize(workloads, noun),
+        (workloads, 1) => format!("1 of {} needs attention", pluralize(workloads, noun)),
+        (workloads, unhealthy) => format!("{unhealthy} of {} need attention", pluralize(workloads, noun)),
     };
     Heading {
         title,
@@ -120,56 +120,59 @@ pub(super) fn find<'a>(
     framework: &str,
     id: &str,
 ) -> Result<&'a Workload, Box<PageResult>> {
-    let of_framework = |subject: &&Workload| {
-        subject.framework_id == framework
-            || !framework.is_empty() && subject.framework_id.starts_with(framework)
-            || subject.framework == framework
+    let matches_framework = |workload: &&Workload| {
+        workload.framework_id == framework
+            || !framework.is_empty() && workload.framework_id.starts_with(framework)
+            || workload.framework == framework
     };
-    let mut named = view.model.of_kind(kind).filter(|subject| subject.name == id);
-    match named.find(of_framework) {
-        Some(subject) if subject.framework_id == framework => Ok(subject),
-        Some(subject) => Err(Box::new(PageResult::Redirect(links::subject(subject)))),
+    let mut named = view
+        .model
+        .workloads_of_kind(kind)
+        .filter(|workload| workload.name == id);
+    match named.find(matches_framework) {
+        Some(workload) if workload.framework_id == framework => Ok(workload),
+        Some(workload) => Err(Box::new(PageResult::Redirect(links::workload(workload)))),
         None => {
-            let what = if kind == JOB { "job" } else { "service" };
+            let noun = if kind == JOB { "job" } else { "service" };
             Err(Box::new(
-                missing(format!("There is no {what} {}", name(id)), Vec::new()).into(),
+                not_found(format!("There is no {noun} {}", name(id)), Vec::new()).into(),
             ))
         }
     }
 }
 
 /// Returns the heading of a workload's page.
-pub(super) fn answer(view: &View<'_>, subject: &Workload, above: Link, actions: Vec<Link>) -> Heading {
-    let framework = view.model.framework(&subject.framework_id);
-    let is_away = framework.is_some_and(|framework| framework.state != FrameworkState::Active);
-    let line = match is_away {
+pub(super) fn heading(view: &View<'_>, workload: &Workload, breadcrumbs: Link, actions: Vec<Link>) -> Heading {
+    let framework = view.model.framework(&workload.framework_id);
+    let is_disconnected = framework.is_some_and(|framework| framework.state != FrameworkState::Active);
+    let line = match is_disconnected {
         true => "Its scheduler is disconnected; this is the last reported state.".to_owned(),
-        false => plain(&subject.reason),
+        false => plain(&workload.reason),
     };
     Heading {
-        above: vec![above],
-        shape: Some(state_labels::condition(subject.condition)),
-        title: plain(subject.text.trim_end_matches('.')),
+        breadcrumbs: vec![breadcrumbs],
+        shape: Some(state_labels::condition(workload.condition)),
+        title: plain(workload.text.trim_end_matches('.')),
         line,
         actions,
     }
 }
 
 /// Builds the details section.
-pub(super) fn about(view: &View<'_>, subject: &Workload) -> Section {
+pub(super) fn details(view: &View<'_>, workload: &Workload) -> Section {
     let pairs = vec![
         (
             "Framework".to_owned(),
-            Cell::named(&subject.framework, links::framework(&subject.framework_id)),
+            Cell::named(&workload.framework, links::framework(&workload.framework_id)),
         ),
         (
             "Role".to_owned(),
-            Cell::named(&subject.role, links::role(&subject.role)),
+            Cell::named(&workload.role, links::role(&workload.role)),
         ),
         (
             "In this state since".to_owned(),
-            subject.since.map_or_else(Cell::none, |since| {
-                Cell::Time(clock(since, view.now), crate::text::whole_time(since))
+            workload.since.map_or_else(Cell::none, |since| {
+                Cell::Time(clock(since, view.now), crate::text::timestamp(since))
             }),
         ),
     ];
@@ -178,35 +181,37 @@ pub(super) fn about(view: &View<'_>, subject: &Workload) -> Section {
 
 /// Builds the table of all workloads of a framework.
 pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option<Section> {
-    let own = view.model.subjects.iter();
-    let own: Vec<&Workload> = own.filter(|subject| subject.framework_id == framework_id).collect();
-    if own.is_empty() {
+    let workloads = view.model.workloads.iter();
+    let workloads: Vec<&Workload> = workloads
+        .filter(|workload| workload.framework_id == framework_id)
+        .collect();
+    if workloads.is_empty() {
         return None;
     }
-    let number = count(own.len() as u64);
+    let number = count(workloads.len() as u64);
     let mut columns = first_columns("Name");
     columns.extend([
-        Of::text(
+        Col::text(
             "kind",
             "Kind",
-            |subject| Key::Text(&subject.kind),
-            |subject| Cell::Text(name(&subject.kind)),
+            |workload| Key::Text(&workload.kind),
+            |workload| Cell::Text(name(&workload.kind)),
         ),
-        Of::text(
+        Col::text(
             "text",
             "Summary",
-            |subject| Key::Text(&subject.text),
-            |subject| Cell::Text(plain(&subject.text)),
+            |workload| Key::Text(&workload.text),
+            |workload| Cell::Text(plain(&workload.text)),
         )
         .class("long"),
-        Of::text(
+        Col::text(
             "figures",
             "Metrics",
-            |subject| Key::Text(&subject.name),
-            |subject| {
-                let figures = subject.figures.iter().take(4);
-                let figures = figures.map(|figure| format!("{} {}", name(&figure.name), shown(figure)));
-                Cell::Quiet(figures.collect::<Vec<_>>().join(", "))
+            |workload| Key::Text(&workload.name),
+            |workload| {
+                let metrics = workload.metrics.iter().take(4);
+                let metrics = metrics.map(|metric| format!("{} {}", name(&metric.name), format_metric(metric)));
+                Cell::Quiet(metrics.collect::<Vec<_>>().join(", "))
             },
         )
         .class("long"),
@@ -214,9 +219,9 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
     columns.extend(last_columns(view));
     let list = List {
         columns,
-        id: |subject| (&subject.name, &subject.kind),
+        id: |workload| (&workload.name, &workload.kind),
         order: "state",
     };
-    let table = list.table(own, view.query);
+    let table = list.table(workloads, view.query);
     Some(Section::new("runs", "Workloads", Body::Table(table)).note(number))
 }

@@ -16,11 +16,11 @@ pub fn with_every_finding() -> Vec<Model> {
     let mut clusters = vec![
         troubled(400, 4000),
         with(|model| model.leader = None),
-        with(|model| model.masters[1].answers = Some(false)),
+        with(|model| model.masters[1].is_reachable = Some(false)),
         with(|model| model.agents[3].state = AgentState::Recovered),
         with(|model| {
             model.masters.extend_from_within(1..);
-            model.masters[1].answers = Some(false);
+            model.masters[1].is_reachable = Some(false);
         }),
         with(|model| (model.agents[3].state, model.agents[3].disk_full) = (AgentState::DiskFull, true)),
         with(|model| {
@@ -44,9 +44,9 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-restarts",
     ] {
         let mut model = healthy(40, 400);
-        let subject = if kind.starts_with("job") { 2 } else { 0 };
-        let subject = &mut model.subjects[subject];
-        (subject.finding, subject.since) = (kind.to_owned(), Some(NOW - HOUR));
+        let workload = if kind.starts_with("job") { 2 } else { 0 };
+        let workload = &mut model.workloads[workload];
+        (workload.finding, workload.since) = (kind.to_owned(), Some(NOW - HOUR));
         clusters.push(model);
     }
     clusters
@@ -84,10 +84,10 @@ pub fn named(text: &str) -> Model {
         }
         task.statuses = statuses.into_iter().collect();
     }
-    for subject in &mut model.subjects {
-        (subject.name, subject.text, subject.reason) = (text.to_owned(), text.to_owned(), text.to_owned());
-        subject.details = serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text});
+    for workload in &mut model.workloads {
+        (workload.name, workload.text, workload.reason) = (text.to_owned(), text.to_owned(), text.to_owned());
+        workload.details = serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text});
     }
-    model.events[0].subject = text.to_owned();
+    model.events[0].workload = text.to_owned();
     model
 }

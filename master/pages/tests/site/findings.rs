@@ -33,7 +33,7 @@ fn every_finding_leads_to_a_page_that_shows_it() {
 fn a_cluster_that_is_full_is_well() {
     let model = full();
     let (_, html) = page(&model, "/ui/");
-    assert!(html.contains("All is well"));
+    assert!(html.contains("The cluster is healthy"));
     let parts = site::parts(&html);
     let (_, finds) = parts.iter().find(|(id, _)| *id == "finds").expect("a note");
     assert!(finds.contains("shop is at its limit for cpus."), "{finds}");
@@ -46,7 +46,7 @@ fn the_map_says_how_many_are_not_as_usual() {
     let model = troubled(10_000, 20_000);
     let (_, html) = page(&model, "/ui/");
     let silent = model.count_agents(AgentState::Unreachable);
-    assert!(html.contains(&format!("{silent} do not answer</a>")));
+    assert!(html.contains(&format!("{silent} unresponsive</a>")));
     let (_, list) = page(&model, "/ui/agents?state=silent");
     assert_eq!(list.matches("<tr data-key").count() as u64, silent);
 }

@@ -14,12 +14,12 @@ use proffer_proto::access::{Grant, Grants, Right};
 
 pub(crate) fn ask(model: &Model, address: &str, theme: Theme, extras: &Extras) -> Reply {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
-    let reader = Viewer::default();
+    let viewer = Viewer::default();
     let asked = RenderRequest {
         path,
         query,
         theme,
-        reader: &reader,
+        viewer: &viewer,
         served_by: "10.0.0.2:5050",
         version: "0.1.0",
         links: &[],
@@ -52,9 +52,9 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("roles", "/ui/roles".to_owned()),
         ("role", links::role("shop")),
         ("services", "/ui/services".to_owned()),
-        ("service", links::subject(&model.subjects[0])),
+        ("service", links::workload(&model.workloads[0])),
         ("streaming", "/ui/streaming".to_owned()),
-        ("job", links::subject(&model.subjects[2])),
+        ("job", links::workload(&model.workloads[2])),
         ("offers", "/ui/offers".to_owned()),
         ("masters", "/ui/masters".to_owned()),
         ("maintenance", "/ui/maintenance".to_owned()),
@@ -66,7 +66,10 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
             "tear-down",
             format!("/ui/do/tear-down?framework={}", model.frameworks[0].id),
         ),
-        ("scale", Action::act(WorkloadAction::Scale, &model.subjects[0]).page()),
+        (
+            "scale",
+            Action::on_workload(WorkloadAction::Scale, &model.workloads[0]).page(),
+        ),
     ]
 }
 
@@ -80,7 +83,7 @@ fn pages_without_tasks_read_none() {
             addresses.iter().map(|page| format!("{:?}", written(page))).collect()
         };
         let whole = pages(&model);
-        model.tasks = TaskList::later(model.running(), || panic!("the tasks are read"));
+        model.tasks = TaskList::lazy(model.running(), || panic!("the tasks are read"));
         assert_eq!((addresses.len(), pages(&model)), (10, whole));
     }
 }
@@ -146,11 +149,14 @@ fn pages_of_an_empty_or_leaderless_cluster_say_what_to_do() {
     ] {
         assert_eq!(page(&alone, address).0, 200, "{address}");
         let (_, leaderless) = page(&Model::default(), address);
-        assert!(leaderless.contains("No master leads") || address != "/ui/", "{address}");
+        assert!(
+            leaderless.contains("The cluster has no leader") || address != "/ui/",
+            "{address}"
+        );
     }
     let (status, html) = page(&Model::default(), "/ui/agents/a1");
     assert_eq!(status, 200, "nobody knows whether it is there");
-    assert!(html.contains("No master leads"));
+    assert!(html.contains("The cluster has no leader"));
     assert!(page(&alone, "/ui/").1.contains("proffer agent"));
 }
 
@@ -185,8 +191,8 @@ fn addresses_of(model: &Model) -> Vec<(&'static str, String)> {
         ("task", links::task(&task.framework_id, &task.id)),
         ("framework", links::framework(&model.frameworks[0].id)),
         ("services", "/ui/services".to_owned()),
-        ("service", links::subject(&model.subjects[0])),
-        ("job", links::subject(&model.subjects[2])),
+        ("service", links::workload(&model.workloads[0])),
+        ("job", links::workload(&model.workloads[2])),
         ("events", "/ui/events".to_owned()),
     ]
 }
@@ -233,7 +239,7 @@ fn filters_and_orders_are_in_the_address() {
 #[test]
 fn who_only_reads_has_no_buttons() {
     let model = healthy(6, 40);
-    let reader = Viewer {
+    let viewer = Viewer {
         read_only: true,
         ..Viewer::default()
     };
@@ -242,7 +248,7 @@ fn who_only_reads_has_no_buttons() {
         path: &path,
         query: "",
         theme: Theme::Dark,
-        reader: &reader,
+        viewer: &viewer,
         served_by: "",
         version: "",
         links: &[],
@@ -257,8 +263,8 @@ fn who_only_reads_has_no_buttons() {
 #[test]
 fn changes_of_services_are_requests_of_their_schedulers() {
     let model = healthy(6, 40);
-    let service = &model.subjects[0];
-    let action = Action::act(WorkloadAction::Scale, service);
+    let service = &model.workloads[0];
+    let action = Action::on_workload(WorkloadAction::Scale, service);
     let (_, html) = page(&model, &action.page());
     assert!(
         html.contains("proffer service scale checkout") && html.contains("value=\"41\""),
@@ -276,9 +282,9 @@ fn changes_of_services_are_requests_of_their_schedulers() {
         action
             .call(&model, &form("instances=many"))
             .unwrap_err()
-            .contains("is not a number")
+            .contains("must be a whole number")
     );
-    let remove = Action::act(WorkloadAction::Remove, service);
+    let remove = Action::on_workload(WorkloadAction::Remove, service);
     assert!(
         remove
             .call(&model, &form("name=search"))
@@ -294,21 +300,21 @@ fn changes_of_services_are_requests_of_their_schedulers() {
 #[test]
 fn a_change_needs_its_permission_for_the_role_of_its_object() {
     let model = healthy(6, 40);
-    let (service, task) = (&model.subjects[0], &model.tasks[0]);
+    let (service, task) = (&model.workloads[0], &model.tasks[0]);
     let kill = Action::Kill {
         framework: task.framework_id.clone(),
         task: task.id.clone(),
     };
     let changes = [
         (
-            Action::act(WorkloadAction::Scale, service),
+            Action::on_workload(WorkloadAction::Scale, service),
             Right::Run,
             service.role.as_str(),
         ),
         (kill, Right::Manage, task.role.as_str()),
         (Action::Quota("ads".to_owned()), Right::Manage, "ads"),
     ];
-    let reader = |right: Right, role: &str| Viewer {
+    let viewer = |right: Right, role: &str| Viewer {
         name: "anna".to_owned(),
         read_only: false,
         grants: Some(Grants {
@@ -320,15 +326,15 @@ fn a_change_needs_its_permission_for_the_role_of_its_object() {
         }),
     };
     for (action, right, role) in &changes {
-        assert_eq!(reader(*right, role).may_change(&model, action), Ok(()), "{action:?}");
-        for other in [reader(*right, "other"), reader(Right::Read, "all")] {
+        assert_eq!(viewer(*right, role).may_change(&model, action), Ok(()), "{action:?}");
+        for other in [viewer(*right, "other"), viewer(Right::Read, "all")] {
             let why = other.may_change(&model, action).unwrap_err();
             assert!(why.contains(&format!("grant anna {} {role}", right.name())), "{why}");
         }
     }
     let drain = Action::Drain(model.agents[0].id.clone());
-    assert!(reader(Right::Operate, "").may_change(&model, &drain).is_ok());
-    assert!(reader(Right::Run, "all").may_change(&model, &drain).is_err());
-    assert!(reader(Right::Read, &task.role).may_read(&model, task).is_ok());
-    assert!(reader(Right::List, "all").may_read(&model, task).is_err());
+    assert!(viewer(Right::Operate, "").may_change(&model, &drain).is_ok());
+    assert!(viewer(Right::Run, "all").may_change(&model, &drain).is_err());
+    assert!(viewer(Right::Read, &task.role).may_read(&model, task).is_ok());
+    assert!(viewer(Right::List, "all").may_read(&model, task).is_err());
 }

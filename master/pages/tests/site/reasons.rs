@@ -54,7 +54,7 @@ fn a_task_that_was_not_launched_says_what_it_waits_for() {
         ..Claim::default()
     };
     let extras = Extras {
-        why: Some(Ok(Explain {
+        explanation: Some(Ok(Explain {
             claims: vec![claim],
             ..Explain::default()
         })),
@@ -79,14 +79,14 @@ fn a_roll_out_that_failed_says_why_and_offers_the_way_back() {
         text: "A roll-out of checkout was reverted.".to_owned(),
         reason: "the canary failed: exit code 1".to_owned(),
         finding: "service-failing".to_owned(),
-        ..model.subjects[0].clone()
+        ..model.workloads[0].clone()
     };
-    model.subjects[0] = service.clone();
-    let (_, html) = page(&model, &links::subject(&service));
+    model.workloads[0] = service.clone();
+    let (_, html) = page(&model, &links::workload(&service));
     assert!(
         html.contains("A roll-out of checkout was reverted</h1>") && html.contains("the canary failed: exit code 1")
     );
-    let back = Action::act(WorkloadAction::RollBack, &service)
+    let back = Action::on_workload(WorkloadAction::RollBack, &service)
         .page()
         .replace('&', "&#38;");
     assert!(html.contains(&back), "{html}");
@@ -97,14 +97,14 @@ fn a_roll_out_that_failed_says_why_and_offers_the_way_back() {
 #[test]
 fn the_slowest_step_is_marked_while_it_holds_up_others() {
     let mut model = healthy(6, 40);
-    let address = links::subject(&model.subjects[2]);
+    let address = links::workload(&model.workloads[2]);
     let slow = |html: &str| {
         let step = html.split("class=\"slow\"><title>").nth(1)?;
         Some(step.split('<').next()?.to_owned())
     };
     assert_eq!(slow(&page(&model, &address).1).as_deref(), Some("won"));
     // With more workers the job keeps up.
-    let steps = model.subjects[2].details["steps"].as_array_mut().expect("steps");
+    let steps = model.workloads[2].details["steps"].as_array_mut().expect("steps");
     steps[2]["busy"] = json!(60);
     assert_eq!(slow(&page(&model, &address).1), None);
     let (_, html) = page(&model, &address);
@@ -117,7 +117,7 @@ fn the_slowest_step_is_marked_while_it_holds_up_others() {
 #[test]
 fn the_question_says_what_follows_from_what_is_typed() {
     let model = healthy(6, 40);
-    let address = Action::act(WorkloadAction::Scale, &model.subjects[0]).page();
+    let address = Action::on_workload(WorkloadAction::Scale, &model.workloads[0]).page();
     let (_, before) = page(&model, &address);
     assert!(before.contains("It is configured for 4 instances") && before.contains("Preview"));
     let (_, html) = page(&model, &format!("{address}&instances=6"));

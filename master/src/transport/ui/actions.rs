@@ -33,7 +33,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
         Ok(model) => model,
         Err(refusal) => return (refusal.status, refusal.text).into_response(),
     };
-    if site.reader().may_change(&model, &deed).is_err() {
+    if site.viewer().may_change(&model, &deed).is_err() {
         // The confirmation page names the missing permission.
         return page::write(&site, page_request, model, Extras::default()).await;
     }
@@ -49,7 +49,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
         }
         Err(Refusal { status, text }) => {
             let extras = Extras {
-                refusal: text,
+                error: text,
                 ..Extras::default()
             };
             let mut response = page::write(&site, page_request, model, extras).await;

@@ -64,7 +64,7 @@ impl<'a> Sandbox<'a> {
     fn of(site: &'a Site, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
         let task = model.task(framework, id);
         let task = task.ok_or_else(|| "The task is no longer known.".to_owned())?;
-        site.reader().may_read(model, task)?;
+        site.viewer().may_read(model, task)?;
         let agent = task.agent.map(|at| &model.agents[at]);
         let agent = agent.ok_or_else(|| "The task's agent was removed, so its files are gone.".to_owned())?;
         if agent.state == AgentState::Unreachable || agent.address.is_empty() {
@@ -136,7 +136,7 @@ impl<'a> Sandbox<'a> {
             _ => &part.data,
         };
         Ok(Log {
-            text: text::written(whole_lines),
+            text: text::sanitize_output(whole_lines),
             end: size,
             before: if from > 0 {
                 format!(
@@ -149,7 +149,7 @@ impl<'a> Sandbox<'a> {
             },
             name: path.to_owned(),
             download: format!("{}?download", links::file(&self.task.framework_id, &self.task.id, path)),
-            grows: !self.task.state.is_terminal(),
+            may_grow: !self.task.state.is_terminal(),
         })
     }
 
@@ -176,7 +176,7 @@ impl<'a> Sandbox<'a> {
 /// Returns true if the task is visible and the caller may read its files.
 pub(super) fn is_readable(site: &Site, model: &Model, framework: &str, id: &str) -> bool {
     let task = model.task(framework, id);
-    task.is_some_and(|task| site.reader().may_read(model, task).is_ok())
+    task.is_some_and(|task| site.viewer().may_read(model, task).is_ok())
 }
 
 /// Returns a task's last lines of output: standard error if it has terminated and wrote any, or else standard output.
@@ -188,7 +188,7 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
     let cut = |mut log: Log| {
         let lines: Vec<&str> = log.text.trim_end().lines().collect();
         log.text = lines[lines.len().saturating_sub(LINES)..].join("\n");
-        (log.before, log.grows) = (String::new(), false);
+        (log.before, log.may_grow) = (String::new(), false);
         log
     };
     if sandbox.task.state.is_terminal()
@@ -332,7 +332,7 @@ impl FileFollower {
         }
         self.sent = Instant::now();
         let mut out = String::new();
-        let written = self.written();
+        let written = self.sanitize_output();
         if !written.is_empty() {
             proffer_pages::live::event(
                 &mut out,
@@ -353,13 +353,13 @@ impl FileFollower {
     }
 
     /// Takes the displayable output. An incomplete UTF-8 character stays buffered.
-    fn written(&mut self) -> String {
+    fn sanitize_output(&mut self) -> String {
         let whole = match std::str::from_utf8(&self.bytes) {
             Err(error) if error.error_len().is_none() && !self.has_ended => error.valid_up_to(),
             _ => self.bytes.len(),
         };
         let bytes: Vec<u8> = self.bytes.drain(..whole).collect();
-        let written = text::written(&String::from_utf8_lossy(&bytes));
+        let written = text::sanitize_output(&String::from_utf8_lossy(&bytes));
         match std::mem::take(&mut self.skipped) {
             0 => written,
             skipped => format!("\n… {} skipped …\n{written}", text::bytes(skipped)),

@@ -18,7 +18,7 @@ use futures_util::{Stream, StreamExt as _};
 use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::assets;
-use proffer_pages::live::{Part, SentFragments, event, parts};
+use proffer_pages::live::{Fragment, SentFragments, event, parts};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::Reply;
@@ -54,7 +54,7 @@ impl Default for Streams {
 }
 
 /// The fragments of a page, in order.
-type Parts = Vec<Part>;
+type Parts = Vec<Fragment>;
 /// The first client renders the page, and the others wait for it.
 type Shared = Arc<OnceCell<Arc<Parts>>>;
 
@@ -97,7 +97,7 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
 /// The permissions and the credential expiry with which a stream started.
 struct StreamAuthorization {
     site: Site,
-    reader: Viewer,
+    viewer: Viewer,
     ends_ms: Option<i64>,
 }
 
@@ -105,13 +105,13 @@ impl StreamAuthorization {
     fn of(site: &Site, extensions: &Extensions) -> Self {
         Self {
             site: site.clone(),
-            reader: site.reader(),
+            viewer: site.viewer(),
             ends_ms: authentication::owner(extensions).ends_ms,
         }
     }
 
     fn is_valid(&self) -> bool {
-        self.site.reader() == self.reader && self.ends_ms.is_none_or(|ends| model::now() < ends)
+        self.site.viewer() == self.viewer && self.ends_ms.is_none_or(|ends| model::now() < ends)
     }
 
     /// Sends events while the authorization is valid.

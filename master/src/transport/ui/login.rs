@@ -118,7 +118,7 @@ fn refused(headers: &HeaderMap, back: &str, why: &str) -> Response {
 
 fn write(headers: &HeaderMap, back: &str, refusal: &str) -> Response {
     let cookies = headers.get(header::COOKIE).and_then(|cookies| cookies.to_str().ok());
-    let html = site::login(cookies.map_or(Theme::System, Theme::of_cookie), back, refusal);
+    let html = site::login(cookies.map_or(Theme::System, Theme::from_cookie), back, refusal);
     headers::compressed(headers, "text/html; charset=utf-8", html.as_bytes())
 }
 

@@ -134,7 +134,7 @@ async fn theme(uri: Uri) -> Response {
 
 impl Site {
     /// Returns the caller with its current permissions.
-    fn reader(&self) -> Viewer {
+    fn viewer(&self) -> Viewer {
         let caller = &self.context.caller;
         Viewer {
             name: if caller.is_unknown() {

@@ -129,7 +129,7 @@ impl Site {
             return Ok(model.clone());
         }
         let mut model = self.read(&mut latest, visibility).await?;
-        latest.watch.look(&mut model);
+        latest.watch.observe(&mut model);
         let model = Arc::new(model);
         drop_on_reader_pool(latest.model.replace((tick, model.clone())));
         // Evict the model after this tick, because that of a large cluster uses much memory.
@@ -178,7 +178,7 @@ impl Site {
                     .get_maintenance_status
                     .unwrap_or_default()
                     .status,
-                subjects: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
+                workloads: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
                 events,
                 metrics,
                 hides_roles: !view.visibility().lists_all(),
@@ -228,15 +228,15 @@ impl Site {
         form: &Query,
     ) -> Option<Result<Vec<String>, String>> {
         let versions = match action {
-            Action::WorkloadAction { framework, subject, .. } if action.has_dry_run() => {
-                match self.versions(model.subject(SERVICE, framework, subject)?).await {
-                    Ok(versions) => versions,
-                    Err(why) => return Some(Err(why)),
-                }
-            }
+            Action::WorkloadAction {
+                framework, workload, ..
+            } if action.has_dry_run() => match self.versions(model.workload(SERVICE, framework, workload)?).await {
+                Ok(versions) => versions,
+                Err(why) => return Some(Err(why)),
+            },
             _ => Value::Null,
         };
-        let call = action.rehearsal(model, form, &versions)?;
+        let call = action.dry_run_call(model, form, &versions)?;
         let answer = self.answer(call).await.map_err(|refusal| refusal.text);
         Some(answer.and_then(|answer| describe_dry_run(&answer)))
     }

@@ -41,7 +41,7 @@ impl PageRequest {
         Self {
             path: path.to_owned(),
             query: query.to_owned(),
-            theme: text(&header::COOKIE).map_or(Theme::System, Theme::of_cookie),
+            theme: text(&header::COOKIE).map_or(Theme::System, Theme::from_cookie),
             served_by: text(&FORWARDED_BY).map(str::to_owned),
             headers: headers.clone(),
         }
@@ -56,7 +56,7 @@ impl PageRequest {
             served_by,
             ..
         } = self;
-        format!("{:?}", (path, query, theme, served_by, site.reader()))
+        format!("{:?}", (path, query, theme, served_by, site.viewer()))
     }
 
     /// Renders the page.
@@ -65,7 +65,7 @@ impl PageRequest {
             path: &self.path,
             query: &self.query,
             theme: self.theme,
-            reader: &site.reader(),
+            viewer: &site.viewer(),
             served_by: self.served_by.as_deref().unwrap_or(&site.context.me.address),
             version: site.context.about.version,
             links: &site.context.about.page_links,
@@ -125,14 +125,14 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query:
     let mut extras = Extras::default();
     match place {
         PageRoute::Framework(id) if model.framework(id).is_some() => {
-            extras.why = Some(site.explain(Some(id), None).await)
+            extras.explanation = Some(site.explain(Some(id), None).await)
         }
         PageRoute::Role(name) if model.roles.get(name).is_some_and(|role| !role.frameworks.is_empty()) => {
-            extras.why = Some(site.explain(None, Some(name)).await);
+            extras.explanation = Some(site.explain(None, Some(name)).await);
         }
         PageRoute::Service { framework, name } => {
             if let Some(service) = model
-                .subject(SERVICE, framework, name)
+                .workload(SERVICE, framework, name)
                 .filter(|service| !service.path.is_empty())
             {
                 extras.versions = Some(site.versions(service).await);
@@ -147,7 +147,7 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query:
         PageRoute::Task { framework, id }
             if model.framework(framework).is_some() && model.task(framework, id).is_none() =>
         {
-            extras.why = Some(site.explain(Some(framework), None).await);
+            extras.explanation = Some(site.explain(Some(framework), None).await);
         }
         PageRoute::Task { framework, id } => {
             let lines = files::last_lines(site, model, framework, id);
@@ -156,9 +156,9 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query:
         PageRoute::Confirm(verb) => {
             let query = Query::read("", query);
             if let Some(action) = Action::read(verb, &query)
-                && site.reader().may_change(model, &action).is_ok()
+                && site.viewer().may_change(model, &action).is_ok()
             {
-                extras.follows = site.dry_run(model, &action, &query).await;
+                extras.consequences = site.dry_run(model, &action, &query).await;
             }
         }
         PageRoute::File { framework, id, path } => files::load(site, model, framework, id, path, &mut extras).await,
@@ -181,7 +181,7 @@ pub(super) async fn leaderless(site: &Site, page_request: &PageRequest) -> Respo
     for master in &mut masters.masters {
         master.leads = false;
     }
-    let model = Model::of_masters(model::now(), &masters);
+    let model = Model::from_masters(model::now(), &masters);
     let mut response = page_request.answer(site, &model, &Extras::default());
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response

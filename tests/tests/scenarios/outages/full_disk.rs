@@ -68,5 +68,5 @@ async fn scenario(site: &mut Site) -> anyhow::Result<()> {
     };
     let (ran, ()) = tokio::try_join!(succeed(&masters, &["run", "--", "echo", "hi"]), free)?;
     ensure!(ran.0 == "hi\n", "{ran:?}");
-    status_has("All is well", 0).await
+    status_has("The cluster is healthy", 0).await
 }

@@ -110,7 +110,7 @@ impl Status {
             }
             let was_healthy = recent.iter().all(|truth| truth.is_empty());
             ensure!(!was_healthy || *exit == Some(0), "a false alarm:\n{text}");
-            let is_calm = *exit == Some(0) || text.contains("All is well");
+            let is_calm = *exit == Some(0) || text.contains("The cluster is healthy");
             ensure!(down.is_empty() || !is_calm, "a failure without an alarm:\n{text}");
         }
         Ok(())

@@ -41,8 +41,8 @@ async fn names_stay_text_in_pages_and_in_their_streams() -> anyhow::Result<()> {
             links::agent(&model.agents[0].id),
             links::task(&task.framework_id, &task.id),
             links::framework(&model.frameworks[0].id),
-            links::subject(&model.subjects[0]),
-            links::subject(&model.subjects[2]),
+            links::workload(&model.workloads[0]),
+            links::workload(&model.workloads[2]),
         ];
         for page in lists.map(|list| format!("/ui/{list}")).into_iter().chain(single) {
             browser.open(&format!("{}{page}", served.address)).await?;

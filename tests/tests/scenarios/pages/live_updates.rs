@@ -93,14 +93,14 @@ async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Res
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until(LIVE).await?;
-    browser.until_text("do not answer").await?;
+    browser.until_text("are unresponsive").await?;
     served.stop();
     until("the stream to end", async || Ok(served.streams() == 0)).await?;
     served.change(|model| *model = healthy(40, 400));
     served.start().await?;
-    browser.until_text("All is well").await?;
+    browser.until_text("The cluster is healthy").await?;
     browser
-        .until("return !document.querySelector('main').textContent.includes('do not answer')")
+        .until("return !document.querySelector('main').textContent.includes('are unresponsive')")
         .await?;
     browser.stop().await
 }

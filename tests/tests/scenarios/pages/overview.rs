@@ -41,13 +41,13 @@ async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> any
         for finding in &found {
             browser.until(&format!("return !{}", says(&finding.sentence))).await?;
         }
-        browser.until_text("All is well").await?;
+        browser.until_text("The cluster is healthy").await?;
     }
 
     // Batch work that waits for capacity is not a finding.
     served.change(|model| *model = full());
     browser.until_text("shop is at its limit for cpus.").await?;
-    ensure!(browser.text("h1").await? == "All is well");
+    ensure!(browser.text("h1").await? == "The cluster is healthy");
     let troubles = "return document.querySelectorAll('#finds .st.bad, #finds .st.warn').length";
     ensure!(browser.run(troubles).await? == 0);
     browser.stop().await
@@ -61,7 +61,7 @@ async fn the_map_has_the_numbers_of_the_table_and_its_tiles_open_their_agents() 
     let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
-    browser.click_text(&format!("{silent} do not answer")).await?;
+    browser.click_text(&format!("{silent} unresponsive")).await?;
     let rows = format!("return document.querySelectorAll('tr[data-key]').length === {silent}");
     browser
         .until(&format!("{rows} && location.pathname === '/ui/agents'"))

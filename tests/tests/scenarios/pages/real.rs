@@ -22,7 +22,7 @@ async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     browser.open(&address).await?;
     let master = cluster.local().master_address().to_owned();
     ensure!(browser.address().await? == format!("http://{master}/ui/"));
-    browser.until_text("All is well").await?;
+    browser.until_text("The cluster is healthy").await?;
     browser.until_text("Live").await?;
 
     // A framework and its task appear without a reload.
@@ -151,11 +151,11 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     );
     until("the status to tell that nobody leads", async || {
         let status = proffer(&follower, &["status"]).await?;
-        Ok(status.stdout.starts_with(b"No master leads") && status.status.code() == Some(7))
+        Ok(status.stdout.starts_with(b"The cluster has no leader") && status.status.code() == Some(7))
     })
     .await?;
     browser.open(&format!("http://{follower}/ui/")).await?;
-    browser.until_text("No master leads").await?;
+    browser.until_text("The cluster has no leader").await?;
     browser.keep("real-leaderless-light-1440").await?;
     browser.stop().await?;
     let nobody = proffer("127.0.0.1:1", &["status", "--timeout", "1"]).await?;
@@ -306,7 +306,7 @@ async fn commands_lead_to_the_pages_and_say_the_same() -> anyhow::Result<()> {
     for command in ["status", "top"] {
         let (said, _) = crate::succeed(&master, &[command]).await?;
         ensure!(
-            said.starts_with("All is well\nThere is no agent yet"),
+            said.starts_with("The cluster is healthy\nNo agents are registered"),
             "{command}: {said}"
         );
     }

@@ -24,9 +24,9 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("roles", "/ui/roles".to_owned()),
         ("role", links::role("shop")),
         ("services", "/ui/services".to_owned()),
-        ("service", links::subject(&model.subjects[0])),
+        ("service", links::workload(&model.workloads[0])),
         ("streaming", "/ui/streaming".to_owned()),
-        ("job", links::subject(&model.subjects[2])),
+        ("job", links::workload(&model.workloads[2])),
         ("offers", "/ui/offers".to_owned()),
         ("masters", "/ui/masters".to_owned()),
         ("maintenance", "/ui/maintenance".to_owned()),
@@ -35,7 +35,7 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("keys", "/ui/keys".to_owned()),
         (
             "scale",
-            Action::act(WorkloadAction::Scale, &model.subjects[0]).page() + "&instances=6",
+            Action::on_workload(WorkloadAction::Scale, &model.workloads[0]).page() + "&instances=6",
         ),
         (
             "drain",

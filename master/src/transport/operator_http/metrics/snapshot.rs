@@ -76,7 +76,7 @@ fn extensions(cluster: &Cluster, visibility: &Visibility, held_back: &[&Framewor
         .iter()
         .filter(|(role, known)| known.waiting > 0 && visibility.knows(role));
     let waiting = waiting.map(|(role, known)| (metric::waiting(role), known.waiting as f64));
-    let held_back = held_back.iter().map(|id| (metric::held_back(&id.value), 1.0));
+    let held_back = held_back.iter().map(|id| (metric::throttled(&id.value), 1.0));
     let silent = cluster.silent.iter();
     let silent = silent.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
     let state = [

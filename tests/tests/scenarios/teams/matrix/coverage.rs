@@ -228,7 +228,7 @@ fn page_keys(method: &str, rest: &str) -> Vec<String> {
         return Vec::new();
     };
     let act = debug
-        .split_once("act: ")
+        .split_once("action: ")
         .map(|(_, act)| format!("page WorkloadAction::{}", variant(act)));
     act.into_iter()
         .chain([format!("page Action::{}", variant(&debug))])
