@@ -174,7 +174,7 @@ impl Services {
     fn step(&mut self, context: &mut Context<Message>, input: Input) {
         let now = self.clock.now();
         let stall = self.stalls.check(now, context.is_connected());
-        self.step_after(context, now, stall, input);
+        self.step_at(context, now, stall, input);
     }
 
     /// Steps the plan only if the scheduler was stalled.
@@ -183,11 +183,11 @@ impl Services {
         if context.is_connected()
             && let Some(gap) = self.stalls.check(now, true)
         {
-            self.step_after(context, now, Some(gap), Input::Tick);
+            self.step_at(context, now, Some(gap), Input::Tick);
         }
     }
 
-    fn step_after(&mut self, context: &mut Context<Message>, now: Millis, stall: Option<Millis>, input: Input) {
+    fn step_at(&mut self, context: &mut Context<Message>, now: Millis, stall: Option<Millis>, input: Input) {
         let mut effects = Vec::new();
         self.stepped_at = now;
         let had_outage = self.plan.outage().is_some();
@@ -260,7 +260,7 @@ impl Services {
         }
         self.suppress_idle_roles(context);
         self.release_drained_agents(context);
-        self.settle(context);
+        self.publish_and_arm_timer(context);
     }
 
     fn save_restarts(&mut self, service: &str, restarts: u64) {
@@ -274,7 +274,7 @@ impl Services {
     }
 
     /// Deletes all state after a teardown.
-    pub(crate) async fn forget_all(mut self) -> Result<(), StoreError> {
+    pub(crate) async fn delete_state(mut self) -> Result<(), StoreError> {
         self.store.clear().await
     }
 }
@@ -282,7 +282,7 @@ impl Services {
 impl Services {
     /// Returns true if the error means that another scheduler is active. This one then stops and leaves the tasks
     /// running.
-    fn is_overtaken(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
+    fn step_down_if_fenced(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
         let is_fenced = matches!(error, StoreError::Fenced(_));
         if is_fenced {
             context.step_down();
@@ -296,7 +296,7 @@ impl Scheduler for Services {
 
     async fn registered(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) {
         if let Err(error) = self.store.save_framework_id(&framework_id.value).await {
-            if self.is_overtaken(context, &error) {
+            if self.step_down_if_fenced(context, &error) {
                 return;
             }
             tracing::error!(
@@ -318,7 +318,7 @@ impl Scheduler for Services {
         let effects = effects.map(|(_, effect)| effect).collect();
         self.update_roles(context).await;
         self.apply_effects(context, effects);
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
@@ -327,8 +327,8 @@ impl Scheduler for Services {
         if self.missing().next().is_some() {
             self.request_offers(context);
         }
-        self.restore(context).await;
-        self.settle(context);
+        self.repair_state(context).await;
+        self.publish_and_arm_timer(context);
     }
 
     async fn disconnected(&mut self, context: &mut Context<Message>) {
@@ -346,7 +346,7 @@ impl Scheduler for Services {
         }
         let launches: Vec<_> = decisions.placed.iter().map(|placed| placed.launch.clone()).collect();
         if let Err(error) = self.save_launches(&decisions, &launches).await {
-            if self.is_overtaken(context, &error) {
+            if self.step_down_if_fenced(context, &error) {
                 return;
             }
             tracing::error!(
@@ -374,22 +374,22 @@ impl Scheduler for Services {
         if is_truncated {
             self.request_offers(context);
         }
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn inverse_offers(&mut self, context: &mut Context<Message>, offers: Vec<InverseOffer>) {
         self.handle_inverse_offers(context, offers);
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn operation(&mut self, context: &mut Context<Message>, status: OperationStatus) {
         self.forget_destroyed(context, &status);
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
-        self.note_latency(&status);
-        self.check_outputs.note(&self.plan, &status);
+        self.record_latency(&status);
+        self.check_outputs.record(&self.plan, &status);
         let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
         let update = task_updates::to_task_update(status);
@@ -403,12 +403,12 @@ impl Scheduler for Services {
                 tracing::debug!(task_id, state = ?update.state, "instance status received")
             }
         }
-        self.note_failure(&update);
+        self.record_failed_ports(&update);
         self.step(context, Input::Task(update));
         if let Some(agent_id) = draining {
             self.step(context, Input::Drain(agent_id));
         }
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
@@ -429,7 +429,7 @@ impl Scheduler for Services {
                 self.publish(context);
                 let _ = reply.send(result);
             }
-            Message::Drained { task_id, grace_ms } => self.drained(context, &task_id, grace_ms),
+            Message::Drained { task_id, grace_ms } => self.kill_after_drain(context, &task_id, grace_ms),
             Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
             Message::AgentLiveness(liveness) => self.step(context, Input::AgentLiveness(liveness)),
             Message::Agents(agents) => self.refresh(context, &agents),
@@ -439,7 +439,7 @@ impl Scheduler for Services {
             }
             Message::Wake => self.step(context, Input::Tick),
         }
-        self.finish(context).await;
+        self.run_deferred_effects(context).await;
     }
 
     async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {

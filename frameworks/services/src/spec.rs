@@ -39,7 +39,7 @@ mod volumes;
 use document::Document;
 use fields::FieldReader;
 use problems::Problems;
-use values::{text, within};
+use values::{check_range, text};
 
 use crate::placeholders;
 
@@ -203,7 +203,7 @@ impl ServiceSpec {
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
         let document = Document::parse(text)?;
         if marathon::is_document(&document.value) {
-            return marathon::Applications::read(document.with_texts_as_written())?.into_single();
+            return marathon::Applications::read(document.with_source_text())?.into_single();
         }
         Self::from_value(document.value)?.check_startable()
     }
@@ -215,14 +215,14 @@ impl ServiceSpec {
     pub fn from_value(value: Value) -> Result<Self, Rejection> {
         let (spec, mut problems) = Self::read(value)?;
         // Do not report follow-up errors of fields that failed to parse.
-        let wrong: Vec<String> = problems
+        let invalid_fields: Vec<String> = problems
             .0
             .iter()
-            .map(|problem| top(&problem.field).to_owned())
+            .map(|problem| top_level_field(&problem.field).to_owned())
             .collect();
         let is_follow_up = |problem: &Rejection| {
-            let field = top(&problem.field);
-            let names_ports = [
+            let field = top_level_field(&problem.field);
+            let port_dependent = [
                 "command",
                 "argv",
                 "env",
@@ -233,9 +233,9 @@ impl ServiceSpec {
                 "init",
                 "sidecars",
             ];
-            wrong
+            invalid_fields
                 .iter()
-                .any(|wrong| wrong == field || wrong == "ports" && names_ports.contains(&field))
+                .any(|invalid| invalid == field || invalid == "ports" && port_dependent.contains(&field))
         };
         let more = spec.problems().0.into_iter().filter(|problem| !is_follow_up(problem));
         problems.0.extend(more);
@@ -245,15 +245,15 @@ impl ServiceSpec {
 
     /// Parses as much as possible, and returns the syntax problems of the rest.
     fn read(value: Value) -> Result<(Self, Problems), Rejection> {
-        let mut fields = FieldReader::of(value)?;
-        let refused = unsupported::take(&mut fields);
+        let mut fields = FieldReader::new(value)?;
+        let has_unsupported = unsupported::take(&mut fields);
         let defaults = Self::command(String::new(), String::new());
         let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
         let spec = Self {
             id: fields.required("id", "a string"),
             role: fields.optional("role", "the name of a role"),
-            run: match refused && !fields.has("command") && !fields.has("argv") {
+            run: match has_unsupported && !fields.has("command") && !fields.has("argv") {
                 true => defaults.run,
                 false => Run::read(&mut fields, image.as_ref()),
             },
@@ -293,7 +293,7 @@ impl ServiceSpec {
             partition: fields.nested("partition", Partition::read).unwrap_or_default(),
             update: fields.nested("update", UpdatePolicy::read).unwrap_or_default(),
         };
-        Ok((spec, fields.end(()).err().unwrap_or_default()))
+        Ok((spec, fields.finish(()).err().unwrap_or_default()))
     }
 
     /// Rejects a specification whose every launch would fail.
@@ -301,9 +301,9 @@ impl ServiceSpec {
     /// This is separate from [`validate`](Self::validate), so that such services can still be loaded from the store.
     fn check_startable(self) -> Result<Self, Rejection> {
         let mut problems = artifacts::check_fetchable(&self.artifacts);
-        problems.note(self.check_expansion());
+        problems.push(self.check_expansion());
         for (index, sidecar) in self.sidecars.iter().enumerate() {
-            problems.note(
+            problems.push(
                 artifacts::check_fetchable(&sidecar.artifacts)
                     .at(index)
                     .within("sidecars"),
@@ -324,66 +324,79 @@ impl ServiceSpec {
     fn problems(&self) -> Problems {
         let mut problems = Problems::from(values::label("id", &self.id));
         if let Some(role) = &self.role {
-            problems.note(roles::check(role, "role"));
+            problems.push(roles::check(role, "role"));
         }
-        problems.note(self.run.validate());
-        problems.note(init::validate(&self.init));
-        problems.note(self.validate_image());
+        problems.push(self.run.validate());
+        problems.push(init::validate(&self.init));
+        problems.push(self.validate_image());
         if self.instances > INSTANCES_MAX {
             let accepted = format!("0 to {INSTANCES_MAX}");
-            problems.note(Rejection::new("instances", format!("is {}", self.instances), accepted));
+            problems.push(Rejection::new("instances", format!("is {}", self.instances), accepted));
         }
-        problems.note(within("cpus", self.cpus, 0.001, 1_000_000.0));
-        problems.note(within("mem", self.mem, 1.0, 1e12));
+        problems.push(check_range("cpus", self.cpus, 0.001, 1_000_000.0));
+        problems.push(check_range("mem", self.mem, 1.0, 1e12));
         if let Some(disk) = self.disk {
-            problems.note(within("disk", disk, 0.0, 1e15));
+            problems.push(check_range("disk", disk, 0.0, 1e15));
         }
-        problems.note(within("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
-        problems.note(within("kill_grace_seconds", self.kill_grace_seconds, 0.0, 86_400.0));
+        problems.push(check_range("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
+        problems.push(check_range(
+            "kill_grace_seconds",
+            self.kill_grace_seconds,
+            0.0,
+            86_400.0,
+        ));
         for (field, user) in [("user", &self.user), ("host_user", &self.host_user)] {
             if let Some(user) = user {
-                problems.note(text(field, user, 1, 256));
+                problems.push(text(field, user, 1, 256));
             }
         }
-        problems.note(ports::validate(&self.ports));
-        problems.note(network::validate(
+        problems.push(ports::validate(&self.ports));
+        problems.push(network::validate(
             self.network.as_deref(),
             &self.port_mappings,
             &self.ports,
         ));
-        problems.note(env::validate(&self.env, &self.ports));
+        problems.push(env::validate(&self.env, &self.ports));
         for (name, value) in &self.labels {
-            problems.note(text(&format!("labels.{name}"), name, 1, 1024));
-            problems.note(text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
+            problems.push(text(&format!("labels.{name}"), name, 1, 1024));
+            problems.push(text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
         }
-        problems.note(artifacts::validate(&self.artifacts));
-        problems.note(volumes::validate(&self.volumes, &self.files, self.image.is_some()));
+        problems.push(artifacts::validate(&self.artifacts));
+        problems.push(volumes::validate(&self.volumes, &self.files, self.image.is_some()));
         if let Some(check) = &self.health {
-            problems.note(check.validate(&self.ports).within("health"));
+            problems.push(check.validate(&self.ports).within("health"));
         }
         if let Some(check) = &self.readiness {
-            problems.note(check.validate(&self.ports).within("readiness"));
+            problems.push(check.validate(&self.ports).within("readiness"));
         }
-        problems.note(self.validate_sidecars());
+        problems.push(self.validate_sidecars());
         let ports: Vec<&str> = self.ports.iter().map(|port| port.name.as_str()).collect();
         for (field, text) in self.templates() {
-            problems.note(placeholders::check(&field, text, &ports));
+            problems.push(placeholders::check(&field, text, &ports));
         }
-        problems.note(constraints::validate(&self.constraints));
-        problems.note(preferences::validate(&self.spread, &self.affinity));
-        problems.note(self.persistence.validate().map_err(|one| one.within("persistence")));
-        problems.note(self.partition.validate().map_err(|one| one.within("partition")));
-        problems.note(self.update.validate().within("update"));
+        problems.push(constraints::validate(&self.constraints));
+        problems.push(preferences::validate(&self.spread, &self.affinity));
+        problems.push(
+            self.persistence
+                .validate()
+                .map_err(|rejection| rejection.within("persistence")),
+        );
+        problems.push(
+            self.partition
+                .validate()
+                .map_err(|rejection| rejection.within("partition")),
+        );
+        problems.push(self.update.validate().within("update"));
         if self.drain_seconds >= self.update.progress_deadline_seconds {
             let accepted = "less than `update.progress_deadline_seconds`";
-            problems.note(Rejection::new(
+            problems.push(Rejection::new(
                 "drain_seconds",
                 format!("is {}", self.drain_seconds),
                 accepted,
             ));
         }
-        problems.note(self.validate_capacity());
-        problems.note(self.backoff.validate().within("backoff"));
+        problems.push(self.validate_capacity());
+        problems.push(self.backoff.validate().within("backoff"));
         problems
     }
 
@@ -401,18 +414,18 @@ impl ServiceSpec {
         probe_template("readiness.", readiness, &mut texts);
         probe_template("health.", self.health.as_ref().map(|check| &check.probe), &mut texts);
         for (index, sidecar) in self.sidecars.iter().enumerate() {
-            let place = format!("sidecars[{index}].");
-            run_templates(&place, &sidecar.run, &mut texts);
-            env_templates(&place, &sidecar.env, &mut texts);
+            let prefix = format!("sidecars[{index}].");
+            run_templates(&prefix, &sidecar.run, &mut texts);
+            env_templates(&prefix, &sidecar.env, &mut texts);
             let health = sidecar.health.as_ref().map(|check| &check.probe);
-            probe_template(&format!("{place}health."), health, &mut texts);
+            probe_template(&format!("{prefix}health."), health, &mut texts);
         }
         texts
     }
 
     /// Its role, or the scheduler's default role.
-    pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
-        self.role.as_deref().unwrap_or(of_scheduler)
+    pub fn role_or<'a>(&'a self, default_role: &'a str) -> &'a str {
+        self.role.as_deref().unwrap_or(default_role)
     }
 
     /// The images of an instance's tasks; `None` for a command on the host. Init steps run inside the main task.
@@ -429,7 +442,7 @@ impl ServiceSpec {
 
     /// Returns true if the specifications differ only in fields that need no restart, such as `instances` or `backoff`.
     pub fn same_instance(&self, other: &Self) -> bool {
-        let neutral = |spec: &Self| Self {
+        let normalize = |spec: &Self| Self {
             instances: 0,
             backoff: Backoff::default(),
             partition: Partition::default(),
@@ -441,37 +454,37 @@ impl ServiceSpec {
             kill_grace_seconds: 0.0,
             ..spec.clone()
         };
-        neutral(self) == neutral(other)
+        normalize(self) == normalize(other)
     }
 }
 
 /// The outermost field of a path.
-fn top(path: &str) -> &str {
+fn top_level_field(path: &str) -> &str {
     path.split(['.', '[']).next().unwrap_or_default()
 }
 
-fn run_templates<'a>(place: &str, run: &'a Run, texts: &mut Vec<(String, &'a str)>) {
+fn run_templates<'a>(prefix: &str, run: &'a Run, texts: &mut Vec<(String, &'a str)>) {
     match run {
-        Run::Command(line) => texts.push((format!("{place}command"), line)),
+        Run::Command(line) => texts.push((format!("{prefix}command"), line)),
         Run::Argv(argv) => {
             let numbered = argv.iter().enumerate();
-            texts.extend(numbered.map(|(index, word)| (format!("{place}argv[{index}]"), word.as_str())));
+            texts.extend(numbered.map(|(index, word)| (format!("{prefix}argv[{index}]"), word.as_str())));
         }
         Run::Arguments(arguments) => {
             let numbered = arguments.iter().enumerate();
-            texts.extend(numbered.map(|(index, word)| (format!("{place}arguments[{index}]"), word.as_str())));
+            texts.extend(numbered.map(|(index, word)| (format!("{prefix}arguments[{index}]"), word.as_str())));
         }
     }
 }
 
-fn env_templates<'a>(place: &str, variables: &'a BTreeMap<String, String>, texts: &mut Vec<(String, &'a str)>) {
+fn env_templates<'a>(prefix: &str, variables: &'a BTreeMap<String, String>, texts: &mut Vec<(String, &'a str)>) {
     let values = variables.iter().filter(|(_, value)| env::secret_of(value).is_none());
-    texts.extend(values.map(|(name, value)| (format!("{place}env.{name}"), value.as_str())));
+    texts.extend(values.map(|(name, value)| (format!("{prefix}env.{name}"), value.as_str())));
 }
 
-fn probe_template<'a>(place: &str, probe: Option<&'a Probe>, texts: &mut Vec<(String, &'a str)>) {
+fn probe_template<'a>(prefix: &str, probe: Option<&'a Probe>, texts: &mut Vec<(String, &'a str)>) {
     if let Some(Probe::Command(line)) = probe {
-        texts.push((format!("{place}command"), line));
+        texts.push((format!("{prefix}command"), line));
     }
 }
 

@@ -211,7 +211,7 @@ impl Program for ServicesProgram {
     }
 
     async fn torn_down(services: Services) -> Result<(), Error> {
-        Ok(services.forget_all().await?)
+        Ok(services.delete_state().await?)
     }
 }
 

@@ -24,7 +24,7 @@ pub struct FailedPorts {
 
 impl FailedPorts {
     /// Records the ports of a failed instance.
-    pub fn note(&mut self, now: Millis, agent_id: &str, ports: &[PortAssignment]) {
+    pub fn record(&mut self, now: Millis, agent_id: &str, ports: &[PortAssignment]) {
         if ports.is_empty() {
             return;
         }
@@ -46,7 +46,7 @@ impl FailedPorts {
 
     /// Returns the offer without failed ports. It removes the most recent first, at most half of the offer's ports, and
     /// none of the fixed ports in `wanted`.
-    pub fn without(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
+    pub fn remove_from(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
         let Some(failures) = self.agents.get(&offer.agent_id.value) else {
             return offer;
@@ -101,7 +101,7 @@ mod tests {
         let mut failed = FailedPorts::default();
         let offer = testing::offer("o", "a1", 1.0, 64.0, 31_000..=31_003);
         let place = |failed: &FailedPorts, now: Millis, shape: TaskShape, wanted: &[u16]| {
-            let offer = failed.without(now, &offer, &wanted.iter().copied().collect());
+            let offer = failed.remove_from(now, &offer, &wanted.iter().copied().collect());
             Matcher::new([&offer]).place(&shape).map(|placement| placement.ports)
         };
         let any = || TaskShape::default().any_ports(1);
@@ -113,7 +113,7 @@ mod tests {
                 name: "http".to_owned(),
                 port: *port,
             });
-            failed.note(now, "a1", &assigned.collect::<Vec<_>>());
+            failed.record(now, "a1", &assigned.collect::<Vec<_>>());
         }
         assert_eq!(taken, [31_000, 31_001, 31_002, 31_000]);
         let fixed = || TaskShape::default().fixed_port(31_000);

@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "other: ignoring \"a{b\" in the label `proxy.http.host`: it is not a valid host name",
+                "other: ignoring \"a{b\" in the label `proxy.http.host`: the value is not a valid host name",
                 "other: ignoring \"10.0.0.1:80\" in the label `proxy.http.listen`: the address overlaps the proxy's shared listener",
                 "a-thief: ignoring \"Shop.example.org\" in the label `proxy.http.host`: the host name is already claimed by shop.http",
                 "a-thief: ignoring \"127.0.0.1:8080\" in the label `proxy.http.listen`: the address is already claimed by shop.http",

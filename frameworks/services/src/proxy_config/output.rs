@@ -71,7 +71,7 @@ impl Output {
     }
 
     /// Checks the text without installing it.
-    pub(super) async fn test(&self, text: &str) -> Result<(), OutputError> {
+    pub(super) async fn dry_run(&self, text: &str) -> Result<(), OutputError> {
         self.stage(text, false).await.map(drop)
     }
 

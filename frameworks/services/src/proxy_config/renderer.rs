@@ -158,14 +158,14 @@ impl Renderer {
         self.quarantined.retain(|id, _| held.contains(id));
         let services = directory["services"].as_object().into_iter().flatten();
         let accepted = services.map(|(id, service)| match held.contains(id) {
-            true => (id.clone(), self.accepted_of(id)),
+            true => (id.clone(), self.accepted_labels(id)),
             false => (id.clone(), Labels::of(service)),
         });
         self.accepted = accepted.collect();
         Ok(installed)
     }
 
-    fn accepted_of(&self, id: &str) -> Labels {
+    fn accepted_labels(&self, id: &str) -> Labels {
         self.accepted.get(id).cloned().unwrap_or_else(Labels::none)
     }
 
@@ -174,15 +174,15 @@ impl Renderer {
         let mut directory = directory.clone();
         for id in held {
             let service = &mut directory["services"][id];
-            Labels(service["labels"], service["claimed"]) = self.accepted_of(id);
+            Labels(service["labels"], service["claimed"]) = self.accepted_labels(id);
         }
         let installed = std::fs::read_to_string(&self.output.path).unwrap_or_default();
         let is_held_by_proxy = |address| listener::is_in(&installed, address) || listener::is_in(&self.loaded, address);
-        let (probes, mut awaits_listener) = (self.template.probes(), false);
+        let (probes, mut awaits_listener) = (self.template.probes_listeners(), false);
         let mut probe = |address| match probes.then(|| listener::probe(address)) {
             Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_held_by_proxy(address) => {
                 awaits_listener = true;
-                Err(format!("failed to bind it on this host: {error}"))
+                Err(format!("failed to bind the address on this host: {error}"))
             }
             _ => Ok(()),
         };
@@ -203,13 +203,13 @@ impl Renderer {
     async fn bisect(&mut self, directory: &Value, held: &mut Vec<String>) -> Result<bool, RenderError> {
         let services = directory["services"].as_object().into_iter().flatten();
         let changed =
-            services.filter(|(id, service)| !held.contains(id) && Labels::of(service) != self.accepted_of(id));
+            services.filter(|(id, service)| !held.contains(id) && Labels::of(service) != self.accepted_labels(id));
         let mut changed: Vec<_> = changed.collect();
         changed.sort_by_key(|(_, service)| service["created"].as_u64());
         let mut untested: Vec<String> = changed.into_iter().map(|(id, _)| id.clone()).collect();
         if untested.is_empty()
             || self
-                .refusal(directory, &[held.as_slice(), &untested].concat())
+                .rejection_reason(directory, &[held.as_slice(), &untested].concat())
                 .await?
                 .is_some()
         {
@@ -219,7 +219,7 @@ impl Renderer {
         while !untested.is_empty() {
             batch = batch.min(untested.len());
             match self
-                .refusal(directory, &[held.as_slice(), &untested[batch..]].concat())
+                .rejection_reason(directory, &[held.as_slice(), &untested[batch..]].concat())
                 .await?
             {
                 None => drop(untested.drain(..batch)),
@@ -234,15 +234,17 @@ impl Renderer {
     }
 
     /// Returns the reason if the check rejects the rendered file.
-    async fn refusal(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
+    async fn rejection_reason(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
         let text = match self.render(directory, held) {
             Ok(rendered) => rendered.text,
             // A template may require labels.
             Err(error) => return Ok(Some(error.to_string())),
         };
-        match self.output.test(&text).await {
+        match self.output.dry_run(&text).await {
             Ok(()) => Ok(None),
-            Err(OutputError::Check { output, .. }) => Ok(Some(format!("the check rejected them: {output:?}"))),
+            Err(OutputError::Check { output, .. }) => {
+                Ok(Some(format!("the check command rejected the labels: {output:?}")))
+            }
             Err(error) => Err(error.into()),
         }
     }

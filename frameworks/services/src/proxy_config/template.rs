@@ -99,7 +99,7 @@ impl Template {
     }
 
     /// Returns true if listeners are probed on this host: the parameter `probe`, on by default for built-in templates.
-    pub(super) fn probes(&self) -> bool {
+    pub(super) fn probes_listeners(&self) -> bool {
         self.params
             .get("probe")
             .map_or(self.is_built_in(), |value| value != "off")
@@ -149,7 +149,7 @@ impl Template {
             warnings.clear();
         }
         let listeners = services.iter().flat_map(listeners).collect();
-        self.fill(&services, directory["index"].as_u64())
+        self.evaluate(&services, directory["index"].as_u64())
             .map(|text| Rendered {
                 text,
                 warnings,
@@ -165,7 +165,7 @@ impl Template {
             })
     }
 
-    fn fill(&self, services: &[serde_json::Value], index: Option<u64>) -> Result<String, Error> {
+    fn evaluate(&self, services: &[serde_json::Value], index: Option<u64>) -> Result<String, Error> {
         let mut environment = Environment::new();
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_syntax(SyntaxConfig::builder().keep_trailing_newline(true).build()?);

@@ -269,7 +269,7 @@ impl Services {
         let has_command = spec.images().any(|image| image.is_none());
         let user = spec.user_of(None).filter(|_| has_command);
         let authorized = self.roles.authorize(&role, user).await;
-        authorized.map_err(|forbidden| ChangeError::Forbidden(super::roles::refusal(forbidden)))
+        authorized.map_err(|forbidden| ChangeError::Forbidden(super::roles::permission_message(forbidden)))
     }
 }
 

@@ -60,14 +60,14 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
     let mut last = None;
     loop {
         let mut interval = INTERVAL;
-        let endpoints = endpoints(&catalogue.borrow());
+        let endpoints = probe_endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
         let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
                     interval = poll_interval(agents.agents.len());
-                    let used = machines(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
+                    let used = metadata_of(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;
                     }
@@ -87,7 +87,7 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
 }
 
 /// The agents with instances and an endpoint on each; `None` while there is no master.
-fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
+fn probe_endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
     if !catalogue.connected {
         return None;
     }
@@ -118,7 +118,7 @@ fn volume_agents(catalogue: &Catalogue) -> BTreeSet<String> {
     volumes.map(|volumes| volumes.agent_id.clone()).collect()
 }
 
-fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
+fn metadata_of(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
     let infos = agents.agents.iter().map(|agent| &agent.agent_info);
     let used = infos.filter(|info| info.id.as_ref().is_some_and(|id| is_used(&id.value)));
     let machines = used.map(AgentMetadata::from_agent_info);

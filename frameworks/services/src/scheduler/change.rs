@@ -14,13 +14,13 @@ use crate::versions::{Change, Version, Versions};
 
 impl Services {
     /// Carries out the deferred effects.
-    pub(super) async fn finish(&mut self, context: &mut Context<Message>) {
+    pub(super) async fn run_deferred_effects(&mut self, context: &mut Context<Message>) {
         if self.deferred.is_empty() {
             return;
         }
         while let Some(deferred) = self.deferred.pop_front() {
             match deferred {
-                Effect::Switch { service, base } => self.switch(context, service, base).await,
+                Effect::Switch { service, base } => self.store_switch(context, service, base).await,
                 Effect::SaveVolumeSet(volume_set) => self.save_volume_set(&volume_set).await,
                 Effect::SaveLaunches(launches) => {
                     if let Err(error) = self.store.replace_launches(&launches).await {
@@ -42,11 +42,11 @@ impl Services {
                     service,
                     reason,
                     reverts,
-                } => self.stuck(context, service, reason, reverts).await,
+                } => self.on_update_failed(context, service, reason, reverts).await,
                 other => unreachable!("{other:?} is applied immediately"),
             }
         }
-        self.settle(context);
+        self.publish_and_arm_timer(context);
     }
 
     /// Stores launches, after their volume sets.
@@ -73,7 +73,7 @@ impl Services {
     }
 
     /// Stores and applies a blue-green switch.
-    async fn switch(&mut self, context: &mut Context<Message>, id: String, base: u32) {
+    async fn store_switch(&mut self, context: &mut Context<Message>, id: String, base: u32) {
         let Some(versions) = self.versions.get(&id).cloned() else {
             return;
         };
@@ -85,7 +85,7 @@ impl Services {
                 self.versions.insert(id.clone(), updated);
                 self.step(context, Input::Switched { service: id, base });
             }
-            Err(error) if self.is_overtaken(context, &error) => {}
+            Err(error) if self.step_down_if_fenced(context, &error) => {}
             Err(error) => {
                 tracing::error!(
                     service = id,
@@ -132,7 +132,7 @@ impl Services {
     }
 
     /// Reports a failed update, and rolls back if the policy says so.
-    async fn stuck(&mut self, context: &mut Context<Message>, id: String, reason: String, reverts: bool) {
+    async fn on_update_failed(&mut self, context: &mut Context<Message>, id: String, reason: String, reverts: bool) {
         tracing::warn!(service = id, reason, "update failed");
         context.report("update-failed", &id, &reason);
         let versions = self.versions.get(&id);
@@ -236,7 +236,7 @@ impl Services {
             versions.current.spec.validate()?;
         }
         if let Err(error) = self.store.save_service(&versions).await {
-            self.is_overtaken(context, &error);
+            self.step_down_if_fenced(context, &error);
             return Err(match error {
                 StoreError::TooLong { bytes, max } => {
                     let problem = format!("has {bytes} bytes as JSON");
@@ -285,7 +285,7 @@ impl Services {
     ) -> Result<(), ChangeError> {
         self.require_run(caller, &id)?;
         if let Err(error) = self.store.delete_service(&id).await {
-            self.is_overtaken(context, &error);
+            self.step_down_if_fenced(context, &error);
             return Err(error.into());
         }
         self.versions.remove(&id);

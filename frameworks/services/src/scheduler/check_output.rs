@@ -17,7 +17,7 @@ pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
 
 impl CheckOutputs {
     /// Records the check output from an update of an instance's current task or sidecar.
-    pub(super) fn note(&mut self, plan: &Plan, status: &TaskStatus) {
+    pub(super) fn record(&mut self, plan: &Plan, status: &TaskStatus) {
         let Some(data) = status.data.as_ref().filter(|data| !data.is_empty()) else {
             return;
         };
@@ -37,7 +37,7 @@ impl CheckOutputs {
     }
 
     /// Adds the outputs to the instances of a service.
-    pub(super) fn show(&self, service: &mut ServiceStatus) {
+    pub(super) fn attach_to(&self, service: &mut ServiceStatus) {
         if let Some(outputs) = self.0.get(&service.spec.id) {
             for instance in &mut service.instances {
                 instance.check_output = outputs.get(&instance.index).cloned();

@@ -22,7 +22,7 @@ impl Services {
     }
 
     /// Kills a task after its drain period, unless it has already terminated.
-    pub(super) fn drained(&mut self, context: &mut Context<Message>, task_id: &str, grace_ms: u64) {
+    pub(super) fn kill_after_drain(&mut self, context: &mut Context<Message>, task_id: &str, grace_ms: u64) {
         if self.draining.remove(task_id) {
             kill(context, &task_id.into(), grace_ms);
         }

@@ -11,7 +11,7 @@ use crate::placement;
 impl Services {
     /// Revives the roles that need offers, declares their demand, and suppresses the others.
     pub(super) fn request_offers(&mut self, context: &mut Context<Message>) {
-        let active = self.roles_in_need();
+        let active = self.roles_needing_offers();
         if active.is_empty() {
             return self.suppress(context);
         }
@@ -62,7 +62,7 @@ impl Services {
         if self.active_roles.is_empty() || self.roles_in_use().len() == 1 {
             return;
         }
-        let needing_offers = self.roles_in_need();
+        let needing_offers = self.roles_needing_offers();
         let idle: Vec<String> = self.active_roles.difference(&needing_offers).cloned().collect();
         if !idle.is_empty() {
             self.active_roles.retain(|role| needing_offers.contains(role));
@@ -71,7 +71,7 @@ impl Services {
     }
 
     /// The subscribed roles with missing instances, or with volumes to destroy.
-    fn roles_in_need(&self) -> BTreeSet<String> {
+    fn roles_needing_offers(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
         let obsolete = self

@@ -47,7 +47,7 @@ pub(super) struct OfferDecisions {
 
 impl OfferDecisions {
     /// Drops placements beyond the call size limit of each agent, but never the first.
-    fn fit(mut self) -> Self {
+    fn truncate_to_call_limit(mut self) -> Self {
         let mut used_bytes: HashMap<String, usize> = HashMap::new();
         let before = self.placed.len();
         self.placed.retain(|placed| {
@@ -75,15 +75,17 @@ impl Services {
         let is_one_role = by_role.len() == 1;
         for (role, of_role) in by_role {
             match is_one_role {
-                true => self.find_places(role, offers, &mut result),
-                false => self.find_places(role, &of_role.into_iter().cloned().collect::<Vec<_>>(), &mut result),
+                true => self.place_for_role(role, offers, &mut result),
+                false => self.place_for_role(role, &of_role.into_iter().cloned().collect::<Vec<_>>(), &mut result),
             }
         }
-        result.fit()
+        result.truncate_to_call_limit()
     }
 
-    fn find_places(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions) {
-        let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
+    fn place_for_role(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions) {
+        let stateful = self
+            .missing_in_role(role)
+            .any(|(service, _)| service.spec.is_stateful());
         let avoided = offers.iter().any(|offer| !self.is_preferred(offer));
         if !stateful && !avoided && self.plan.volume_sets().obsolete().next().is_none() {
             return self.place_stateless(role, offers, result, false);
@@ -92,7 +94,7 @@ impl Services {
         for offer in offers {
             agents.entry(&offer.agent_id.value).or_default().push(offer);
         }
-        self.destroy(role, &mut agents, result);
+        self.destroy_obsolete_volumes(role, &mut agents, result);
         self.place_stateful(role, &mut agents, result);
         let remaining = agents.into_values().flatten().cloned();
         let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
@@ -107,7 +109,10 @@ impl Services {
             return;
         }
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
-        for (service, mut indices) in self.missing_in(role).filter(|(service, _)| !service.spec.is_stateful()) {
+        for (service, mut indices) in self
+            .missing_in_role(role)
+            .filter(|(service, _)| !service.spec.is_stateful())
+        {
             if last_resort {
                 let placed = result.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed
@@ -119,13 +124,19 @@ impl Services {
                 indices.truncate((service.wanted() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
-            let decisions = round.decide(&service.spec, &shape, indices, machines(service), self.neighbours(role));
-            result.placed.extend(launches(service, decisions));
+            let decisions = round.decide(
+                &service.spec,
+                &shape,
+                indices,
+                instance_agents(service),
+                self.has_instance_on(role),
+            );
+            result.placed.extend(build_instances(service, decisions));
         }
     }
 
     /// Records the ports of a failed instance, because another program may be using them.
-    pub(super) fn note_failure(&mut self, update: &TaskUpdate) {
+    pub(super) fn record_failed_ports(&mut self, update: &TaskUpdate) {
         let instance = InstanceId::from_group_task_id(&update.task_id).filter(|_| update.state == ObservedState::Ended);
         let Some((instance, main)) = instance else { return };
         let service = self.plan.services().get(&instance.service);
@@ -136,7 +147,7 @@ impl Services {
         if let Some(launch) = launch.filter(|launch| launch.task_id == main)
             && let Some(agent_id) = launch.agent_id()
         {
-            self.failed_ports.note(self.clock.now(), agent_id, &launch.ports);
+            self.failed_ports.record(self.clock.now(), agent_id, &launch.ports);
         }
     }
 
@@ -150,19 +161,24 @@ impl Services {
         let now = self.clock.now();
         let offers = offers
             .iter()
-            .map(|offer| self.failed_ports.without(now, offer, &wanted));
+            .map(|offer| self.failed_ports.remove_from(now, offer, &wanted));
         Cow::Owned(offers.collect())
     }
 
     /// Returns a test for whether a service of this role has an instance on an agent.
-    fn neighbours(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
+    fn has_instance_on(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
         move |id, machine| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
-            other.is_some_and(|other| machines(other).any(|agent| agent.agent_id == machine.agent_id))
+            other.is_some_and(|other| instance_agents(other).any(|agent| agent.agent_id == machine.agent_id))
         }
     }
 
-    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, result: &mut OfferDecisions) {
+    fn destroy_obsolete_volumes(
+        &self,
+        role: &str,
+        agents: &mut BTreeMap<&str, Vec<&Offer>>,
+        result: &mut OfferDecisions,
+    ) {
         let obsolete = self.plan.volume_sets().obsolete();
         for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.of_role()) == role) {
             let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
@@ -183,7 +199,10 @@ impl Services {
     /// Places instances with persistent volumes: on the agent of their volumes, or on the best agent if they have none
     /// yet.
     fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, result: &mut OfferDecisions) {
-        for (service, indices) in self.missing_in(role).filter(|(service, _)| service.spec.is_stateful()) {
+        for (service, indices) in self
+            .missing_in_role(role)
+            .filter(|(service, _)| service.spec.is_stateful())
+        {
             let spec = &service.spec;
             let shape = task::shape(spec);
             let mut new_instances = Vec::new();
@@ -209,12 +228,12 @@ impl Services {
                     None => new_instances.push(instance),
                 }
             }
-            self.place_fresh(service, new_instances, agents, result);
+            self.place_without_volumes(service, new_instances, agents, result);
         }
     }
 
     /// Places instances that have no volumes yet, at most one on each agent.
-    fn place_fresh(
+    fn place_without_volumes(
         &self,
         service: &Service,
         new_instances: Vec<InstanceId>,
@@ -225,7 +244,7 @@ impl Services {
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
         let shape_with_volumes = volume_affinity::shape_with(&shape, volumes_mib);
-        let mut placed_agents: Vec<AgentMetadata> = machines(service).cloned().collect();
+        let mut placed_agents: Vec<AgentMetadata> = instance_agents(service).cloned().collect();
         for instance in new_instances {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
             let (preferred, avoided): (Vec<&Offer>, Vec<&Offer>) =
@@ -237,7 +256,7 @@ impl Services {
                     &shape_with_volumes,
                     [instance.index],
                     &placed_agents,
-                    self.neighbours(role),
+                    self.has_instance_on(role),
                 );
                 decided.into_iter().next()
             });
@@ -318,7 +337,7 @@ impl Services {
     }
 
     /// The missing instances of one role.
-    fn missing_in(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
+    fn missing_in_role(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
         let services = self.plan.services().values();
         let of_role = services.filter(move |service| self.role_of(service) == role);
         let missing = of_role.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
@@ -331,7 +350,7 @@ impl Services {
 }
 
 /// The agents of a service's instances.
-fn machines(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
+fn instance_agents(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
     let tasks = service.slots.values().filter_map(|slot| slot.task.as_ref());
     tasks.filter(|task| task.agent_id().is_some()).map(|task| &task.machine)
 }
@@ -347,14 +366,14 @@ fn launch_with_volumes(
         placement: volumes.placement,
         machine: volumes.volume_set.machine.clone(),
     };
-    let mut placed = launches(service, vec![decision]);
+    let mut placed = build_instances(service, vec![decision]);
     let mut instance = placed.pop()?;
     instance.volumes = Some((volumes.volume_set, volumes.operations));
     Some(instance)
 }
 
 /// Pins the image to the digest that instances of this version have used, because the tag may have moved.
-fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
+fn with_pinned_image(service: &Service) -> Cow<'_, ServiceSpec> {
     let spec = &service.spec;
     let digest = { service.slots.values() }.find_map(|slot| slot.image_of(service.instance_version));
     match (&spec.image, digest) {
@@ -367,8 +386,8 @@ fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
 }
 
 /// Builds the tasks for a service's placements. Instances of one round see each other as peers.
-fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedInstance> {
-    let spec = &*pinned(service);
+fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedInstance> {
+    let spec = &*with_pinned_image(service);
     let launches: Vec<_> = decisions
         .into_iter()
         .map(|decision| {

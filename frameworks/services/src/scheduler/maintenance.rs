@@ -13,10 +13,10 @@ use proffer_sdk::Context;
 use super::{Message, Services};
 use crate::plan::{Input, Millis};
 
-/// How long before maintenance instances begin to move.
+/// The lead time before maintenance at which instances begin to move.
 const DRAIN_LEAD: Millis = 10 * 60_000;
 
-/// How long before maintenance new instances prefer other agents.
+/// The lead time before maintenance from which new instances prefer other agents.
 const AVOID_LEAD: Millis = 60 * 60_000;
 
 /// The unanswered inverse offers, by agent.
@@ -28,9 +28,9 @@ impl Services {
             let Some(agent_id) = offer.agent_id.map(|id| id.value) else {
                 continue;
             };
-            let left = begins(&offer.unavailability).saturating_sub(self.clock.now());
-            if left > DRAIN_LEAD {
-                let seconds = (left - DRAIN_LEAD) as f64 / 1_000.0;
+            let time_until_start = window_start(&offer.unavailability).saturating_sub(self.clock.now());
+            if time_until_start > DRAIN_LEAD {
+                let seconds = (time_until_start - DRAIN_LEAD) as f64 / 1_000.0;
                 tracing::info!(
                     agent_id,
                     seconds,
@@ -51,9 +51,9 @@ impl Services {
             return;
         }
         let now = self.clock.now();
-        let staying = offers.iter().filter(|offer| is_available_for(offer, now, DRAIN_LEAD));
-        let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
-        for agent_id in staying {
+        let available = offers.iter().filter(|offer| is_available_for(offer, now, DRAIN_LEAD));
+        let available: Vec<String> = available.map(|offer| offer.agent_id.value.clone()).collect();
+        for agent_id in available {
             self.inverse_offers.remove(&agent_id);
             self.step(context, Input::Undrain(agent_id));
         }
@@ -64,13 +64,13 @@ impl Services {
         if self.inverse_offers.is_empty() {
             return;
         }
-        let left: Vec<String> = self
+        let drained: Vec<String> = self
             .inverse_offers
             .keys()
             .filter(|agent| !self.plan.uses(agent))
             .cloned()
             .collect();
-        for agent_id in left {
+        for agent_id in drained {
             tracing::info!(agent_id, "releasing agent for maintenance");
             let inverse_offer_ids = self.inverse_offers.remove(&agent_id).unwrap_or_default();
             context.submit(Call {
@@ -105,13 +105,13 @@ fn decline(context: &mut Context<Message>, inverse_offer: OfferId, seconds: f64)
     });
 }
 
-/// Returns true if the agent has no maintenance within `time`.
-fn is_available_for(offer: &Offer, now: Millis, time: Millis) -> bool {
-    let begins = offer.unavailability.as_ref().map(begins);
-    begins.is_none_or(|begins| begins > now.saturating_add(time))
+/// Returns true if the agent has no maintenance within `lead_time`.
+fn is_available_for(offer: &Offer, now: Millis, lead_time: Millis) -> bool {
+    let start = offer.unavailability.as_ref().map(window_start);
+    start.is_none_or(|start| start > now.saturating_add(lead_time))
 }
 
 /// The start of a maintenance window.
-fn begins(unavailability: &Unavailability) -> Millis {
+fn window_start(unavailability: &Unavailability) -> Millis {
     Millis::try_from(unavailability.start.nanoseconds / 1_000_000).unwrap_or_default()
 }

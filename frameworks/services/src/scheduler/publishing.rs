@@ -17,12 +17,12 @@ const PUBLISH_INTERVAL_MS: Millis = 5;
 
 impl Services {
     /// Publishes the catalogue and arms the timer.
-    pub(super) fn settle(&mut self, context: &mut Context<Message>) {
+    pub(super) fn publish_and_arm_timer(&mut self, context: &mut Context<Message>) {
         let now = self.clock.now();
         let publish_at = self.published_at + PUBLISH_INTERVAL_MS;
-        let unpublished = now < publish_at;
+        let is_throttled = now < publish_at;
         // Deferred effects are about to change it again.
-        if !unpublished && self.deferred.is_empty() {
+        if !is_throttled && self.deferred.is_empty() {
             self.published_at = now;
             self.publish(context);
         }
@@ -32,10 +32,10 @@ impl Services {
             .wake_at(self.stepped_at)
             .filter(|_| context.is_connected())
             .into_iter()
-            .chain(unpublished.then_some(publish_at))
+            .chain(is_throttled.then_some(publish_at))
             .min();
         if let Some(wake_at) = wake_at {
-            self.set_alarm(context, now, wake_at);
+            self.arm_timer(context, now, wake_at);
         }
     }
 
@@ -51,8 +51,12 @@ impl Services {
             &self.counts,
         );
         for service in catalogue.services.values_mut() {
-            service.blocked = self.roles.check(&service.role).err().map(super::roles::refusal);
-            self.check_outputs.show(service);
+            service.blocked = self
+                .roles
+                .check(&service.role)
+                .err()
+                .map(super::roles::permission_message);
+            self.check_outputs.attach_to(service);
         }
         self.catalogue.send_if_modified(|current| {
             let changed = *current != catalogue;
@@ -61,9 +65,9 @@ impl Services {
         });
     }
 
-    fn set_alarm(&mut self, context: &mut Context<Message>, now: Millis, wake_at: Millis) {
-        if let Some((set_to, timer)) = &self.timer {
-            if *set_to <= wake_at && *set_to > now {
+    fn arm_timer(&mut self, context: &mut Context<Message>, now: Millis, wake_at: Millis) {
+        if let Some((expires_at, timer)) = &self.timer {
+            if *expires_at <= wake_at && *expires_at > now {
                 return;
             }
             timer.abort();
@@ -77,9 +81,9 @@ impl Services {
         self.timer = Some((wake_at, timer.abort_handle()));
     }
 
-    pub(super) fn note_latency(&mut self, status: &TaskStatus) {
-        let runs = status.state() == TaskState::TaskRunning;
-        if runs && let Some(placed) = self.placed.remove(&status.task_id.value) {
+    pub(super) fn record_latency(&mut self, status: &TaskStatus) {
+        let is_running = status.state() == TaskState::TaskRunning;
+        if is_running && let Some(placed) = self.placed.remove(&status.task_id.value) {
             let latency_us = u64::try_from(placed.elapsed().as_micros()).unwrap_or(u64::MAX);
             if self.latencies.len() == LATENCIES_MAX {
                 self.latencies.pop_front();

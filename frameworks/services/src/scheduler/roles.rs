@@ -7,7 +7,7 @@ use proffer_sdk::{Context, Forbidden, Framework};
 use super::{Message, Services};
 
 /// The reason why the scheduler cannot launch tasks, with the command that grants what it lacks.
-pub(super) fn refusal(forbidden: Forbidden) -> String {
+pub(super) fn permission_message(forbidden: Forbidden) -> String {
     format!("the scheduler's credential lacks a permission: {forbidden}")
 }
 
@@ -41,20 +41,20 @@ impl Services {
     /// Prepares the next SUBSCRIBE after a disconnection.
     pub(super) fn reset_roles(&mut self, context: &mut Context<Message>) {
         let description = self.description();
-        self.describe(context, description);
+        self.update_framework_info(context, description);
     }
 
     /// Subscribes to the granted roles in use, and drops the others.
     pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
         let in_use = self.owned_roles_in_use();
         if let Some(description) = self.roles.update(context, in_use).await {
-            self.describe(context, description);
+            self.update_framework_info(context, description);
             self.request_offers(context);
             self.publish(context);
         }
     }
 
-    fn describe(&mut self, context: &mut Context<Message>, description: Framework) {
+    fn update_framework_info(&mut self, context: &mut Context<Message>, description: Framework) {
         self.active_roles.retain(|role| self.roles.subscribed().contains(role));
         // The masters reject offer constraints for a role that the framework does not have.
         if self.constraints.take().is_some() {

@@ -25,23 +25,23 @@ pub(crate) async fn heartbeats(sender: Sender<Message>) {
 /// When the event loop last ran, and whether it had a master.
 #[derive(Debug)]
 pub(super) struct Stalls {
-    ran_at: Millis,
+    last_run_at: Millis,
     connected: bool,
 }
 
 impl Stalls {
     pub(super) fn new(now: Millis) -> Self {
         Self {
-            ran_at: now,
+            last_run_at: now,
             connected: false,
         }
     }
 
     /// Records that the event loop runs. Returns the length of the outage since the last call, if there was one.
     pub(super) fn check(&mut self, now: Millis, connected: bool) -> Option<Millis> {
-        let gap = now.saturating_sub(self.ran_at);
+        let gap = now.saturating_sub(self.last_run_at);
         let is_outage = !self.connected || gap >= STALL_MS;
-        (self.ran_at, self.connected) = (now, connected);
+        (self.last_run_at, self.connected) = (now, connected);
         is_outage.then_some(gap)
     }
 }

@@ -19,9 +19,9 @@ fn live_state<'a>(plan: &'a Plan, services: &'a BTreeMap<String, Versions>) -> L
 
 impl Services {
     /// Rewrites any state that the masters have lost. Runs after each reconnection.
-    pub(super) async fn restore(&mut self, context: &mut Context<Message>) {
+    pub(super) async fn repair_state(&mut self, context: &mut Context<Message>) {
         if let Err(error) = self.store.repair(live_state(&self.plan, &self.versions)).await
-            && !self.is_overtaken(context, &error)
+            && !self.step_down_if_fenced(context, &error)
         {
             let error = &error as &dyn std::error::Error;
             tracing::error!(error, "failed to check whether the masters have lost state");

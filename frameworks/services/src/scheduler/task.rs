@@ -78,7 +78,7 @@ pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssign
 
 /// Builds an instance, and returns it with its approximate encoded size.
 pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launchable, usize) {
-    let main = main(spec, context);
+    let main = main_task(spec, context);
     let mut bytes = main.encoded_len();
     let main = with_resources(Task::from(main), spec.cpus, spec.mem, spec.disk);
     let main = spec.ports.iter().fold(main, |task, port| match port.port {
@@ -92,11 +92,11 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
     if let Some(disk) = spec.shared_disk {
         pod = pod.shared_disk(disk);
     }
-    for (sidecar, beside) in spec.sidecars.iter().zip(LaunchedSidecar::all_of(spec)) {
-        let task = sidecar_task(spec, sidecar, beside.task_id(context.task), context);
+    for (sidecar, launched) in spec.sidecars.iter().zip(LaunchedSidecar::all_of(spec)) {
+        let task = sidecar_task(spec, sidecar, launched.task_id(context.task), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
-        pod = match beside.optional {
+        pod = match launched.optional {
             true => pod.apart(task),
             false => pod.beside(task),
         };
@@ -104,8 +104,8 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
     (Launchable::Pod(Box::new(pod)), bytes)
 }
 
-fn main(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
-    let instance = instance(spec, context);
+fn main_task(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
+    let instance = instance_id(spec, context);
     TaskInfo {
         name: spec.id.clone(),
         task_id: context.task.into(),
@@ -123,7 +123,7 @@ fn main(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
 }
 
 fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context: &InstanceContext<'_>) -> TaskInfo {
-    let instance = instance(spec, context);
+    let instance = instance_id(spec, context);
     let common = CommandInfo {
         environment: Some(environment(&sidecar.env, context, &instance)),
         uris: uris(&sidecar.artifacts),
@@ -133,8 +133,8 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context:
     TaskInfo {
         name: sidecar.name.clone(),
         task_id: task_id.into(),
-        command: Some(run(&sidecar.run, context, common)),
-        container: mounting(sidecar.image.as_deref(), vec![pod::shared(SHARED, SHARED)]).map(Box::new),
+        command: Some(with_run(&sidecar.run, context, common)),
+        container: container_with(sidecar.image.as_deref(), vec![pod::shared(SHARED, SHARED)]).map(Box::new),
         health_check: sidecar
             .health
             .as_ref()
@@ -145,7 +145,7 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context:
     }
 }
 
-fn instance(spec: &ServiceSpec, context: &InstanceContext<'_>) -> InstanceId {
+fn instance_id(spec: &ServiceSpec, context: &InstanceContext<'_>) -> InstanceId {
     InstanceId {
         service: spec.id.clone(),
         index: context.instance,
@@ -177,7 +177,7 @@ fn command(spec: &ServiceSpec, context: &InstanceContext<'_>, instance: &Instanc
         ..CommandInfo::default()
     };
     if spec.init.is_empty() {
-        return run(&spec.run, context, common);
+        return with_run(&spec.run, context, common);
     }
     let words = spec.words_with_init(|text| fill(text, context));
     CommandInfo {
@@ -188,7 +188,7 @@ fn command(spec: &ServiceSpec, context: &InstanceContext<'_>, instance: &Instanc
     }
 }
 
-fn run(run: &Run, context: &InstanceContext<'_>, common: CommandInfo) -> CommandInfo {
+fn with_run(run: &Run, context: &InstanceContext<'_>, common: CommandInfo) -> CommandInfo {
     match run {
         Run::Command(line) => CommandInfo {
             shell: Some(true),
@@ -213,8 +213,12 @@ fn run(run: &Run, context: &InstanceContext<'_>, common: CommandInfo) -> Command
 }
 
 /// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
-fn environment(own: &BTreeMap<String, String>, context: &InstanceContext<'_>, instance: &InstanceId) -> Environment {
-    let secrets = own.iter().filter_map(|(name, value)| {
+fn environment(
+    specified: &BTreeMap<String, String>,
+    context: &InstanceContext<'_>,
+    instance: &InstanceId,
+) -> Environment {
+    let secrets = specified.iter().filter_map(|(name, value)| {
         Some(environment::Variable {
             name: name.clone(),
             r#type: Some(environment::variable::Type::Secret.into()),
@@ -222,15 +226,15 @@ fn environment(own: &BTreeMap<String, String>, context: &InstanceContext<'_>, in
             value: None,
         })
     });
-    let own = own.iter().filter(|(_, value)| secret_of(value).is_none());
-    let own = own.map(|(name, value)| (name.clone(), fill(value, context)));
+    let specified = specified.iter().filter(|(_, value)| secret_of(value).is_none());
+    let specified = specified.map(|(name, value)| (name.clone(), fill(value, context)));
     let standard = [
         ("SERVICE", instance.service.clone()),
         ("INSTANCE", instance.to_string()),
         ("INSTANCE_INDEX", instance.index.to_string()),
     ];
     let standard = standard.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let variables = own.chain(standard).map(|(name, value)| environment::Variable {
+    let variables = specified.chain(standard).map(|(name, value)| environment::Variable {
         name,
         value: Some(value),
         ..Default::default()
@@ -297,7 +301,7 @@ fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<Contai
         ..Default::default()
     });
     let shared = (!spec.sidecars.is_empty()).then(|| pod::shared(SHARED, SHARED));
-    let container = mounting(
+    let container = container_with(
         spec.image.as_deref(),
         shared.into_iter().chain(host_volume).chain(files).collect(),
     );
@@ -312,7 +316,7 @@ fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<Contai
     }
 }
 
-fn mounting(image: Option<&str>, volumes: Vec<Volume>) -> Option<ContainerInfo> {
+fn container_with(image: Option<&str>, volumes: Vec<Volume>) -> Option<ContainerInfo> {
     let mesos = image.map(|name| container_info::MesosInfo {
         image: Some(Image {
             r#type: image::Type::Docker.into(),
@@ -378,7 +382,7 @@ fn health_probe(probe: &Probe, context: &InstanceContext<'_>) -> HealthCheck {
         Probe::Http { port, path } => HealthCheck {
             r#type: r#type(health_check::Type::Http),
             http: Some(health_check::HttpCheckInfo {
-                port: number(context, port),
+                port: port_number(context, port),
                 path: Some(path.clone()),
                 ..Default::default()
             }),
@@ -387,7 +391,7 @@ fn health_probe(probe: &Probe, context: &InstanceContext<'_>) -> HealthCheck {
         Probe::Tcp { port } => HealthCheck {
             r#type: r#type(health_check::Type::Tcp),
             tcp: Some(health_check::TcpCheckInfo {
-                port: number(context, port),
+                port: port_number(context, port),
                 ..Default::default()
             }),
             ..Default::default()
@@ -395,7 +399,7 @@ fn health_probe(probe: &Probe, context: &InstanceContext<'_>) -> HealthCheck {
         Probe::Grpc { port, service } => HealthCheck {
             r#type: r#type(health_check::Type::Grpc),
             grpc: Some(health_check::GrpcCheckInfo {
-                port: number(context, port),
+                port: port_number(context, port),
                 service: Some(service.clone()),
                 ..Default::default()
             }),
@@ -417,7 +421,7 @@ fn readiness_probe(probe: &Probe, context: &InstanceContext<'_>) -> CheckInfo {
         Probe::Http { port, path } => CheckInfo {
             r#type: r#type(check_info::Type::Http),
             http: Some(check_info::Http {
-                port: number(context, port),
+                port: port_number(context, port),
                 path: Some(path.clone()),
             }),
             ..Default::default()
@@ -425,14 +429,14 @@ fn readiness_probe(probe: &Probe, context: &InstanceContext<'_>) -> CheckInfo {
         Probe::Tcp { port } => CheckInfo {
             r#type: r#type(check_info::Type::Tcp),
             tcp: Some(check_info::Tcp {
-                port: number(context, port),
+                port: port_number(context, port),
             }),
             ..Default::default()
         },
         Probe::Grpc { port, service } => CheckInfo {
             r#type: r#type(check_info::Type::Grpc),
             grpc: Some(check_info::Grpc {
-                port: number(context, port),
+                port: port_number(context, port),
                 service: Some(service.clone()),
             }),
             ..Default::default()
@@ -449,7 +453,7 @@ fn check_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
 }
 
 /// A valid specification names only ports that it has.
-fn number(context: &InstanceContext<'_>, name: &str) -> u32 {
+fn port_number(context: &InstanceContext<'_>, name: &str) -> u32 {
     let port = context.ports.iter().find(|port| port.name == name);
     port.map_or(0, |port| port.port.into())
 }

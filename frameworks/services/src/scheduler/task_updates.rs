@@ -16,11 +16,11 @@ pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
         state: match is_draining(&status) {
             // A kill for a drain is not the task's fault.
             true if status.state() == TaskState::TaskKilled => ObservedState::Lost,
-            _ => observed(status.state()),
+            _ => to_observed_state(status.state()),
         },
-        message: match observed(status.state()) {
+        message: match to_observed_state(status.state()) {
             ObservedState::Starting => status.message().to_owned(),
-            _ => end_message(&status),
+            _ => termination_message(&status),
         },
         image: image(&status),
         addresses: addresses(&status),
@@ -57,7 +57,7 @@ pub(super) fn is_draining(status: &TaskStatus) -> bool {
     status.reason.is_some() && status.reason() == Reason::AgentDraining
 }
 
-fn observed(state: TaskState) -> ObservedState {
+fn to_observed_state(state: TaskState) -> ObservedState {
     use TaskState::*;
     match state {
         TaskStaging | TaskStarting => ObservedState::Starting,
@@ -80,7 +80,7 @@ fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
 }
 
 /// Describes the termination of a task.
-fn end_message(status: &TaskStatus) -> String {
+fn termination_message(status: &TaskStatus) -> String {
     match status.message.as_deref().filter(|message| !message.is_empty()) {
         Some(message) => format!("{}: {message}", status.state().as_str_name()),
         None => status.state().as_str_name().to_owned(),

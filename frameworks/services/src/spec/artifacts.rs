@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, sandbox_path, text};
+use super::values::{check_count, sandbox_path, text};
 
 /// The maximum number of artifacts of one service.
 pub const ARTIFACTS_MAX: usize = 64;
@@ -44,7 +44,7 @@ impl Artifact {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let artifact = Self {
             uri: fields.required("uri", "a URI"),
             checksum: fields.optional("checksum", "`sha256:` and 64 hexadecimal digits"),
@@ -53,13 +53,13 @@ impl Artifact {
             cache: fields.optional("cache", "true or false").unwrap_or(false),
             path: fields.optional("path", "a path in the sandbox"),
         };
-        fields.end(artifact)
+        fields.finish(artifact)
     }
 
     fn validate(&self) -> Result<(), Rejection> {
         text("uri", &self.uri, 1, 8192)?;
-        let known = ["http://", "https://", "file:///", "/"];
-        if !known.iter().any(|begin| self.uri.starts_with(begin)) {
+        let schemes = ["http://", "https://", "file:///", "/"];
+        if !schemes.iter().any(|scheme| self.uri.starts_with(scheme)) {
             let accepted = "http://, https://, file:/// or an absolute path";
             return Err(Rejection::new("uri", format!("is {:?}", self.uri), accepted));
         }
@@ -79,10 +79,10 @@ impl Artifact {
 
 pub(super) fn validate(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::default();
-    problems.note(at_most("artifacts", artifacts.len(), ARTIFACTS_MAX));
+    problems.push(check_count("artifacts", artifacts.len(), ARTIFACTS_MAX));
     for (index, artifact) in artifacts.iter().enumerate() {
         let validated = artifact.validate();
-        problems.note(validated.map_err(|rejection| rejection.at(index).within("artifacts")));
+        problems.push(validated.map_err(|rejection| rejection.at(index).within("artifacts")));
     }
     problems
 }
@@ -91,7 +91,7 @@ pub(super) fn validate(artifacts: &[Artifact]) -> Problems {
 const RESERVED: &[&str] = &["stdout", "stderr", ".tmp", ".fetched", "fetch.log"];
 
 /// Unsupported archive formats.
-const NOT_UNPACKED: &[&str] = &[".tar.bz2", ".tbz2", ".bz2"];
+const UNSUPPORTED_ARCHIVES: &[&str] = &[".tar.bz2", ".tbz2", ".bz2"];
 
 /// Archive formats, whose content determines the paths in the sandbox.
 const ARCHIVES: &[&str] = &[
@@ -103,18 +103,18 @@ const ARCHIVES: &[&str] = &[
 /// This is separate from [`validate`], so that such services can still be loaded from the store.
 pub(super) fn check_fetchable(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::default();
-    let mut places: Vec<(String, usize)> = Vec::new();
+    let mut destinations: Vec<(String, usize)> = Vec::new();
     for (index, artifact) in artifacts.iter().enumerate() {
-        let mut note = |rejection: Rejection| problems.note(rejection.at(index).within("artifacts"));
-        match artifact.place() {
-            Err(rejection) => note(rejection),
+        let mut reject = |rejection: Rejection| problems.push(rejection.at(index).within("artifacts"));
+        match artifact.sandbox_destination() {
+            Err(rejection) => reject(rejection),
             Ok(None) => {}
-            Ok(Some(place)) => match places.iter().find(|(taken, _)| *taken == place) {
+            Ok(Some(destination)) => match destinations.iter().find(|(taken, _)| *taken == destination) {
                 Some((_, other)) => {
-                    let problem = format!("has the same sandbox path as `artifacts[{other}]`, {place:?}");
-                    note(Rejection::new("", problem, "a distinct `path` for each artifact"));
+                    let problem = format!("has the same sandbox path as `artifacts[{other}]`, {destination:?}");
+                    reject(Rejection::new("", problem, "a distinct `path` for each artifact"));
                 }
-                None => places.push((place, index)),
+                None => destinations.push((destination, index)),
             },
         }
     }
@@ -123,7 +123,7 @@ pub(super) fn check_fetchable(artifacts: &[Artifact]) -> Problems {
 
 impl Artifact {
     /// Its path in the sandbox; `None` for an archive that is unpacked.
-    fn place(&self) -> Result<Option<String>, Rejection> {
+    fn sandbox_destination(&self) -> Result<Option<String>, Rejection> {
         let local = self.uri.strip_prefix("file://").unwrap_or(&self.uri);
         let base = match self.uri.split_once("://").filter(|_| !local.starts_with('/')) {
             None => local
@@ -144,37 +144,40 @@ impl Artifact {
         };
         let ending = base.to_ascii_lowercase();
         let unpacked = self.extract && !self.executable;
-        if let Some(ending) = NOT_UNPACKED.iter().find(|known| unpacked && ending.ends_with(**known)) {
+        if let Some(ending) = UNSUPPORTED_ARCHIVES
+            .iter()
+            .find(|suffix| unpacked && ending.ends_with(**suffix))
+        {
             let accepted = "tar, tar.gz, tar.xz, tar.zst, zip or gz, or any file with `extract: false`";
             let problem = format!("ends with {ending}, which cannot be unpacked");
             return Err(Rejection::new("uri", problem, accepted));
         }
-        let place = self.path.clone().unwrap_or(base);
-        if place.is_empty() {
+        let destination = self.path.clone().unwrap_or(base);
+        if destination.is_empty() {
             return Err(Rejection::new(
                 "uri",
                 "has no file name",
                 "a URI that ends in a file name, or an explicit `path`",
             ));
         }
-        if RESERVED.contains(&place.as_str()) {
-            let problem = format!("is {place:?}, which is reserved by the agent");
+        if RESERVED.contains(&destination.as_str()) {
+            let problem = format!("is {destination:?}, which is reserved by the agent");
             return Err(Rejection::new("path", problem, "another path in the sandbox"));
         }
-        if unpacked && ARCHIVES.iter().any(|known| ending.ends_with(known)) {
+        if unpacked && ARCHIVES.iter().any(|suffix| ending.ends_with(suffix)) {
             return Ok(None);
         }
         let is_compressed = unpacked && ending.ends_with(".gz");
-        let stem = place
+        let stem = destination
             .rsplit_once('.')
             .filter(|_| is_compressed)
             .map(|(stem, _)| stem.to_owned());
-        Ok(Some(stem.unwrap_or(place)))
+        Ok(Some(stem.unwrap_or(destination)))
     }
 }
 
 /// Percent-decodes a string. Malformed escapes are kept.
-fn unescaped(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('%') {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::within;
+use super::values::check_range;
 
 /// The restart backoff of a service.
 ///
@@ -20,7 +20,7 @@ pub struct Backoff {
     pub max_ms: u64,
     /// The multiplier for each further failure.
     pub factor: f64,
-    /// How long an instance must run to count as stable.
+    /// The time that an instance must run to count as stable.
     pub reset_after_seconds: f64,
 }
 
@@ -37,7 +37,7 @@ impl Default for Backoff {
 
 impl Backoff {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let defaults = Backoff::default();
         let backoff = Backoff {
             initial_ms: fields
@@ -53,25 +53,25 @@ impl Backoff {
                 .optional("reset_after_seconds", "a number of seconds")
                 .unwrap_or(defaults.reset_after_seconds),
         };
-        fields.end(backoff)
+        fields.finish(backoff)
     }
 
     pub(super) fn validate(&self) -> Problems {
         let mut problems = Problems::default();
         if self.max_ms > 86_400_000 {
-            problems.note(Rejection::new("max_ms", format!("is {}", self.max_ms), "0 to 86400000"));
+            problems.push(Rejection::new("max_ms", format!("is {}", self.max_ms), "0 to 86400000"));
         }
         if self.initial_ms > self.max_ms {
             let accepted = format!("0 to max_ms, which is {}", self.max_ms);
-            problems.note(Rejection::new(
+            problems.push(Rejection::new(
                 "initial_ms",
                 format!("is {}", self.initial_ms),
                 accepted,
             ));
         }
-        problems.note(within("factor", self.factor, 1.0, 100.0));
+        problems.push(check_range("factor", self.factor, 1.0, 100.0));
         let reset_after = self.reset_after_seconds;
-        problems.note(within("reset_after_seconds", reset_after, 0.0, 86_400.0));
+        problems.push(check_range("reset_after_seconds", reset_after, 0.0, 86_400.0));
         problems
     }
 }

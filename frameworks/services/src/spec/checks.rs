@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::fields::FieldReader;
 use super::ports::{self, PortSpec};
 use super::problems::Problems;
-use super::values::{TEXT_BYTES_MAX, text, within};
+use super::values::{TEXT_BYTES_MAX, check_range, text};
 
 /// The test that a check performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -78,7 +78,7 @@ impl HealthCheck {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
             delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
@@ -90,14 +90,18 @@ impl HealthCheck {
                 .unwrap_or(defaults.failures),
             ..defaults
         };
-        fields.end(check)
+        fields.finish(check)
     }
 
     pub(super) fn validate(&self, ports: &[PortSpec]) -> Problems {
         let mut problems = Problems::from(self.probe.validate(ports));
-        problems.note(times(self.delay_seconds, self.interval_seconds, self.timeout_seconds));
-        problems.note(within("grace_seconds", self.grace_seconds, 0.0, 86_400.0));
-        problems.note(within("failures", self.failures.into(), 1.0, 1_000.0));
+        problems.push(validate_timings(
+            self.delay_seconds,
+            self.interval_seconds,
+            self.timeout_seconds,
+        ));
+        problems.push(check_range("grace_seconds", self.grace_seconds, 0.0, 86_400.0));
+        problems.push(check_range("failures", self.failures.into(), 1.0, 1_000.0));
         problems
     }
 }
@@ -114,7 +118,7 @@ impl ReadinessCheck {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
             delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
@@ -122,12 +126,16 @@ impl ReadinessCheck {
             timeout_seconds: seconds(&mut fields, "timeout_seconds", defaults.timeout_seconds),
             ..defaults
         };
-        fields.end(check)
+        fields.finish(check)
     }
 
     pub(super) fn validate(&self, ports: &[PortSpec]) -> Problems {
         let mut problems = Problems::from(self.probe.validate(ports));
-        problems.note(times(self.delay_seconds, self.interval_seconds, self.timeout_seconds));
+        problems.push(validate_timings(
+            self.delay_seconds,
+            self.interval_seconds,
+            self.timeout_seconds,
+        ));
         problems
     }
 }
@@ -138,27 +146,27 @@ impl Probe {
         let missing = !["command", "http", "tcp", "grpc"].iter().any(|name| fields.has(name));
         let command = fields.optional("command", "a shell command").map(Self::Command);
         let http = fields.nested("http", |value| {
-            let mut fields = FieldReader::of(value)?;
+            let mut fields = FieldReader::new(value)?;
             let probe = Self::Http {
                 port: fields.required("port", "the name of a port"),
                 path: fields
                     .optional("path", "a path that begins with /")
                     .unwrap_or_else(|| "/".to_owned()),
             };
-            fields.end(probe)
+            fields.finish(probe)
         });
         let tcp = fields.nested("tcp", |value| {
-            let mut fields = FieldReader::of(value)?;
+            let mut fields = FieldReader::new(value)?;
             let port = fields.required("port", "the name of a port");
-            fields.end(Self::Tcp { port })
+            fields.finish(Self::Tcp { port })
         });
         let grpc = fields.nested("grpc", |value| {
-            let mut fields = FieldReader::of(value)?;
+            let mut fields = FieldReader::new(value)?;
             let probe = Self::Grpc {
                 port: fields.required("port", "the name of a port"),
                 service: fields.optional("service", "the name of a service").unwrap_or_default(),
             };
-            fields.end(probe)
+            fields.finish(probe)
         });
         let mut probes = [command, http, tcp, grpc].into_iter().flatten();
         let (probe, another) = (probes.next(), probes.next());
@@ -205,9 +213,9 @@ fn seconds(fields: &mut FieldReader, name: &'static str, default: f64) -> f64 {
     fields.optional(name, "a number of seconds").unwrap_or(default)
 }
 
-fn times(delay: f64, interval: f64, timeout: f64) -> Problems {
-    let mut problems = Problems::from(within("delay_seconds", delay, 0.0, 86_400.0));
-    problems.note(within("interval_seconds", interval, 0.1, 86_400.0));
-    problems.note(within("timeout_seconds", timeout, 0.1, 3_600.0));
+fn validate_timings(delay: f64, interval: f64, timeout: f64) -> Problems {
+    let mut problems = Problems::from(check_range("delay_seconds", delay, 0.0, 86_400.0));
+    problems.push(check_range("interval_seconds", interval, 0.1, 86_400.0));
+    problems.push(check_range("timeout_seconds", timeout, 0.1, 3_600.0));
     problems
 }

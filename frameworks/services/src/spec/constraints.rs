@@ -9,9 +9,9 @@ use regex::Regex;
 use serde::ser::{Serialize, SerializeSeq as _, Serializer};
 use serde_json::Value;
 
-use super::fields::shown;
+use super::fields::describe_value;
 use super::problems::Problems;
-use super::values::{at_most, text};
+use super::values::{check_count, text};
 
 /// The maximum number of constraints of one service.
 pub const CONSTRAINTS_MAX: usize = 32;
@@ -52,14 +52,14 @@ impl Constraint {
 
     pub(super) fn read(value: Value) -> Result<Self, Rejection> {
         let Value::Array(parts) = &value else {
-            return Err(Rejection::new("", format!("is {}", shown(&value)), ACCEPTED));
+            return Err(Rejection::new("", format!("is {}", describe_value(&value)), ACCEPTED));
         };
         let mut words = Vec::new();
         for (index, part) in parts.iter().enumerate() {
             words.push(match part {
                 Value::String(text) => text.clone(),
                 Value::Number(number) if index == 2 => number.to_string(),
-                other => return Err(Rejection::new("", format!("has {}", shown(other)), ACCEPTED).at(index)),
+                other => return Err(Rejection::new("", format!("has {}", describe_value(other)), ACCEPTED).at(index)),
             });
         }
         let (attribute, operator, argument) = match words.as_slice() {
@@ -142,10 +142,10 @@ impl Serialize for Constraint {
 
 pub(super) fn validate(constraints: &[Constraint]) -> Problems {
     let mut problems = Problems::default();
-    problems.note(at_most("constraints", constraints.len(), CONSTRAINTS_MAX));
+    problems.push(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
     for (index, constraint) in constraints.iter().enumerate() {
         let validated = constraint.validate();
-        problems.note(validated.map_err(|rejection| rejection.at(index).within("constraints")));
+        problems.push(validated.map_err(|rejection| rejection.at(index).within("constraints")));
     }
     problems
 }

@@ -20,16 +20,16 @@ impl<'a> Document<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, Rejection> {
         // Some editors write a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let inside = text.trim_start().strip_prefix(['{', '[']);
-        let refused = |problem: String| Rejection::new("", problem, ACCEPTED);
-        if inside.is_some() {
+        let after_bracket = text.trim_start().strip_prefix(['{', '[']);
+        let reject = |problem: String| Rejection::new("", problem, ACCEPTED);
+        if after_bracket.is_some() {
             expansion::check_json(text.as_bytes())?;
         }
-        let json = match inside.map(|_| serde_json::from_str(text)) {
+        let json = match after_bracket.map(|_| serde_json::from_str(text)) {
             Some(Ok(value)) => return Ok(Self { value, yaml: None }),
             // YAML would read the comment as part of the next key.
             Some(Err(error)) if is_comment(text, &error) => {
-                return Err(refused(format!("is not JSON, which has no comments ({error})")));
+                return Err(reject(format!("is not JSON, which has no comments ({error})")));
             }
             Some(Err(error)) => Some(error),
             None => None,
@@ -45,8 +45,9 @@ impl<'a> Document<'a> {
             Err(error) => error,
         };
         // YAML has braces and brackets too, but usually with unquoted keys.
-        let is_json = inside.is_some_and(|inside| inside.trim_start().starts_with(['"', '{', '[']));
-        Err(refused(match json.filter(|_| is_json) {
+        let is_json =
+            after_bracket.is_some_and(|after_bracket| after_bracket.trim_start().starts_with(['"', '{', '[']));
+        Err(reject(match json.filter(|_| is_json) {
             Some(error) => format!("is not JSON ({error})"),
             None if text.trim_start().starts_with('/') => {
                 "starts with a `//` or `/*` comment, which neither JSON nor YAML supports".to_owned()
@@ -57,14 +58,17 @@ impl<'a> Document<'a> {
 
     /// Converts numbers and booleans in `env` and `labels` to their source text, such as `1.10` rather than 1.1. This
     /// works only for YAML.
-    pub(super) fn with_texts_as_written(mut self) -> Value {
+    pub(super) fn with_source_text(mut self) -> Value {
         if let Some(text) = self.yaml {
             let mut value = self.value.clone();
-            let written = AsWritten {
+            let restorer = SourceTextRestorer {
                 value: &mut value,
                 is_text: false,
             };
-            if written.deserialize(serde_yaml_ng::Deserializer::from_str(text)).is_ok() {
+            if restorer
+                .deserialize(serde_yaml_ng::Deserializer::from_str(text))
+                .is_ok()
+            {
                 self.value = value;
             }
         }
@@ -81,13 +85,13 @@ fn is_comment(text: &str, error: &serde_json::Error) -> bool {
 }
 
 /// Walks the source text in parallel with its parsed value.
-struct AsWritten<'v> {
+struct SourceTextRestorer<'v> {
     value: &'v mut Value,
     /// True inside `env` or `labels`.
     is_text: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for AsWritten<'_> {
+impl<'de> DeserializeSeed<'de> for SourceTextRestorer<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -103,7 +107,7 @@ impl<'de> DeserializeSeed<'de> for AsWritten<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for AsWritten<'_> {
+impl<'de> Visitor<'de> for SourceTextRestorer<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -115,7 +119,7 @@ impl<'de> Visitor<'de> for AsWritten<'_> {
             let is_text = self.is_text || name == "env" || name == "labels";
             let value = self.value.get_mut(&name);
             let value = value.ok_or_else(|| de::Error::custom("a key that the first pass did not see"))?;
-            map.next_value_seed(AsWritten { value, is_text })?;
+            map.next_value_seed(SourceTextRestorer { value, is_text })?;
         }
         Ok(())
     }
@@ -123,7 +127,7 @@ impl<'de> Visitor<'de> for AsWritten<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
         for value in self.value.as_array_mut().into_iter().flatten() {
             let is_text = self.is_text;
-            elements.next_element_seed(AsWritten { value, is_text })?;
+            elements.next_element_seed(SourceTextRestorer { value, is_text })?;
         }
         Ok(())
     }
@@ -176,7 +180,7 @@ mod tests {
     #[test]
     fn yaml_strings_are_preserved() {
         let text = "apps:\n- mem: 1.50\n  env: {A: 1.10, B: 12e5, C: 0x1F, D: True, E: x, F: {secret: 1}, G: }";
-        let value = Document::parse(text).unwrap().with_texts_as_written();
+        let value = Document::parse(text).unwrap().with_source_text();
         let env =
             json!({"A": "1.10", "B": "12e5", "C": "0x1F", "D": "True", "E": "x", "F": {"secret": "1"}, "G": null});
         assert_eq!(value, json!({"apps": [{"mem": 1.5, "env": env}]}));

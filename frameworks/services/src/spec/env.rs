@@ -14,22 +14,22 @@ pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Pr
         let field = format!("env.{name}");
         if name.is_empty() || name.contains(['=', '\0']) {
             let accepted = "a non-empty name without `=` or NUL";
-            problems.note(Rejection::new(field, "has an invalid name", accepted));
+            problems.push(Rejection::new(field, "has an invalid name", accepted));
         } else if is_reserved(name, ports) {
             let accepted =
                 "a name other than SERVICE, INSTANCE, INSTANCE_INDEX, HOST, PORT, PORTS, PORT0... and PORT_...";
-            problems.note(Rejection::new(field, "is set by Proffer", accepted));
+            problems.push(Rejection::new(field, "is set by Proffer", accepted));
         } else if let Some(secret) = secret_of(value) {
             if secrets::role_of(secret).is_none() {
                 let accepted = "{{secret.ROLE/NAME}}, as `proffer secret ls` lists them";
-                problems.note(Rejection::new(
+                problems.push(Rejection::new(
                     field,
                     format!("refers to the malformed secret name `{secret}`"),
                     accepted,
                 ));
             }
         } else {
-            problems.note(text(&field, value, 0, TEXT_BYTES_MAX));
+            problems.push(text(&field, value, 0, TEXT_BYTES_MAX));
         }
     }
     problems

@@ -9,17 +9,17 @@ use super::{Map, Rejection, Value};
 
 /// The unread fields of an object, the names requested so far, and the problems found.
 pub(super) struct FieldReader {
-    left: Map<String, Value>,
-    known: Vec<&'static str>,
+    unread: Map<String, Value>,
+    known_fields: Vec<&'static str>,
     problems: Problems,
 }
 
 impl FieldReader {
-    pub(super) fn of(value: Value) -> Result<Self, Rejection> {
+    pub(super) fn new(value: Value) -> Result<Self, Rejection> {
         match value {
-            Value::Object(left) => Ok(Self {
-                left,
-                known: Vec::new(),
+            Value::Object(unread) => Ok(Self {
+                unread,
+                known_fields: Vec::new(),
                 problems: Problems::default(),
             }),
             other => Err(Rejection::new("", format!("is {}", kind(&other)), "a map of fields")),
@@ -27,7 +27,7 @@ impl FieldReader {
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.left.contains_key(name)
+        self.unread.contains_key(name)
     }
 
     /// Returns true if this exact field has a problem.
@@ -41,14 +41,14 @@ impl FieldReader {
     }
 
     /// Removes an unsupported field and records its rejection.
-    pub(super) fn refuse(&mut self, name: &str, rejection: Rejection) {
-        self.left.remove(name);
+    pub(super) fn reject_field(&mut self, name: &str, rejection: Rejection) {
+        self.unread.remove(name);
         self.reject(rejection);
     }
 
     pub(super) fn optional<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         let value = self.take(name)?;
-        let found = shown(&value);
+        let found = describe_value(&value);
         let parsed = if value.is_null() {
             None
         } else {
@@ -62,7 +62,7 @@ impl FieldReader {
 
     /// Like [`Self::optional`], but treats null as absent.
     pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
-        if self.left.get(name).is_some_and(Value::is_null) {
+        if self.unread.get(name).is_some_and(Value::is_null) {
             self.take(name);
         }
         self.optional(name, accepted)
@@ -73,7 +73,7 @@ impl FieldReader {
         let value: Value = self.nullable(name, accepted)?;
         let parsed = whole_number(&value);
         if parsed.is_none() {
-            self.reject(Rejection::new(name, format!("is {}", shown(&value)), accepted));
+            self.reject(Rejection::new(name, format!("is {}", describe_value(&value)), accepted));
         }
         parsed
     }
@@ -85,7 +85,7 @@ impl FieldReader {
 
     /// Looks at a field without taking it.
     pub(super) fn peek(&self, name: &str) -> Option<&Value> {
-        self.left.get(name)
+        self.unread.get(name)
     }
 
     /// Takes a required field. If it is missing or invalid, records that and returns the default.
@@ -137,13 +137,13 @@ impl FieldReader {
 
     /// Returns the unread fields and the problems.
     pub(super) fn rest(self) -> (Map<String, Value>, Problems) {
-        (self.left, self.problems)
+        (self.unread, self.problems)
     }
 
     /// Returns `read` if there are no problems and no unread fields.
-    pub(super) fn end<T>(mut self, read: T) -> Result<T, Problems> {
-        for name in std::mem::take(&mut self.left).into_iter().map(|(name, _)| name) {
-            let accepted = format!("the fields {}", self.known.join(", "));
+    pub(super) fn finish<T>(mut self, read: T) -> Result<T, Problems> {
+        for name in std::mem::take(&mut self.unread).into_iter().map(|(name, _)| name) {
+            let accepted = format!("the fields {}", self.known_fields.join(", "));
             self.reject(Rejection::new(name, "is an unknown field", accepted));
         }
         if self.problems.0.is_empty() {
@@ -154,8 +154,8 @@ impl FieldReader {
     }
 
     fn take(&mut self, name: &'static str) -> Option<Value> {
-        self.known.push(name);
-        self.left.remove(name)
+        self.known_fields.push(name);
+        self.unread.remove(name)
     }
 }
 
@@ -173,12 +173,12 @@ fn kind(value: &Value) -> &'static str {
 /// Parses a non-negative integer, which may be written as `2.0`.
 pub(super) fn whole_number<T: TryFrom<u64>>(value: &Value) -> Option<T> {
     let whole = |number: &f64| number.fract() == 0.0 && (0.0..=u32::MAX.into()).contains(number);
-    let pointed = || value.as_f64().filter(whole).map(|number| number as u64);
-    T::try_from(value.as_u64().or_else(pointed)?).ok()
+    let from_float = || value.as_f64().filter(whole).map(|number| number as u64);
+    T::try_from(value.as_u64().or_else(from_float)?).ok()
 }
 
 /// Describes a value for an error message: the value itself if short, else its type.
-pub(super) fn shown(value: &Value) -> String {
+pub(super) fn describe_value(value: &Value) -> String {
     let text = value.to_string();
     if text.len() <= 40 { text } else { kind(value).to_owned() }
 }

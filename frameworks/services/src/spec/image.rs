@@ -17,7 +17,7 @@ pub(super) fn validate(image: Option<&String>) -> Problems {
     if !is_name(image) {
         let accepted = "a name in lower case, such as `nginx:1.27` or `registry.example:5000/team/app`";
         let shown: String = image.chars().take(200).collect();
-        problems.note(Rejection::new("image", format!("is {shown:?}"), accepted));
+        problems.push(Rejection::new("image", format!("is {shown:?}"), accepted));
     }
     problems
 }
@@ -30,11 +30,11 @@ fn is_name(image: &str) -> bool {
         Some((name, digest)) => (name, Some(digest)),
         None => (image, None),
     };
-    let (place, last) = name
+    let (repository, last) = name
         .rsplit_once('/')
-        .map_or((None, name), |(place, last)| (Some(place), last));
+        .map_or((None, name), |(repository, last)| (Some(repository), last));
     let path = last.split(':').next().unwrap_or_default();
-    place.is_none_or(|place| place.split('/').all(is_part))
+    repository.is_none_or(|repository| repository.split('/').all(is_part))
         && is_part(last)
         && !path.is_empty()
         && !path.bytes().any(|byte| byte.is_ascii_uppercase())
@@ -46,7 +46,7 @@ impl ServiceSpec {
         let mut problems = validate(self.image.as_ref());
         if !self.init.is_empty() && matches!(self.run, Run::Arguments(_)) {
             let accepted = "`init` together with an explicit `command` or `argv`";
-            problems.note(Rejection::new(
+            problems.push(Rejection::new(
                 "init",
                 "cannot be combined with the image's default command",
                 accepted,

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, label};
+use super::values::{check_count, label};
 use super::{Run, ServiceSpec};
 
 /// The maximum number of init steps.
@@ -23,29 +23,29 @@ pub struct InitStep {
 
 impl InitStep {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let step = Self {
             name: fields.required("name", "a string"),
             run: Run::read(&mut fields, None),
         };
-        fields.end(step)
+        fields.finish(step)
     }
 }
 
 pub(super) fn validate(steps: &[InitStep]) -> Problems {
     let mut problems = Problems::default();
-    problems.note(at_most("init", steps.len(), INIT_MAX));
+    problems.push(check_count("init", steps.len(), INIT_MAX));
     let mut names = Vec::new();
     for (index, step) in steps.iter().enumerate() {
-        let mut of_step = Problems::default();
-        of_step.note(label("name", &step.name));
-        of_step.note(step.run.validate());
+        let mut step_problems = Problems::default();
+        step_problems.push(label("name", &step.name));
+        step_problems.push(step.run.validate());
         if names.contains(&step.name.as_str()) {
             let problem = format!("repeats {:?}", step.name);
-            of_step.note(Rejection::new("name", problem, "unique names"));
+            step_problems.push(Rejection::new("name", problem, "unique names"));
         }
         names.push(&step.name);
-        problems.note(of_step.at(index).within("init"));
+        problems.push(step_problems.at(index).within("init"));
     }
     problems
 }

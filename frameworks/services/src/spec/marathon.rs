@@ -47,8 +47,8 @@ impl Converted {
 /// Returns true if the document has Marathon-specific fields and no native `command` or `argv`.
 pub fn is_application(value: &Value) -> bool {
     let has = |name: &str| value.get(name).is_some();
-    let ours = ["command", "argv", "containers"].iter().any(|name| has(name));
-    value.is_object() && !ours && application::MARATHON_FIELDS.iter().any(|name| has(name))
+    let is_native = ["command", "argv", "containers"].iter().any(|name| has(name));
+    value.is_object() && !is_native && application::MARATHON_FIELDS.iter().any(|name| has(name))
 }
 
 /// Converts an application.
@@ -70,7 +70,7 @@ pub fn convert(value: Value) -> Result<Converted, Rejection> {
 /// The text is not JSON or YAML, or not a Marathon document.
 pub fn read(text: &str) -> Result<Applications, Rejection> {
     let document = document::Document::parse(text)?;
-    Applications::read(document.with_texts_as_written())
+    Applications::read(document.with_source_text())
 }
 
 #[cfg(test)]

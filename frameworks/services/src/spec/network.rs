@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::fields::FieldReader;
 use super::ports::{PortSpec, named};
 use super::problems::Problems;
-use super::values::{at_most, text};
+use super::values::{check_count, text};
 use crate::agent_metadata::PortAssignment;
 
 /// The name of the host network.
@@ -51,36 +51,36 @@ impl Protocol {
 
 impl PortMapping {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let mapping = PortMapping {
             port: fields.required("port", "the name of a port"),
             container_port: fields.required("container_port", "a port from 1 to 65535"),
             protocol: fields.optional("protocol", "tcp or udp").unwrap_or_default(),
         };
-        fields.end(mapping)
+        fields.finish(mapping)
     }
 }
 
 pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &[PortSpec]) -> Problems {
     let mut problems = Problems::default();
     if let Some(network) = network {
-        problems.note(text("network", network, 1, 128));
+        problems.push(text("network", network, 1, 128));
     }
     if network == Some(HOST) && !mappings.is_empty() {
         let accepted = "no port mappings, or another network";
-        problems.note(Rejection::new(
+        problems.push(Rejection::new(
             "port_mappings",
             "cannot be used with the host network",
             accepted,
         ));
     }
-    problems.note(at_most("port_mappings", mappings.len(), PORT_MAPPINGS_MAX));
+    problems.push(check_count("port_mappings", mappings.len(), PORT_MAPPINGS_MAX));
     let mut known = BTreeSet::new();
     for (index, mapping) in mappings.iter().enumerate() {
         let field = |name: &str| format!("port_mappings[{index}].{name}");
-        problems.note(named(&field("port"), &mapping.port, ports));
+        problems.push(named(&field("port"), &mapping.port, ports));
         if mapping.container_port == 0 {
-            problems.note(Rejection::new(
+            problems.push(Rejection::new(
                 field("container_port"),
                 "is 0",
                 "a port from 1 to 65535",
@@ -88,7 +88,7 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
         }
         if !known.insert((&mapping.port, mapping.protocol)) {
             let problem = format!("maps `{}` a second time", mapping.port);
-            problems.note(Rejection::new(
+            problems.push(Rejection::new(
                 field("port"),
                 problem,
                 "one mapping for each port and protocol",

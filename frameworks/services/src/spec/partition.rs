@@ -4,9 +4,9 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::{FieldReader, shown};
+use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
-use super::values::within;
+use super::values::check_range;
 
 /// The policy for an instance whose agent is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -37,11 +37,11 @@ impl Partition {
         match value {
             Value::String(text) if text == "keep" => Ok(Self::Keep),
             Value::Object(_) => {
-                let mut fields = FieldReader::of(value)?;
+                let mut fields = FieldReader::new(value)?;
                 let replace_after_seconds = fields.required("replace_after_seconds", "a number of seconds");
-                fields.end(Self::Replace { replace_after_seconds })
+                fields.finish(Self::Replace { replace_after_seconds })
             }
-            other => Err(Rejection::new("", format!("is {}", shown(&other)), ACCEPTED).into()),
+            other => Err(Rejection::new("", format!("is {}", describe_value(&other)), ACCEPTED).into()),
         }
     }
 
@@ -49,7 +49,7 @@ impl Partition {
         match self {
             Self::Keep => Ok(()),
             Self::Replace { replace_after_seconds } => {
-                within("replace_after_seconds", *replace_after_seconds, 0.0, 31_536_000.0)
+                check_range("replace_after_seconds", *replace_after_seconds, 0.0, 31_536_000.0)
             }
         }
     }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::ServiceSpec;
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::within;
+use super::values::check_range;
 
 /// The life cycle policy of persistent volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -33,17 +33,17 @@ pub enum ScaleDown {
 
 impl Persistence {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let persistence = Self {
             scale_down: fields.optional("scale_down", "keep or delete").unwrap_or_default(),
             replace_after_seconds: fields.optional("replace_after_seconds", "a number of seconds"),
         };
-        fields.end(persistence)
+        fields.finish(persistence)
     }
 
     pub(super) fn validate(&self) -> Result<(), Rejection> {
         match self.replace_after_seconds {
-            Some(seconds) => within("replace_after_seconds", seconds, 0.0, 31_536_000.0),
+            Some(seconds) => check_range("replace_after_seconds", seconds, 0.0, 31_536_000.0),
             None => Ok(()),
         }
     }

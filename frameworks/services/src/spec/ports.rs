@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, label};
+use super::values::{check_count, label};
 
 /// The maximum number of ports of one instance.
 pub const PORTS_MAX: usize = 32;
@@ -30,33 +30,33 @@ impl PortSpec {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let port = PortSpec {
             name: fields.required("name", "a string"),
             port: fields
                 .optional("port", "a port from 1 to 65535, or 0 for any")
                 .unwrap_or(0),
         };
-        fields.end(port)
+        fields.finish(port)
     }
 }
 
 pub(super) fn validate(ports: &[PortSpec]) -> Problems {
     let mut problems = Problems::default();
-    problems.note(at_most("ports", ports.len(), PORTS_MAX));
+    problems.push(check_count("ports", ports.len(), PORTS_MAX));
     let (mut names, mut numbers) = (BTreeSet::new(), BTreeSet::new());
     for (index, port) in ports.iter().enumerate() {
         let field = format!("ports[{index}].name");
-        problems.note(label(&field, &port.name));
+        problems.push(label(&field, &port.name));
         if !names.insert(port.name.as_str()) {
             let problem = format!("repeats `{}`", port.name);
             let rejection = Rejection::new(field, problem, "unique port names");
-            problems.note(rejection);
+            problems.push(rejection);
         }
         if port.port != 0 && !numbers.insert(port.port) {
             let problem = format!("repeats {}", port.port);
             let accepted = "unique port numbers, or 0 for any";
-            problems.note(Rejection::new(format!("ports[{index}].port"), problem, accepted));
+            problems.push(Rejection::new(format!("ports[{index}].port"), problem, accepted));
         }
     }
     problems

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::constraints::{attribute, regex};
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, label};
+use super::values::{check_count, label};
 
 /// The maximum number of preferences of each kind.
 pub const PREFERENCES_MAX: usize = 16;
@@ -50,14 +50,14 @@ const WEIGHT: u32 = 50;
 
 impl Spread {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let spread = Self {
             attribute: fields.required("attribute", "the name of an attribute"),
             weight: fields
                 .optional("weight", "a whole number from 1 to 100")
                 .unwrap_or(WEIGHT),
         };
-        fields.end(spread)
+        fields.finish(spread)
     }
 
     fn validate(&self) -> Result<(), Rejection> {
@@ -71,14 +71,14 @@ impl Spread {
 
 impl Affinity {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let service = fields.optional("service", "the id of a service");
         let name = fields.optional("attribute", "the name of an attribute");
         let like = fields.optional("like", "a regular expression");
         let weight = fields
             .optional("weight", "a whole number from -100 to 100, not 0")
             .unwrap_or(WEIGHT.cast_signed());
-        let (service, name, like) = fields.end((service, name, like))?;
+        let (service, name, like) = fields.finish((service, name, like))?;
         let to = match (service, name, like) {
             (Some(service), None, None) => AffinityTo::Service { service },
             (None, Some(attribute), Some(like)) => AffinityTo::Attribute { attribute, like },
@@ -108,15 +108,15 @@ impl Affinity {
 
 pub(super) fn validate(spread: &[Spread], affinity: &[Affinity]) -> Problems {
     let mut problems = Problems::default();
-    problems.note(at_most("spread", spread.len(), PREFERENCES_MAX));
-    problems.note(at_most("affinity", affinity.len(), PREFERENCES_MAX));
+    problems.push(check_count("spread", spread.len(), PREFERENCES_MAX));
+    problems.push(check_count("affinity", affinity.len(), PREFERENCES_MAX));
     for (index, wish) in spread.iter().enumerate() {
         let validated = wish.validate();
-        problems.note(validated.map_err(|rejection| rejection.at(index).within("spread")));
+        problems.push(validated.map_err(|rejection| rejection.at(index).within("spread")));
     }
     for (index, wish) in affinity.iter().enumerate() {
         let validated = wish.validate();
-        problems.note(validated.map_err(|rejection| rejection.at(index).within("affinity")));
+        problems.push(validated.map_err(|rejection| rejection.at(index).within("affinity")));
     }
     problems
 }

@@ -10,7 +10,7 @@ pub(super) struct Problems(pub(super) Vec<Rejection>);
 
 impl Problems {
     /// Adds the result of a check.
-    pub(super) fn note(&mut self, result: impl Into<Self>) {
+    pub(super) fn push(&mut self, result: impl Into<Self>) {
         self.0.extend(result.into().0);
     }
 

@@ -63,14 +63,14 @@ impl Run {
                 }
                 let mut problems = Problems::default();
                 for (index, argument) in argv.iter().enumerate() {
-                    problems.note(text(&format!("argv[{index}]"), argument, 0, TEXT_BYTES_MAX));
+                    problems.push(text(&format!("argv[{index}]"), argument, 0, TEXT_BYTES_MAX));
                 }
                 problems
             }
             Run::Arguments(arguments) => {
                 let mut problems = Problems::default();
                 for (index, argument) in arguments.iter().enumerate() {
-                    problems.note(text(&format!("arguments[{index}]"), argument, 0, TEXT_BYTES_MAX));
+                    problems.push(text(&format!("arguments[{index}]"), argument, 0, TEXT_BYTES_MAX));
                 }
                 problems
             }

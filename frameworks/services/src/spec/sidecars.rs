@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, label, within};
+use super::values::{check_count, check_range, label};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 
 pub const SIDECARS_MAX: usize = 8;
@@ -58,7 +58,7 @@ pub struct TotalResources {
 
 impl Sidecar {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let defaults = ServiceSpec::command(String::new(), String::new());
         let image = fields.optional("image", "the name of an image");
         let sidecar = Self {
@@ -75,22 +75,22 @@ impl Sidecar {
             health: fields.nested("health", HealthCheck::read),
             optional: fields.optional("optional", "true or false").unwrap_or_default(),
         };
-        fields.end(sidecar)
+        fields.finish(sidecar)
     }
 
     fn validate(&self, ports: &[PortSpec]) -> Problems {
         let mut problems = Problems::from(label("name", &self.name));
-        problems.note(self.run.validate());
-        problems.note(image::validate(self.image.as_ref()));
-        problems.note(within("cpus", self.cpus, 0.001, 1_000_000.0));
-        problems.note(within("mem", self.mem, 1.0, 1e12));
+        problems.push(self.run.validate());
+        problems.push(image::validate(self.image.as_ref()));
+        problems.push(check_range("cpus", self.cpus, 0.001, 1_000_000.0));
+        problems.push(check_range("mem", self.mem, 1.0, 1e12));
         if let Some(disk) = self.disk {
-            problems.note(within("disk", disk, 0.0, 1e15));
+            problems.push(check_range("disk", disk, 0.0, 1e15));
         }
-        problems.note(env::validate(&self.env, ports));
-        problems.note(artifacts::validate(&self.artifacts));
+        problems.push(env::validate(&self.env, ports));
+        problems.push(artifacts::validate(&self.artifacts));
         if let Some(check) = &self.health {
-            problems.note(check.validate(ports).within("health"));
+            problems.push(check.validate(ports).within("health"));
         }
         problems
     }
@@ -110,21 +110,21 @@ impl ServiceSpec {
     }
 
     pub(super) fn validate_sidecars(&self) -> Problems {
-        let mut problems = Problems::from(at_most("sidecars", self.sidecars.len(), SIDECARS_MAX));
+        let mut problems = Problems::from(check_count("sidecars", self.sidecars.len(), SIDECARS_MAX));
         let mut names = Vec::new();
         for (index, sidecar) in self.sidecars.iter().enumerate() {
             let mut of_sidecar = sidecar.validate(&self.ports);
             if names.contains(&sidecar.name.as_str()) {
                 let problem = format!("repeats {:?}", sidecar.name);
-                of_sidecar.note(Rejection::new("name", problem, "unique names"));
+                of_sidecar.push(Rejection::new("name", problem, "unique names"));
             }
             names.push(&sidecar.name);
-            problems.note(of_sidecar.at(index).within("sidecars"));
+            problems.push(of_sidecar.at(index).within("sidecars"));
         }
         if let Some(disk) = self.shared_disk {
-            problems.note(within("shared_disk", disk, 1.0, 1e15));
+            problems.push(check_range("shared_disk", disk, 1.0, 1e15));
             if self.sidecars.is_empty() {
-                problems.note(Rejection::new(
+                problems.push(Rejection::new(
                     "shared_disk",
                     "is set without sidecars",
                     "`shared_disk` together with `sidecars`",
@@ -132,7 +132,7 @@ impl ServiceSpec {
             }
         }
         if !self.sidecars.is_empty() {
-            problems.note(self.validate_shared());
+            problems.push(self.validate_shared());
         }
         problems
     }

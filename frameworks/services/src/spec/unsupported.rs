@@ -16,7 +16,7 @@ pub(super) fn take(fields: &mut FieldReader) -> bool {
     for (name, instead) in UNSUPPORTED {
         if fields.has(name) {
             any = true;
-            fields.refuse(name, Rejection::new(*name, "is not supported", *instead));
+            fields.reject_field(name, Rejection::new(*name, "is not supported", *instead));
         }
     }
     any

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::within;
+use super::values::check_range;
 use super::{INSTANCES_MAX, Mode, Operator, ServiceSpec};
 
 /// The default of `update.min_ready_seconds`.
@@ -96,7 +96,7 @@ impl Default for UpdatePolicy {
 
 impl UpdatePolicy {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let defaults = Self::default();
         let policy = Self {
             minimum_healthy: fields.optional("minimum_healthy", "a fraction from 0 to 1"),
@@ -112,49 +112,49 @@ impl UpdatePolicy {
             retire_after_seconds: fields.optional("retire_after_seconds", "a number of seconds"),
             canary: fields.nested("canary", CanaryPolicy::read),
         };
-        fields.end(policy)
+        fields.finish(policy)
     }
 
     pub(super) fn validate(&self) -> Problems {
         let mut problems = Problems::default();
         if let Some(share) = self.minimum_healthy {
-            problems.note(within("minimum_healthy", share, 0.0, 1.0));
+            problems.push(check_range("minimum_healthy", share, 0.0, 1.0));
         }
         if let Some(share) = self.over_capacity {
-            problems.note(within("over_capacity", share, 0.0, 1.0));
+            problems.push(check_range("over_capacity", share, 0.0, 1.0));
         }
         if self.minimum_healthy == Some(1.0) && self.over_capacity == Some(0.0) {
             let accepted = "`minimum_healthy` below 1, or `over_capacity` above 0";
             let problem = "is 0 while `minimum_healthy` is 1, so no instance could be replaced";
-            problems.note(Rejection::new("over_capacity", problem, accepted));
+            problems.push(Rejection::new("over_capacity", problem, accepted));
         }
         if let Some(seconds) = self.min_ready_seconds {
-            problems.note(within("min_ready_seconds", seconds, 0.0, 86_400.0));
+            problems.push(check_range("min_ready_seconds", seconds, 0.0, 86_400.0));
         }
         let side_by_side = self.strategy == Strategy::BlueGreen;
         if let Some(seconds) = self.retire_after_seconds {
-            problems.note(within("retire_after_seconds", seconds, 0.0, 86_400.0));
+            problems.push(check_range("retire_after_seconds", seconds, 0.0, 86_400.0));
             if !side_by_side {
                 let accepted = "`retire_after_seconds` only with `strategy: blue-green`";
-                problems.note(Rejection::new("retire_after_seconds", "is set", accepted));
+                problems.push(Rejection::new("retire_after_seconds", "is set", accepted));
             }
         }
         if let Some(canary) = &self.canary {
-            problems.note(canary.validate().within("canary"));
+            problems.push(canary.validate().within("canary"));
             if side_by_side {
                 let accepted = "`canary` only with `strategy: rolling`";
-                problems.note(Rejection::new("canary", "is set", accepted));
+                problems.push(Rejection::new("canary", "is set", accepted));
             }
         }
         let deadline = self.progress_deadline_seconds;
-        problems.note(within("progress_deadline_seconds", deadline, 1.0, 86_400.0));
+        problems.push(check_range("progress_deadline_seconds", deadline, 1.0, 86_400.0));
         problems
     }
 }
 
 impl CanaryPolicy {
     fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let accepted = "either `share`, from 0 to 1, or `count`";
         let missing = !fields.has("share") && !fields.has("count");
         let share = fields.optional("share", "a fraction from 0 to 1");
@@ -178,16 +178,16 @@ impl CanaryPolicy {
             watch_seconds: fields.optional("watch_seconds", "a number of seconds").unwrap_or(60.0),
             max_failures: fields.optional("max_failures", "a non-negative integer").unwrap_or(0),
         };
-        fields.end(policy)
+        fields.finish(policy)
     }
 
     fn validate(&self) -> Problems {
         let mut problems = Problems::from(match self.size {
-            CanarySize::Share(share) => within("share", share, 0.0, 1.0),
-            CanarySize::Count(count) => within("count", count.into(), 1.0, INSTANCES_MAX.into()),
+            CanarySize::Share(share) => check_range("share", share, 0.0, 1.0),
+            CanarySize::Count(count) => check_range("count", count.into(), 1.0, INSTANCES_MAX.into()),
         });
-        problems.note(within("max_failures", self.max_failures.into(), 0.0, 1_000_000.0));
-        problems.note(within("watch_seconds", self.watch_seconds, 0.0, 86_400.0));
+        problems.push(check_range("max_failures", self.max_failures.into(), 0.0, 1_000_000.0));
+        problems.push(check_range("watch_seconds", self.watch_seconds, 0.0, 86_400.0));
         problems
     }
 }

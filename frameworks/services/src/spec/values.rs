@@ -43,7 +43,7 @@ pub(super) fn text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) 
 }
 
 /// Checks the range of a number.
-pub(super) fn within(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
+pub(super) fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
     if (min..=max).contains(&value) {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub(super) fn within(field: &str, value: f64, min: f64, max: f64) -> Result<(), 
 }
 
 /// Checks the length of a list.
-pub(super) fn at_most(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
+pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
     if len <= max {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{at_most, file_path, sandbox_path, text, within};
+use super::values::{check_count, check_range, file_path, sandbox_path, text};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
@@ -59,7 +59,7 @@ pub struct FileSpec {
 
 impl VolumeSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let has_image = fields.has("image");
         if has_image {
             let accepted = "`host` or `persistent`; to run from an image, set `image` on the service";
@@ -68,9 +68,9 @@ impl VolumeSpec {
         let missing = !fields.has("host") && !fields.has("persistent") && !has_image;
         let host = fields.optional("host", "an absolute path on the agent's host");
         let persistent = fields.nested("persistent", |value| {
-            let mut fields = FieldReader::of(value)?;
+            let mut fields = FieldReader::new(value)?;
             let size = fields.required("size", "a number of MiB");
-            fields.end(PersistentVolume { size })
+            fields.finish(PersistentVolume { size })
         });
         let accepted = "either `host`, an absolute path on the agent's host, or `persistent`";
         let (source, usual) = match (host, persistent) {
@@ -92,7 +92,7 @@ impl VolumeSpec {
             path: fields.required("path", "a path in the sandbox, or an absolute one"),
             mode: fields.optional("mode", "ro or rw").unwrap_or(usual),
         };
-        fields.end(volume)
+        fields.finish(volume)
     }
 
     /// The size in MiB, if the volume is persistent.
@@ -113,7 +113,7 @@ impl VolumeSpec {
                 }
             }
             VolumeSource::Persistent(persistent) => {
-                within("size", persistent.size, 1.0, 1e15).map_err(|rejection| rejection.within("persistent"))?;
+                check_range("size", persistent.size, 1.0, 1e15).map_err(|rejection| rejection.within("persistent"))?;
             }
         }
         match self.path.strip_prefix('/') {
@@ -125,38 +125,38 @@ impl VolumeSpec {
 
 impl FileSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = FieldReader::of(value)?;
+        let mut fields = FieldReader::new(value)?;
         let file = Self {
             path: fields.required("path", "a path in the sandbox, or an absolute path in the image"),
             content: fields.required("content", "text"),
         };
-        fields.end(file)
+        fields.finish(file)
     }
 }
 
 pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
-    let mut problems = Problems::from(at_most("volumes", volumes.len(), MOUNTS_MAX));
-    problems.note(at_most("files", files.len(), MOUNTS_MAX));
+    let mut problems = Problems::from(check_count("volumes", volumes.len(), MOUNTS_MAX));
+    problems.push(check_count("files", files.len(), MOUNTS_MAX));
     if volumes.len() + files.len() > MOUNTS_MAX {
         let problem = format!("gives {} mounts together with `volumes`", volumes.len() + files.len());
         let accepted = format!("up to {MOUNTS_MAX} volumes and files together");
-        problems.note(Rejection::new("files", problem, accepted));
+        problems.push(Rejection::new("files", problem, accepted));
     }
     let mut paths = Vec::new();
     for (index, volume) in volumes.iter().enumerate() {
         let mut of_volume = Problems::from(volume.validate());
-        of_volume.note(only_once(&mut paths, &volume.path));
-        problems.note(of_volume.at(index).within("volumes"));
+        of_volume.push(only_once(&mut paths, &volume.path));
+        problems.push(of_volume.at(index).within("volumes"));
     }
     for (index, file) in files.iter().enumerate() {
         let mut of_file = Problems::from(file_path("path", &file.path, has_image));
-        of_file.note(only_once(&mut paths, &file.path));
-        problems.note(of_file.at(index).within("files"));
+        of_file.push(only_once(&mut paths, &file.path));
+        problems.push(of_file.at(index).within("files"));
     }
     let bytes: usize = files.iter().map(|file| file.content.len()).sum();
     if bytes > FILES_BYTES_MAX {
         let accepted = format!("up to {FILES_BYTES_MAX} bytes in all files together; use `artifacts` for larger files");
-        problems.note(Rejection::new("files", format!("has {bytes} bytes"), accepted));
+        problems.push(Rejection::new("files", format!("has {bytes} bytes"), accepted));
     }
     problems
 }

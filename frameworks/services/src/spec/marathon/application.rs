@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
 
-use super::super::fields::{FieldReader, shown};
+use super::super::fields::{FieldReader, describe_value};
 use super::super::problems::Problems;
 use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as ours, values};
 use super::{artifacts, checks, container, ids, ports, update, variables};
@@ -81,13 +81,13 @@ impl Application {
     pub(super) fn read(value: Value, group: &str) -> Self {
         let mut draft = Draft::new();
         let mut id = String::new();
-        match FieldReader::of(value) {
-            Err(rejection) => draft.invalid.note(rejection),
+        match FieldReader::new(value) {
+            Err(rejection) => draft.invalid.push(rejection),
             Ok(mut fields) => {
                 id = read_id(&mut fields, group, &mut draft);
                 convert(&mut fields, &id, &mut draft);
                 let (rest, problems) = fields.rest();
-                draft.invalid.note(problems);
+                draft.invalid.push(problems);
                 for (name, _) in rest
                     .into_iter()
                     .filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str()))
@@ -158,7 +158,7 @@ impl Draft {
 
     /// Records an unsupported field.
     pub(super) fn note_unsupported(&mut self, field: impl Into<String>, problem: &str, accepted: &str) {
-        self.unsupported.note(Rejection::new(field, problem, accepted));
+        self.unsupported.push(Rejection::new(field, problem, accepted));
     }
 
     /// Records the source path of a specification field.
@@ -168,16 +168,16 @@ impl Draft {
 
     /// Starts reading the object at `path`.
     pub(super) fn open(&mut self, path: &str, value: Value) -> Option<FieldReader> {
-        let fields = FieldReader::of(value);
+        let fields = FieldReader::new(value);
         fields
-            .map_err(|rejection| self.invalid.note(rejection.within(path)))
+            .map_err(|rejection| self.invalid.push(rejection.within(path)))
             .ok()
     }
 
     /// Finishes an object: records its problems, and its unread fields as unsupported.
     pub(super) fn close(&mut self, path: &str, fields: FieldReader) {
         let (rest, problems) = fields.rest();
-        self.invalid.note(problems.within(path));
+        self.invalid.push(problems.within(path));
         for (name, _) in rest {
             self.note_unsupported(format!("{path}.{name}"), "is not supported", "omitting the field");
         }
@@ -201,12 +201,12 @@ impl Draft {
     /// are skipped.
     fn validate(&mut self) {
         let mut problems = self.spec.problems();
-        problems.note(ours::check_fetchable(&self.spec.artifacts));
+        problems.push(ours::check_fetchable(&self.spec.artifacts));
         for problem in problems.0 {
             let field = self.source_path(&problem.field);
             let mut reported = self.invalid.0.iter().chain(&self.unsupported.0);
             if !reported.any(|reported| reported.field == field) {
-                self.invalid.note(Rejection { field, ..problem });
+                self.invalid.push(Rejection { field, ..problem });
             }
         }
     }
@@ -235,7 +235,7 @@ fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
     draft.spec.id = ids::service(&id);
     if let Err(rejection) = values::label("id", &draft.spec.id) {
         let problem = format!("is {written:?}, which would become the service `{}`", draft.spec.id);
-        draft.invalid.note(Rejection { problem, ..rejection });
+        draft.invalid.push(Rejection { problem, ..rejection });
     }
     id
 }
@@ -322,7 +322,7 @@ fn texts(
                     format!("is {number}"),
                     "a string; quote numbers",
                 );
-                draft.invalid.note(rejection);
+                draft.invalid.push(rejection);
             }
             _ => draft.note_unsupported(
                 format!("{name}.{key}"),
@@ -360,7 +360,7 @@ fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
     let roles: Option<Vec<String>> = fields.nullable("acceptedResourceRoles", "a list of roles");
     let roles = roles.unwrap_or_default();
     if !roles.is_empty() && !roles.iter().any(|role| role == "*") {
-        let problem = format!("is {}, which is not supported", shown(&json!(roles)));
+        let problem = format!("is {}, which is not supported", describe_value(&json!(roles)));
         draft.note_unsupported("acceptedResourceRoles", &problem, "a list that includes *");
     }
     let residency: Option<Value> = fields.nullable("residency", "a map");
@@ -404,7 +404,7 @@ fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
         };
         draft.note_unsupported(
             name,
-            &format!("is {}, which is not supported", shown(&value)),
+            &format!("is {}, which is not supported", describe_value(&value)),
             &accepted,
         );
     }

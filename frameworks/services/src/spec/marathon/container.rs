@@ -25,7 +25,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         volume(&format!("container.volumes[{index}]"), value, draft);
     }
     let (rest, problems) = container.rest();
-    draft.invalid.note(problems.within("container"));
+    draft.invalid.push(problems.within("container"));
     // Port mappings are converted with the ports.
     for (name, value) in rest.into_iter().filter(|(name, _)| name != "portMappings") {
         let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
@@ -78,7 +78,7 @@ fn volume(path: &str, value: Value, draft: &mut Draft) {
         _ => None,
     };
     let (Some(source), Some(inside)) = (source, inside) else {
-        draft.invalid.note(volume.rest().1.within(path));
+        draft.invalid.push(volume.rest().1.within(path));
         let accepted = "`containerPath` with `hostPath` or `persistent`";
         return draft.note_unsupported(path, "is neither a host path nor a persistent volume", accepted);
     };

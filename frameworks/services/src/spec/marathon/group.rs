@@ -83,7 +83,7 @@ impl Applications {
             }
             let problem = format!("is {} with {count} applications ({})", self.kind, ids.join(", "));
             let accepted = "one application; submit them one at a time";
-            problems.note(Rejection::new("", problem, accepted));
+            problems.push(Rejection::new("", problem, accepted));
         }
         problems.0.append(&mut self.unsupported);
         for application in &self.applications {
@@ -100,8 +100,8 @@ impl Applications {
         let mut application = Application::read(value, group);
         if !path.is_empty() {
             let within = |all: Vec<Rejection>| Problems(all).within(path).0;
-            application.unsupported = within(application.unsupported);
-            application.invalid = within(application.invalid);
+            application.unsupported = check_range(application.unsupported);
+            application.invalid = check_range(application.invalid);
             application.path = format!("{path}.");
         }
         self.applications.push(application);
@@ -118,7 +118,7 @@ impl Applications {
             "" => name.to_owned(),
             path => format!("{path}.{name}"),
         };
-        let mut fields = match FieldReader::of(value) {
+        let mut fields = match FieldReader::new(value) {
             Ok(fields) => fields,
             Err(rejection) => return self.unsupported.push(rejection.within(path)),
         };
@@ -147,9 +147,9 @@ impl Applications {
                 note(Rejection::new(name, "is not supported", accepted));
             }
         }
-        self.list(&within("apps"), apps.unwrap_or_default(), &id);
+        self.list(&check_range("apps"), apps.unwrap_or_default(), &id);
         for (index, group) in groups.unwrap_or_default().into_iter().enumerate() {
-            self.group(&within(&format!("groups[{index}]")), group, &id);
+            self.group(&check_range(&format!("groups[{index}]")), group, &id);
         }
     }
 

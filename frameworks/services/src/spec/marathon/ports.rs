@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde_json::{Map, Value};
 
-use super::super::fields::{FieldReader, shown, whole_number};
+use super::super::fields::{FieldReader, describe_value, whole_number};
 use super::super::{DEFAULT_NETWORK, PortMapping, PortSpec, Protocol};
 use super::application::Draft;
 
@@ -26,10 +26,10 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
             draft.map_path(format!("{path}.port"), path.clone());
             let number = whole_number(&value);
             if number.is_none() {
-                let problem = format!("is {}", shown(&value));
+                let problem = format!("is {}", describe_value(&value));
                 draft
                     .invalid
-                    .note(Rejection::new(path, problem, "a port from 0 to 65535"));
+                    .push(Rejection::new(path, problem, "a port from 0 to 65535"));
             }
             wanted.push((None, number.unwrap_or(0)));
         }

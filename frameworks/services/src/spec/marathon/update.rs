@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde_json::Value;
 
-use super::super::fields::{FieldReader, shown};
+use super::super::fields::{FieldReader, describe_value};
 use super::super::{Backoff, Operator, Partition, ServiceSpec, UpdatePolicy};
 use super::application::Draft;
 
@@ -56,7 +56,7 @@ fn partition(fields: &mut FieldReader, draft: &mut Draft) {
             };
         }
         Some(other) => {
-            let problem = format!("is {}", shown(&other));
+            let problem = format!("is {}", describe_value(&other));
             fields.reject(Rejection::new("unreachableStrategy", problem, accepted));
         }
     }

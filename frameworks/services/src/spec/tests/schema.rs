@@ -294,7 +294,7 @@ fn keyword_holds(root: &Value, schema: &Map<String, Value>, keyword: &str, wante
             .as_array()
             .unwrap()
             .iter()
-            .filter(|one| valid(root, one, value))
+            .filter(|rejection| valid(root, rejection, value))
             .count()
     };
     let limit = || wanted.as_f64().unwrap();
