@@ -121,7 +121,7 @@ impl DemoCluster {
         let settled = remote.wait_for(|catalogue| catalogue.services.get(SERVICE).is_some_and(|web| web.is_settled()));
         let catalogue = with_timeout("the service", settled)
             .await?
-            .map_err(|error| failed("wait", error))?;
+            .map_err(|error| failed("wait for the service", error))?;
         announce(format!(
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")

@@ -65,7 +65,7 @@ impl Image {
         let ready = remote.wait_for(|catalogue| !catalogue.addresses(NAME, "http").is_empty());
         let catalogue = with_timeout("the service from an image", ready)
             .await?
-            .map_err(|error| failed("wait", error))?;
+            .map_err(|error| failed("wait for the service", error))?;
         let ready_ms = started.elapsed().as_secs_f64() * 1e3;
         let address = catalogue.addresses(NAME, "http").remove(0);
         let response = http::get_json(&address, "/health").await?;

@@ -267,7 +267,7 @@ async fn wait_for_replacement(demo: &DemoCluster, victim: &Victim) -> Result<f64
     });
     let catalogue = with_timeout("the instance to be replaced", replacement)
         .await?
-        .map_err(|error| failed("wait", error))?;
+        .map_err(|error| failed("wait for the service", error))?;
     let instance = catalogue
         .services
         .get(SERVICE)
