@@ -362,8 +362,8 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
         .enable_all()
         .build()?;
     cluster_selection::warn_about_expiry();
-    let running = async {
-        let asked = match command {
+    let execution = async {
+        let result = match command {
             // These commands choose their own exit code.
             Command::Run { cluster, args } => return commands::run::run(&cluster, &args).await,
             Command::Exec { cluster, args } => return commands::exec::run(&cluster, &args).await,
@@ -418,11 +418,11 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::Completions(args) => completions::run(command_line::command(), &args).await,
             _ => unreachable!("`main` handles the other commands"),
         };
-        asked.map(|()| ExitCode::SUCCESS)
+        result.map(|()| ExitCode::SUCCESS)
     };
     runtime.block_on(async {
         let refresh = cluster_selection::AddressRefresh::start();
-        let result = running.await;
+        let result = execution.await;
         if let Some(refresh) = refresh {
             refresh.finish().await;
         }

@@ -18,7 +18,7 @@ pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsStri
     let mut arguments: Vec<_> = given.into_iter().collect();
     let name = arguments.first().and_then(|path| Path::new(path).file_name()?.to_str());
     let command = name.and_then(|name| name.strip_prefix("proffer-"));
-    if let Some(command) = PROGRAMS.iter().copied().find(|known| Some(*known) == command) {
+    if let Some(command) = PROGRAMS.iter().copied().find(|program| Some(*program) == command) {
         arguments.splice(..1, ["proffer".into(), command.into()]);
     }
     arguments

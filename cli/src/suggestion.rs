@@ -47,8 +47,8 @@ pub(crate) fn text(message: &str) -> String {
 impl Flags {
     fn of(matches: &ArgMatches, command_tree: fn() -> clap::Command) -> Self {
         let mut deepest = matches;
-        while let Some((_, below)) = deepest.subcommand() {
-            deepest = below;
+        while let Some((_, subcommand)) = deepest.subcommand() {
+            deepest = subcommand;
         }
         let flag = |id: &str| {
             let value = deepest.try_get_raw(id).ok()??.next()?.to_str()?;
@@ -78,15 +78,15 @@ impl Flags {
         }
         let all = (self.command_tree)();
         let mut words = head.split(' ').skip(1);
-        let is_of_family = words.clone().next() == Some(&self.family);
+        let is_same_family = words.clone().next() == Some(&self.family);
         let mut command = &all;
-        while let Some(below) = words.next().and_then(|word| command.find_subcommand(word)) {
-            command = below;
+        while let Some(subcommand) = words.next().and_then(|word| command.find_subcommand(word)) {
+            command = subcommand;
         }
         if !command.get_arguments().any(|flag| flag.get_id() == "context") {
             return line.to_owned();
         }
-        let scheduler = if is_of_family && !head.contains(" --framework ") {
+        let scheduler = if is_same_family && !head.contains(" --framework ") {
             &self.scheduler
         } else {
             ""
@@ -106,9 +106,9 @@ impl Flags {
                 break;
             };
             // A command for an administrator stays unchanged, because an administrator has other contexts.
-            let is_for_other = before[..start].ends_with(FOR_ADMINISTRATOR);
+            let is_for_administrator = before[..start].ends_with(FOR_ADMINISTRATOR);
             adapted += before;
-            adapted += &if is_for_other {
+            adapted += &if is_for_administrator {
                 line.to_owned()
             } else {
                 self.command(line)

@@ -9,9 +9,9 @@ pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     };
     let host = master.rsplit_once(':').map_or(master, |(host, _)| host);
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_near = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    let is_local = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
     // Use TLS for remote hosts, where the code could be intercepted.
-    let scheme = if is_near { "http" } else { "https" };
+    let scheme = if is_local { "http" } else { "https" };
     format!("{scheme}://{master}/ui/login?code={code}")
 }
 

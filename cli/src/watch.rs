@@ -16,15 +16,15 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Returns the process's arguments without `--watch`.
 fn arguments(all: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let is_other = |argument: &OsString| {
+    let is_not_watch = |argument: &OsString| {
         let text = argument.to_string_lossy();
         text != FLAG && !text.strip_prefix(FLAG).is_some_and(|rest| rest.starts_with('='))
     };
-    all.skip(1).filter(is_other).collect()
+    all.skip(1).filter(is_not_watch).collect()
 }
 
 /// Reruns the command until it is interrupted or standard output is closed.
-pub(crate) fn run(every: Duration, format: Format) -> Result<(), Failure> {
+pub(crate) fn run(interval: Duration, format: Format) -> Result<(), Failure> {
     let program = std::env::current_exe()?;
     let arguments = arguments(std::env::args_os());
     let separator = match format {
@@ -33,15 +33,15 @@ pub(crate) fn run(every: Duration, format: Format) -> Result<(), Failure> {
         _ => "",
     };
     loop {
-        let shown = Command::new(&program).args(&arguments).output()?;
-        if shown.status.code() == Some(FailureKind::Usage.code().into()) {
-            return Err(Failure::usage(String::from_utf8_lossy(&shown.stderr).trim()));
+        let child = Command::new(&program).args(&arguments).output()?;
+        if child.status.code() == Some(FailureKind::Usage.code().into()) {
+            return Err(Failure::usage(String::from_utf8_lossy(&child.stderr).trim()));
         }
-        if !output::bytes(&[separator.as_bytes(), &shown.stdout].concat())? {
+        if !output::bytes(&[separator.as_bytes(), &child.stdout].concat())? {
             return Ok(());
         }
-        std::io::stderr().write_all(&shown.stderr)?;
-        std::thread::sleep(every);
+        std::io::stderr().write_all(&child.stderr)?;
+        std::thread::sleep(interval);
     }
 }
 

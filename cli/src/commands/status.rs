@@ -48,21 +48,21 @@ struct Report<'a> {
 pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<ExitCode, Failure> {
     let model = read(cluster).await?;
     let findings = findings::evaluate(&model, model.at, &args.ignore);
-    let said = findings::headline(&model, &findings);
+    let headline = findings::headline(&model, &findings);
     if args.format.get() != Format::Table {
         let report = Report {
             cluster: &model.cluster,
-            title: &said.title,
-            summary: &said.line,
+            title: &headline.title,
+            summary: &headline.line,
             findings: &findings.list,
             ignored: findings.ignored,
         };
         output::document(args.format.get(), &report)?;
     } else {
-        output::text(&format_findings(&said, &findings))?;
+        output::text(&format_findings(&headline, &findings))?;
     }
-    let is_bad = findings.count(Severity::Bad) > 0 || args.strict && findings.count(Severity::Warn) > 0;
-    Ok(if is_bad {
+    let is_unhealthy = findings.count(Severity::Bad) > 0 || args.strict && findings.count(Severity::Warn) > 0;
+    Ok(if is_unhealthy {
         ExitCode::from(UNHEALTHY_CODE)
     } else {
         ExitCode::SUCCESS
@@ -70,8 +70,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<Exit
 }
 
 /// Formats the findings for a terminal.
-pub(super) fn format_findings(said: &Headline, findings: &Findings) -> String {
-    let mut text = format!("{}\n{}\n", said.title, said.line);
+pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> String {
+    let mut text = format!("{}\n{}\n", headline.title, headline.line);
     for finding in &findings.list {
         let sign = match finding.severity {
             Severity::Bad => '◆',
@@ -101,14 +101,14 @@ pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
         return Ok(Model::from_masters(at, &masters));
     }
     let mut operator = cluster.operator();
-    let mut answers = answers(&mut operator).await.map_err(|error| cluster.failure(error))?;
+    let mut responses = responses(&mut operator).await.map_err(|error| cluster.failure(error))?;
     let mut state = operator.get_state().await.map_err(|error| cluster.failure(error))?;
-    answers.masters = masters;
+    responses.masters = masters;
     let tasks = state.get_tasks.take().unwrap_or_default();
-    Ok(Model::read(at, &state, tasks, &answers))
+    Ok(Model::read(at, &state, tasks, &responses))
 }
 
-async fn answers(operator: &mut OperatorClient) -> Result<Responses, CallError> {
+async fn responses(operator: &mut OperatorClient) -> Result<Responses, CallError> {
     let metrics = Call {
         r#type: Some(Type::GetMetrics.into()),
         ..Call::default()

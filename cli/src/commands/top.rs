@@ -100,8 +100,8 @@ fn format_amounts(amounts: &Amounts) -> String {
 }
 
 fn bar(agent: &Agent, kind: &str) -> String {
-    let taken = share(agent.allocated.get(kind), agent.total.get(kind)).min(1000);
-    let full = taken * BAR / 1000;
-    let letters = (0..BAR).map(|at| if at < full { '█' } else { '░' });
-    format!("{} {:>5} %", letters.collect::<String>(), percent(taken))
+    let usage = share(agent.allocated.get(kind), agent.total.get(kind)).min(1000);
+    let full = usage * BAR / 1000;
+    let cells = (0..BAR).map(|at| if at < full { '█' } else { '░' });
+    format!("{} {:>5} %", cells.collect::<String>(), percent(usage))
 }

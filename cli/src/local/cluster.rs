@@ -17,9 +17,9 @@ use super::process::{LocalError, LocalProcess, ProcessSpec};
 use crate::ui_url;
 
 /// How long a process may take to start serving.
-const READY_DEADLINE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a process may take to shut down before it is killed.
-const STOP_DEADLINE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The variable that passes the browser login code to the masters.
 const PAGE_CODE: &str = "PROFFER_MASTER_PAGE_CODE";
 
@@ -108,9 +108,9 @@ impl LocalCluster {
             agent_addresses: Vec::new(),
         };
         for master in &mut cluster.masters {
-            master.address(READY_DEADLINE).await?;
+            master.address(READY_TIMEOUT).await?;
         }
-        cluster.leader(READY_DEADLINE).await?;
+        cluster.leader(READY_TIMEOUT).await?;
         cluster.join_token = join_token(&cluster.options)?;
         cluster.start_agents().await?;
         Ok(cluster)
@@ -123,7 +123,7 @@ impl LocalCluster {
             self.agents.push(self.options.start(spec)?);
         }
         for agent in &mut self.agents {
-            self.agent_addresses.push(agent.address(READY_DEADLINE).await?);
+            self.agent_addresses.push(agent.address(READY_TIMEOUT).await?);
         }
         Ok(())
     }
@@ -161,13 +161,13 @@ impl LocalCluster {
     ///
     /// # Errors
     /// No master led in time. The error has the end of the first master's log.
-    pub async fn leader(&mut self, deadline: Duration) -> Result<usize, LocalError> {
-        let mut operator = OperatorClient::new(self.masters()).timeout(deadline);
-        let answered = operator.get_master().await;
-        let leader = answered.is_ok().then(|| operator.leader()).flatten();
+    pub async fn leader(&mut self, timeout: Duration) -> Result<usize, LocalError> {
+        let mut operator = OperatorClient::new(self.masters()).timeout(timeout);
+        let response = operator.get_master().await;
+        let leader = response.is_ok().then(|| operator.leader()).flatten();
         let index = leader.and_then(|leader| self.master_addresses.iter().position(|address| address == leader));
         index.ok_or_else(|| LocalError::NoLeader {
-            waited: deadline,
+            waited: timeout,
             log: self.masters[0].log_file().display().to_string(),
             tail: self.masters[0].log_tail(),
         })
@@ -181,7 +181,7 @@ impl LocalCluster {
     /// Restarts a stopped master at the same address, and waits until it serves, possibly as a follower.
     pub async fn restart_master(&mut self, index: usize) -> Result<(), LocalError> {
         self.masters[index].restart()?;
-        self.masters[index].address(READY_DEADLINE).await.map(drop)
+        self.masters[index].address(READY_TIMEOUT).await.map(drop)
     }
 
     /// The agents' addresses, as `host:port`.
@@ -198,7 +198,7 @@ impl LocalCluster {
         let index = self.agents.len();
         let spec = self.agent_spec(index)?;
         let mut process = self.options.start(spec)?;
-        self.agent_addresses.push(process.address(READY_DEADLINE).await?);
+        self.agent_addresses.push(process.address(READY_TIMEOUT).await?);
         self.agents.push(process);
         Ok(index)
     }
@@ -247,13 +247,13 @@ impl LocalCluster {
             agent.signal(Signal::USR1);
         }
         for agent in &mut self.agents {
-            agent.wait(STOP_DEADLINE).await;
+            agent.wait(STOP_TIMEOUT).await;
         }
         for master in &mut self.masters {
             master.signal(Signal::TERM);
         }
         for master in &mut self.masters {
-            master.wait(STOP_DEADLINE).await;
+            master.wait(STOP_TIMEOUT).await;
         }
         drop(self.ports);
     }
@@ -261,15 +261,15 @@ impl LocalCluster {
 
 /// Rejects a directory with another number of masters, because a Raft group is bootstrapped only once.
 fn check_masters(options: &ClusterOptions) -> Result<(), LocalError> {
-    let there = (0..)
+    let existing = (0..)
         .take_while(|&index| master_directory(&options.directory, index).exists())
         .count();
-    if there == 0 || there == options.masters {
+    if existing == 0 || existing == options.masters {
         return Ok(());
     }
-    Err(LocalError::OtherMasters {
+    Err(LocalError::MasterCountMismatch {
         directory: options.directory.display().to_string(),
-        there,
+        existing,
         wanted: options.masters,
     })
 }
@@ -312,8 +312,8 @@ fn join_token(options: &ClusterOptions) -> Result<Option<String>, LocalError> {
     let Some(authority) = authority(options)? else {
         return Ok(None);
     };
-    let ends = SystemTime::now() + AGENTS_JOIN_WITHIN;
-    let token = JoinToken::new(Kind::Agent, Some(ends), None).sign(&authority);
+    let expiry = SystemTime::now() + AGENTS_JOIN_WITHIN;
+    let token = JoinToken::new(Kind::Agent, Some(expiry), None).sign(&authority);
     Ok(Some(token.to_string()))
 }
 

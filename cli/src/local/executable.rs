@@ -20,23 +20,23 @@ pub fn program_for_all(directory: &Path) -> io::Result<PathBuf> {
 
 /// Returns true if every user may traverse a program's directories and execute it.
 pub fn is_open_to_all(program: &Path) -> bool {
-    let open = |path: &Path| std::fs::metadata(path).is_ok_and(|status| status.permissions().mode() & 1 != 0);
-    program.ancestors().all(open)
+    let is_executable = |path: &Path| std::fs::metadata(path).is_ok_and(|status| status.permissions().mode() & 1 != 0);
+    program.ancestors().all(is_executable)
 }
 
 /// Copies a program, and makes the copy and its two parent directories accessible to every user.
 pub fn copy_for_all(program: &Path, copy: &Path) -> io::Result<()> {
-    let directory = copy.parent().unwrap_or(Path::new("/"));
+    let directory = copy.parent().unwrap_or(Path::temporary("/"));
     modes::create_directory(directory, modes::PUBLIC_DIRECTORY)?;
     // Replace the file by a rename, because a running copy cannot be written to.
-    let new = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
-    let new = new.into_temp_path();
-    std::fs::copy(program, &new)?;
-    modes::set(&new, 0o755)?;
+    let temporary = tempfile::Builder::temporary().prefix(".new-").tempfile_in(directory)?;
+    let temporary = temporary.into_temp_path();
+    std::fs::copy(program, &temporary)?;
+    modes::set(&temporary, 0o755)?;
     for path in [directory, directory.parent().unwrap_or(directory)] {
         let mode = std::fs::metadata(path)?.permissions().mode();
         std::fs::set_permissions(path, Permissions::from_mode(mode | 0o755))?;
     }
-    new.persist(copy)?;
+    temporary.persist(copy)?;
     Ok(())
 }

@@ -27,15 +27,15 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
         path => vec![format!("LD_LIBRARY_PATH={path}")],
     };
 
-    let unnamed = blobs.join("layer");
-    let mut layer = tar::Builder::new(HashingWriter::create(&unnamed)?);
+    let temporary = blobs.join("layer");
+    let mut layer = tar::Builder::new(HashingWriter::create(&temporary)?);
     layer.mode(tar::HeaderMode::Deterministic);
     for file in libraries.iter().map(PathBuf::as_path).chain([program]) {
         layer.append_path_with_name(file, file.strip_prefix("/").unwrap_or(file))?;
     }
     let (digest, size) = layer.into_inner()?.finish()?;
-    modes::set(&unnamed, modes::PUBLIC_FILE)?;
-    fs::rename(unnamed, blobs.join(digest.digits()))?;
+    modes::set(&temporary, modes::PUBLIC_FILE)?;
+    fs::rename(temporary, blobs.join(digest.hex()))?;
 
     let config = json!({
         "architecture": proffer_images::architecture(),
@@ -59,12 +59,12 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
 /// Returns a program's shared libraries and loader; none for a static program.
 fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
     // The loader lists them without running the program. A static program just prints its version.
-    let listed = Command::new(program)
+    let output = Command::new(program)
         .arg("--version")
         .env("LD_TRACE_LOADED_OBJECTS", "1")
         .stdin(Stdio::null())
         .output()?;
-    let text = String::from_utf8_lossy(&listed.stdout);
+    let text = String::from_utf8_lossy(&output.stdout);
     let paths = text.split_whitespace().filter(|word| word.starts_with('/'));
     Ok(paths.map(PathBuf::from).collect())
 }
@@ -73,7 +73,7 @@ fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
 fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
     let text = document.to_string();
     let digest = checksum::of(text.as_bytes());
-    write_atomically(&blobs.join(digest.digits()), &text)?;
+    write_atomically(&blobs.join(digest.hex()), &text)?;
     Ok(json!({ "mediaType": kind, "digest": digest, "size": text.len() }))
 }
 

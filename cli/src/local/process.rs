@@ -21,7 +21,7 @@ pub enum LocalError {
         source: std::io::Error,
     },
     #[error("{name} exited ({status}) before it was ready; the end of its log {log}:\n{tail}")]
-    EndedEarly {
+    ExitedEarly {
         name: String,
         status: ExitStatus,
         log: String,
@@ -41,12 +41,12 @@ pub enum LocalError {
         tail: String,
     },
     #[error(
-        "{directory} contains a cluster with {there} masters, not {wanted}; start {there}, or use another directory"
+        "{directory} contains a cluster with {existing} masters, not {wanted}; start {existing}, or use another directory"
     )]
-    OtherMasters {
+    MasterCountMismatch {
         directory: String,
         /// The existing number of masters.
-        there: usize,
+        existing: usize,
         wanted: usize,
     },
     #[error("cannot reserve the address {address} for a master")]
@@ -156,8 +156,8 @@ impl LocalProcess {
     /// Waits until the process has written its address file, and returns the `host:port`.
     ///
     /// # Errors
-    /// It exited first, or `deadline` passed.
-    pub async fn address(&mut self, deadline: Duration) -> Result<String, LocalError> {
+    /// It exited first, or `timeout` passed.
+    pub async fn address(&mut self, timeout: Duration) -> Result<String, LocalError> {
         let started = Instant::now();
         loop {
             if let Ok(text) = std::fs::read_to_string(self.address_file())
@@ -166,17 +166,17 @@ impl LocalProcess {
                 return Ok(text.trim().to_owned());
             }
             if let Some(status) = self.try_wait() {
-                return Err(LocalError::EndedEarly {
+                return Err(LocalError::ExitedEarly {
                     name: self.spec.name.clone(),
                     status,
                     log: self.log_file().display().to_string(),
                     tail: self.log_tail(),
                 });
             }
-            if started.elapsed() > deadline {
+            if started.elapsed() > timeout {
                 return Err(LocalError::NotReady {
                     name: self.spec.name.clone(),
-                    waited: deadline,
+                    waited: timeout,
                     log: self.log_file().display().to_string(),
                     tail: self.log_tail(),
                 });
@@ -217,10 +217,10 @@ impl LocalProcess {
         }
     }
 
-    /// Waits for the process to exit, and kills it after `deadline`.
-    pub async fn wait(&mut self, deadline: Duration) -> Option<ExitStatus> {
+    /// Waits for the process to exit, and kills it after `timeout`.
+    pub async fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
         let started = Instant::now();
-        while started.elapsed() < deadline {
+        while started.elapsed() < timeout {
             self.child.as_ref()?;
             if let Some(status) = self.try_wait() {
                 return Some(status);

@@ -10,26 +10,26 @@ pub struct Target {
     /// The pattern under which the web server logs it.
     pub route: &'static str,
     /// Builds the request from its sequence number.
-    make: fn(u64) -> (Method, String, Bytes),
+    build: fn(u64) -> (Method, String, Bytes),
 }
 
 impl Target {
     /// `GET /`.
     pub const HOME: Self = Self {
         route: "/",
-        make: |_| (Method::GET, "/".to_owned(), Bytes::new()),
+        build: |_| (Method::GET, "/".to_owned(), Bytes::new()),
     };
 
     /// `GET /api/items/{n}` for changing items.
     pub const ITEM: Self = Self {
         route: "/api/items/{n}",
-        make: |n| (Method::GET, format!("/api/items/{}", n % 1_000), Bytes::new()),
+        build: |n| (Method::GET, format!("/api/items/{}", n % 1_000), Bytes::new()),
     };
 
     /// `POST /api/orders`.
     pub const ORDER: Self = Self {
         route: "/api/orders",
-        make: |n| {
+        build: |n| {
             let order = serde_json::json!({ "item": n % 1_000, "quantity": 1 + n % 5 });
             (Method::POST, "/api/orders".to_owned(), Bytes::from(order.to_string()))
         },
@@ -38,7 +38,7 @@ impl Target {
     /// `GET /slow`, for 1 to 5 milliseconds.
     pub const SLOW: Self = Self {
         route: "/slow",
-        make: |n| (Method::GET, format!("/slow?ms={}", 1 + n % 5), Bytes::new()),
+        build: |n| (Method::GET, format!("/slow?ms={}", 1 + n % 5), Bytes::new()),
     };
 
     pub(super) fn request(
@@ -47,7 +47,7 @@ impl Target {
         id: &str,
         host: &str,
     ) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-        let (method, path, body) = (self.make)(number);
+        let (method, path, body) = (self.build)(number);
         Request::builder()
             .method(method)
             .uri(path)

@@ -24,7 +24,7 @@ pub use report::{Comparison, Report};
 use connection::{Connections, Outcome};
 
 /// Delay before a retry when no endpoint accepts a connection.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The condition that ends a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub struct Load {
 impl Load {
     /// Starts sending requests to `endpoints`, each `host:port`. The set may change, and may be empty for a while.
     pub fn start(config: Config, endpoints: watch::Receiver<Vec<String>>) -> Self {
-        let begun = Instant::now();
-        let shared = Arc::new(Shared::new(config, begun));
+        let started = Instant::now();
+        let shared = Arc::new(Shared::new(config, started));
         let mut drivers = JoinSet::new();
         for driver in 0..shared.config.concurrency.max(1) {
             drivers.spawn(drive(shared.clone(), Connections::new(endpoints.clone(), driver)));
@@ -118,7 +118,7 @@ impl Load {
                 Err(error) => tracing::error!(%error, "load driver failed"),
             }
         }
-        report.elapsed = self.shared.begun.elapsed();
+        report.elapsed = self.shared.started.elapsed();
         report
     }
 }
@@ -132,7 +132,7 @@ pub fn run(config: Config, endpoints: watch::Receiver<Vec<String>>) -> impl Futu
 #[derive(Debug)]
 struct Shared {
     config: Config,
-    begun: Instant,
+    started: Instant,
     /// Number of requests that may still be started under [`Limit::Answered`].
     budget: AtomicU64,
     /// The next request's number, which also determines its start time under a rate limit.
@@ -145,14 +145,14 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(config: Config, begun: Instant) -> Self {
+    fn new(config: Config, started: Instant) -> Self {
         let budget = match config.limit {
             Limit::Answered(answered) => answered,
             Limit::Elapsed(_) => u64::MAX,
         };
         Self {
             config,
-            begun,
+            started,
             budget: AtomicU64::new(budget),
             next: AtomicU64::new(0),
             sent: AtomicU64::new(0),
@@ -164,31 +164,33 @@ impl Shared {
     }
 
     fn elapsed_ms(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn over(&self) -> bool {
-        let elapsed = matches!(self.config.limit, Limit::Elapsed(limit) if self.begun.elapsed() >= limit);
+    fn should_stop(&self) -> bool {
+        let elapsed = matches!(self.config.limit, Limit::Elapsed(limit) if self.started.elapsed() >= limit);
         let give_up_ms = u64::try_from(self.config.give_up_after.as_millis()).unwrap_or(u64::MAX);
-        let silent_ms = self.elapsed_ms().saturating_sub(self.answered_at_ms.load(Relaxed));
-        elapsed || self.stopped.load(Relaxed) || silent_ms >= give_up_ms
+        let idle_ms = self.elapsed_ms().saturating_sub(self.answered_at_ms.load(Relaxed));
+        elapsed || self.stopped.load(Relaxed) || idle_ms >= give_up_ms
     }
 
     /// Takes one request from the budget.
     fn take(&self) -> bool {
         self.budget
-            .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+            .fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1))
             .is_ok()
     }
 
-    fn give_back(&self) {
+    fn return_to_budget(&self) {
         self.budget.fetch_add(1, Relaxed);
     }
 
     async fn pace(&self, number: u64) {
         if let Some(rate) = self.config.rate.filter(|rate| rate.is_finite() && *rate > 0.0) {
             let due = Duration::try_from_secs_f64(number as f64 / rate).unwrap_or(Duration::MAX);
-            let Some(due) = self.begun.checked_add(due) else { return };
+            let Some(due) = self.started.checked_add(due) else {
+                return;
+            };
             tokio::time::sleep_until(due).await;
         }
     }
@@ -196,12 +198,12 @@ impl Shared {
 
 async fn drive(shared: Arc<Shared>, mut connections: Connections) -> Report {
     let mut report = Report::new(shared.config.prefix.clone());
-    while !shared.over() && shared.take() {
+    while !shared.should_stop() && shared.take() {
         let number = shared.next.fetch_add(1, Relaxed);
         shared.pace(number).await;
         if !request(&shared, &mut connections, number, &mut report).await {
             // Other drivers may have exited on an empty budget, so this one continues and uses the returned request.
-            shared.give_back();
+            shared.return_to_budget();
         }
     }
     report
@@ -217,10 +219,10 @@ async fn request(shared: &Shared, connections: &mut Connections, number: u64, re
         return false;
     };
     let id = format!("{}-{number}", shared.config.prefix);
-    while !shared.over() {
-        let begun = Instant::now();
+    while !shared.should_stop() {
+        let started = Instant::now();
         match connections.send(target, number, &id, shared.config.timeout).await {
-            Outcome::NotSent => tokio::time::sleep(RETRY).await,
+            Outcome::NotSent => tokio::time::sleep(RETRY_DELAY).await,
             Outcome::Ambiguous => {
                 shared.sent.fetch_add(1, Relaxed);
                 shared.ambiguous.fetch_add(1, Relaxed);
@@ -231,7 +233,7 @@ async fn request(shared: &Shared, connections: &mut Connections, number: u64, re
                 shared.sent.fetch_add(1, Relaxed);
                 shared.answered.fetch_add(1, Relaxed);
                 shared.answered_at_ms.fetch_max(shared.elapsed_ms(), Relaxed);
-                report.answered(number, target.route, status, begun.elapsed());
+                report.answered(number, target.route, status, started.elapsed());
                 return true;
             }
         }

@@ -9,7 +9,7 @@ use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use proffer_sdk::executor::{Context, Executor, Options};
 
 /// A thread's result; `primes` is `None` if the task was killed.
-struct Counted {
+struct CountResult {
     task_id: TaskId,
     primes: Option<usize>,
 }
@@ -17,32 +17,32 @@ struct Counted {
 #[derive(Default)]
 struct Counter {
     /// The cancellation flag of each running task.
-    stops: HashMap<TaskId, Arc<AtomicBool>>,
+    cancel_flags: HashMap<TaskId, Arc<AtomicBool>>,
 }
 
 impl Executor for Counter {
-    type Message = Counted;
+    type Message = CountResult;
 
-    async fn launch(&mut self, context: &mut Context<Counted>, task: TaskInfo) {
-        let Some(part) = super::read(task.data()) else {
+    async fn launch(&mut self, context: &mut Context<CountResult>, task: TaskInfo) {
+        let Some(range) = super::read(task.data()) else {
             return context.failed(&task.task_id, "the task's data is not a range FROM..TO");
         };
         context.running(&task.task_id);
         let stop = Arc::new(AtomicBool::new(false));
-        self.stops.insert(task.task_id.clone(), Arc::clone(&stop));
+        self.cancel_flags.insert(task.task_id.clone(), Arc::clone(&stop));
         let sender = context.sender();
         std::thread::spawn(move || {
-            let counted = Counted {
+            let counted = CountResult {
                 task_id: task.task_id,
-                primes: count(part, &stop),
+                primes: count(range, &stop),
             };
             // The receiver is gone only when the executor shuts down.
             let _ = sender.send(counted);
         });
     }
 
-    async fn message(&mut self, context: &mut Context<Counted>, Counted { task_id, primes }: Counted) {
-        self.stops.remove(&task_id);
+    async fn message(&mut self, context: &mut Context<CountResult>, CountResult { task_id, primes }: CountResult) {
+        self.cancel_flags.remove(&task_id);
         match primes {
             Some(primes) => context.update(TaskStatus {
                 data: Some(primes.to_string().into()),
@@ -52,8 +52,8 @@ impl Executor for Counter {
         }
     }
 
-    async fn kill(&mut self, _: &mut Context<Counted>, task_id: TaskId, _: Option<KillPolicy>) {
-        if let Some(stop) = self.stops.get(&task_id) {
+    async fn kill(&mut self, _: &mut Context<CountResult>, task_id: TaskId, _: Option<KillPolicy>) {
+        if let Some(stop) = self.cancel_flags.get(&task_id) {
             stop.store(true, Ordering::Relaxed);
         }
     }
@@ -65,9 +65,9 @@ pub(super) async fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn count(part: Range<u64>, stop: &AtomicBool) -> Option<usize> {
+fn count(range: Range<u64>, stop: &AtomicBool) -> Option<usize> {
     let mut primes = 0;
-    for number in part {
+    for number in range {
         if stop.load(Ordering::Relaxed) {
             return None;
         }

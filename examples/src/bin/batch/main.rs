@@ -39,15 +39,15 @@ struct Batch {
 impl Batch {
     /// Records a command's result. The write happens before the update is acknowledged, so after a crash either the
     /// result is stored or the next scheduler gets the update again.
-    async fn record_result(&mut self, number: usize, how: &str) {
-        let kept = retry_while_unavailable(|| self.state.put(format!("done/{number}"), how.to_owned())).await;
-        if let Err(error) = kept {
+    async fn record_result(&mut self, number: usize, state_name: &str) {
+        let stored = retry_while_unavailable(|| self.state.put(format!("done/{number}"), state_name.to_owned())).await;
+        if let Err(error) = stored {
             tracing::error!(number, %error, "failed to record the result of a command");
         }
     }
 
     /// Removes the framework when all commands are done.
-    fn end_if_done(&self, context: &mut Context<()>) {
+    fn teardown_if_done(&self, context: &mut Context<()>) {
         if self.commands.values().all(|(_, stage)| *stage == Stage::Done) {
             context.teardown();
         }
@@ -58,7 +58,7 @@ impl Scheduler for Batch {
     type Message = ();
 
     async fn registered(&mut self, context: &mut Context<()>, _: &FrameworkId) {
-        self.end_if_done(context);
+        self.teardown_if_done(context);
     }
 
     /// The first offers arrive after `update` has reported all tasks of the previous scheduler.
@@ -104,10 +104,10 @@ impl Scheduler for Batch {
             Stage::Running => {}
             Stage::Done => self.record_result(number, status.state().as_str_name()).await,
         }
-        if let Some((_, known)) = self.commands.get_mut(&number) {
-            *known = stage;
+        if let Some((_, current)) = self.commands.get_mut(&number) {
+            *current = stage;
         }
-        self.end_if_done(context);
+        self.teardown_if_done(context);
     }
 }
 
@@ -121,8 +121,8 @@ impl Program for BatchProgram {
     type Remote = ();
     type Error = anyhow::Error;
 
-    async fn begin(&mut self, turn: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
-        let state = turn.state().clone();
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
+        let state = term.state().clone();
         let done = retry_while_unavailable(|| state.keys("done/")).await?;
         let done: BTreeSet<String> = done.into_iter().map(|key| key.name).collect();
         let stage = |number| match done.contains(&format!("done/{number}")) {
@@ -133,7 +133,7 @@ impl Program for BatchProgram {
         let commands = commands.map(|(number, command)| (number, (command, stage(number))));
         let commands = commands.collect();
         let batch = Batch { commands, state };
-        Ok((Driver::new(batch, turn.options()), ()))
+        Ok((Driver::new(batch, term.options()), ()))
     }
 }
 
