@@ -26,10 +26,10 @@ pub fn is_open_to_all(program: &Path) -> bool {
 
 /// Copies a program, and makes the copy and its two parent directories accessible to every user.
 pub fn copy_for_all(program: &Path, copy: &Path) -> io::Result<()> {
-    let directory = copy.parent().unwrap_or(Path::temporary("/"));
+    let directory = copy.parent().unwrap_or(Path::new("/"));
     modes::create_directory(directory, modes::PUBLIC_DIRECTORY)?;
     // Replace the file by a rename, because a running copy cannot be written to.
-    let temporary = tempfile::Builder::temporary().prefix(".new-").tempfile_in(directory)?;
+    let temporary = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
     let temporary = temporary.into_temp_path();
     std::fs::copy(program, &temporary)?;
     modes::set(&temporary, 0o755)?;
