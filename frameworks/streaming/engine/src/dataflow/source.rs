@@ -77,7 +77,7 @@ pub(super) struct SourceVertex {
     /// Since when it has waited for lookup tables; `None` once it has started.
     waiting_since: Option<Instant>,
     /// The epoch in which it caught up with the data that existed at the start of the job.
-    present: Option<u64>,
+    caught_up_epoch: Option<u64>,
     /// The time of its last rows or its last error.
     last_active: Instant,
     watermark: EventTime,
@@ -173,7 +173,7 @@ impl SourceVertex {
             number,
             dependencies,
             waiting_since: must_wait.then(Instant::now),
-            present: was_caught_up.then(|| shared.restore.epoch()),
+            caught_up_epoch: was_caught_up.then(|| shared.restore.epoch()),
             last_active: Instant::now(),
             watermark,
             backpressured_since: None,
@@ -262,7 +262,9 @@ impl SourceVertex {
     fn are_tables_loaded(&mut self, since: Instant) -> bool {
         let source_progress = &self.shared.source_progress;
         let tables = self.dependencies.tables.iter();
-        let missing = tables.clone().find(|table| source_progress.present(**table).is_none());
+        let missing = tables
+            .clone()
+            .find(|table| source_progress.caught_up_epoch(**table).is_none());
         if let Some(&table) = missing {
             if since.elapsed() >= WAIT_REPORT_DELAY && !std::mem::replace(&mut self.is_failing, true) {
                 let table = source_progress.name(table);
@@ -272,7 +274,7 @@ impl SourceVertex {
             return false;
         }
         // Operators process epochs in order, so the stream must start in a later epoch than the tables.
-        if tables.filter_map(|table| source_progress.present(*table)).max() >= Some(self.epoch) {
+        if tables.filter_map(|table| source_progress.caught_up_epoch(*table)).max() >= Some(self.epoch) {
             self.shared.end_epoch_early.set(true);
             return false;
         }
@@ -307,23 +309,23 @@ impl SourceVertex {
 
     /// Publishes this source's progress to other workers and sources.
     fn publish_progress(&mut self, activity: Activity) {
-        if self.dependencies.is_awaited && self.present.is_none() {
+        if self.dependencies.is_awaited && self.caught_up_epoch.is_none() {
             let has_splits = self.has_discovered && (self.is_discovery_complete || !self.known_splits.is_empty());
             if has_splits && self.splits.iter().all(|split| split.caught_up || split.is_finished()) {
-                self.present = Some(self.epoch);
+                self.caught_up_epoch = Some(self.epoch);
             }
         }
-        let standing = SourceProgress {
+        let progress = SourceProgress {
             activity,
             watermark: self.watermark,
-            present: self.present,
+            caught_up_epoch: self.caught_up_epoch,
             splits: self.splits.len(),
             coverage: self
                 .event_time
                 .as_ref()
                 .map_or(TimeCoverage::NONE, |watermark| watermark.coverage),
         };
-        self.shared.source_progress.publish(self.number, standing);
+        self.shared.source_progress.publish(self.number, progress);
     }
 
     fn may_read(&mut self, now: Instant) -> bool {

@@ -21,10 +21,13 @@ const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Activity {
     /// It is reading, or may have unread input.
+    #[serde(rename = "Reads")]
     Reading,
     /// It has nothing to read.
+    #[serde(rename = "Pauses")]
     Paused,
     /// It has exceeded its idle timeout, so other sources need not wait for it.
+    #[serde(rename = "Rests")]
     Idle,
 }
 
@@ -34,7 +37,8 @@ pub(super) struct SourceProgress {
     pub(super) activity: Activity,
     pub(super) watermark: EventTime,
     /// The epoch in which it caught up with the data that existed at the start of the job.
-    pub(super) present: Option<u64>,
+    #[serde(rename = "present")]
+    pub(super) caught_up_epoch: Option<u64>,
     /// The number of discovered splits that it owns.
     pub(super) splits: usize,
     pub(super) coverage: TimeCoverage,
@@ -46,19 +50,22 @@ pub(super) struct TimeCoverage {
     /// The earliest start time of any split.
     pub(super) earliest: EventTime,
     /// The highest watermark of any split.
-    pub(super) reached: EventTime,
+    #[serde(rename = "reached")]
+    pub(super) max_watermark: EventTime,
     /// The latest start time of a split that was read to its end.
-    pub(super) landed_start: EventTime,
+    #[serde(rename = "landed_start")]
+    pub(super) completed_start: EventTime,
     /// The highest watermark that a split had when it was first read to its end.
-    pub(super) landed: EventTime,
+    #[serde(rename = "landed")]
+    pub(super) completed_watermark: EventTime,
 }
 
 impl TimeCoverage {
     pub(super) const NONE: TimeCoverage = TimeCoverage {
         earliest: END,
-        reached: BEGINNING,
-        landed_start: BEGINNING,
-        landed: BEGINNING,
+        max_watermark: BEGINNING,
+        completed_start: BEGINNING,
+        completed_watermark: BEGINNING,
     };
 }
 
@@ -67,17 +74,17 @@ impl TimeCoverage {
 pub(super) struct GlobalProgress {
     /// The watermark that a worker without input may adopt.
     pub(super) adoptable: EventTime,
-    /// The maximum of [`TimeCoverage::landed_start`].
-    pub(super) landed_start: EventTime,
-    /// The maximum of [`TimeCoverage::landed`].
-    pub(super) landed: EventTime,
+    /// The maximum of [`TimeCoverage::completed_start`].
+    pub(super) completed_start: EventTime,
+    /// The maximum of [`TimeCoverage::completed_watermark`].
+    pub(super) completed_watermark: EventTime,
 }
 
 impl GlobalProgress {
     pub(super) const NONE: GlobalProgress = GlobalProgress {
         adoptable: BEGINNING,
-        landed_start: BEGINNING,
-        landed: BEGINNING,
+        completed_start: BEGINNING,
+        completed_watermark: BEGINNING,
     };
 }
 
@@ -93,7 +100,7 @@ impl SourceProgress {
     const UNKNOWN: SourceProgress = SourceProgress {
         activity: Activity::Reading,
         watermark: BEGINNING,
-        present: None,
+        caught_up_epoch: None,
         splits: 0,
         coverage: TimeCoverage::NONE,
     };
@@ -105,7 +112,8 @@ pub(super) struct ProgressUpdate {
     pub(super) to: usize,
     from: usize,
     source: usize,
-    standing: SourceProgress,
+    #[serde(rename = "standing")]
+    progress: SourceProgress,
 }
 
 pub(super) type SendUpdate = Box<dyn Fn(ProgressUpdate)>;
@@ -135,21 +143,24 @@ impl SourceState {
     /// The lowest watermark among the reading workers, and the first worker that has it.
     fn slowest(&self) -> Option<(EventTime, usize)> {
         let workers = self.source_progress.iter().enumerate();
-        let reading = workers.filter(|(_, standing)| standing.activity == Activity::Reading);
-        reading.map(|(worker, standing)| (standing.watermark, worker)).min()
+        let reading = workers.filter(|(_, progress)| progress.activity == Activity::Reading);
+        reading.map(|(worker, progress)| (progress.watermark, worker)).min()
     }
 
     /// The watermark of the whole source.
     fn watermark(&self) -> EventTime {
-        let reached = self.source_progress.iter().map(|standing| standing.coverage.reached);
+        let max_watermark = self
+            .source_progress
+            .iter()
+            .map(|progress| progress.coverage.max_watermark);
         let slowest = self.slowest().map(|(watermark, _)| watermark);
-        slowest.or_else(|| reached.max()).unwrap_or(BEGINNING)
+        slowest.or_else(|| max_watermark.max()).unwrap_or(BEGINNING)
     }
 
     fn is_idle(&self) -> bool {
         self.source_progress
             .iter()
-            .all(|standing| standing.activity == Activity::Idle)
+            .all(|progress| progress.activity == Activity::Idle)
     }
 }
 
@@ -218,24 +229,24 @@ impl ProgressBoard {
         let lag = Lag {
             earliest: source_progress
                 .clone()
-                .map(|standing| standing.coverage.earliest)
+                .map(|progress| progress.coverage.earliest)
                 .min()?,
-            ahead: source_progress.map(|standing| standing.coverage.reached).max()?,
+            ahead: source_progress.map(|progress| progress.coverage.max_watermark).max()?,
         };
         (state.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
     }
 
     /// The epoch in which the last worker finished the initial load of a source; `None` while one is still loading.
-    pub(super) fn present(&self, source: usize) -> Option<u64> {
+    pub(super) fn caught_up_epoch(&self, source: usize) -> Option<u64> {
         let mut source_progress = self.sources.borrow()[source].source_progress.clone().into_iter();
-        source_progress.try_fold(0, |latest, standing| Some(latest.max(standing.present?)))
+        source_progress.try_fold(0, |latest, progress| Some(latest.max(progress.caught_up_epoch?)))
     }
 
     /// Records this worker's progress, and sends it to the workers for which an update is due.
-    pub(super) fn publish(&self, source: usize, standing: SourceProgress) {
+    pub(super) fn publish(&self, source: usize, progress: SourceProgress) {
         let sources = &mut *self.sources.borrow_mut();
-        if sources[source].source_progress[self.index] != standing {
-            self.update(sources, source, self.index, standing);
+        if sources[source].source_progress[self.index] != progress {
+            self.update(sources, source, self.index, progress);
         }
         if self.peers == 1 {
             return;
@@ -246,9 +257,9 @@ impl ProgressBoard {
             let urgent_fields = |progress: SourceProgress| {
                 (
                     progress.activity,
-                    progress.present,
+                    progress.caught_up_epoch,
                     progress.splits,
-                    progress.coverage.landed_start,
+                    progress.coverage.completed_start,
                 )
             };
             let interval = match follows(sources, source, worker) {
@@ -256,14 +267,14 @@ impl ProgressBoard {
                 false => BROADCAST_INTERVAL,
             };
             let is_due = now >= sources[source].sent_at[worker] + interval;
-            if urgent_fields(sent) != urgent_fields(standing) || (is_due && sent != standing) {
+            if urgent_fields(sent) != urgent_fields(progress) || (is_due && sent != progress) {
                 let state = &mut sources[source];
-                (state.sent[worker], state.sent_at[worker]) = (standing, now);
+                (state.sent[worker], state.sent_at[worker]) = (progress, now);
                 (self.send)(ProgressUpdate {
                     to: worker,
                     from: self.index,
                     source,
-                    standing,
+                    progress,
                 });
             }
         }
@@ -273,14 +284,14 @@ impl ProgressBoard {
     pub(super) fn receive(&self, update: ProgressUpdate) {
         let sources = &mut *self.sources.borrow_mut();
         if update.source < sources.len() && update.from < self.peers {
-            self.update(sources, update.source, update.from, update.standing);
+            self.update(sources, update.source, update.from, update.progress);
         }
     }
 
-    fn update(&self, sources: &mut [SourceState], source: usize, worker: usize, standing: SourceProgress) {
+    fn update(&self, sources: &mut [SourceState], source: usize, worker: usize, progress: SourceProgress) {
         let state = &mut sources[source].source_progress[worker];
-        let previous = std::mem::replace(state, standing);
-        if previous.present != standing.present {
+        let previous = std::mem::replace(state, progress);
+        if previous.caught_up_epoch != progress.caught_up_epoch {
             self.changes.set(self.changes.get() + 1);
         }
         let SourceState {
@@ -288,16 +299,18 @@ impl ProgressBoard {
             discovered_at,
             ..
         } = &mut sources[source];
-        global_progress.landed_start = global_progress.landed_start.max(standing.coverage.landed_start);
-        global_progress.landed = global_progress.landed.max(standing.coverage.landed);
-        if previous.splits != standing.splits && worker != self.index {
+        global_progress.completed_start = global_progress.completed_start.max(progress.coverage.completed_start);
+        global_progress.completed_watermark = global_progress
+            .completed_watermark
+            .max(progress.coverage.completed_watermark);
+        if previous.splits != progress.splits && worker != self.index {
             *discovered_at = Instant::now();
         }
-        if previous.activity == Activity::Reading && standing.activity != Activity::Reading {
+        if previous.activity == Activity::Reading && progress.activity != Activity::Reading {
             // First apply the watermark that it reached while it was still reading.
             sources[source].source_progress[worker].activity = Activity::Reading;
             self.update_adoptable(sources);
-            sources[source].source_progress[worker].activity = standing.activity;
+            sources[source].source_progress[worker].activity = progress.activity;
         }
         self.update_adoptable(sources);
     }
@@ -368,12 +381,12 @@ mod tests {
             let mut sources = self.0[worker].sources.borrow_mut();
             sources[source].sent_at.fill(Instant::now() - FOLLOWER_UPDATE_INTERVAL);
             drop(sources);
-            let standing = SourceProgress {
+            let progress = SourceProgress {
                 activity,
                 watermark,
                 ..SourceProgress::UNKNOWN
             };
-            self.0[worker].publish(source, standing);
+            self.0[worker].publish(source, progress);
             for update in self.1.take() {
                 self.0[update.to].receive(update);
             }
@@ -422,12 +435,12 @@ mod tests {
     fn a_table_is_read_when_every_worker_has_read_its_share() {
         let workers = Workers::new(2, &[&[]]);
         for (worker, epoch) in [(0, 7), (1, 5)] {
-            assert_eq!(workers.0[0].present(0), None);
-            let standing = SourceProgress {
-                present: Some(epoch),
+            assert_eq!(workers.0[0].caught_up_epoch(0), None);
+            let progress = SourceProgress {
+                caught_up_epoch: Some(epoch),
                 ..SourceProgress::UNKNOWN
             };
-            workers.0[worker].publish(0, standing);
+            workers.0[worker].publish(0, progress);
             workers
                 .1
                 .take()
@@ -435,7 +448,11 @@ mod tests {
                 .for_each(|update| workers.0[update.to].receive(update));
         }
         assert_eq!(
-            workers.0.iter().map(|worker| worker.present(0)).collect::<Vec<_>>(),
+            workers
+                .0
+                .iter()
+                .map(|worker| worker.caught_up_epoch(0))
+                .collect::<Vec<_>>(),
             [Some(7); 2]
         );
     }

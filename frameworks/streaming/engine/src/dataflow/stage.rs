@@ -328,11 +328,11 @@ impl Stage {
     fn run_operator(
         &mut self,
         emitter: &mut Emitter<'_>,
-        run_operator: impl FnOnce(&mut Stage, &mut Output) -> Result<(), OperatorError>,
+        call: impl FnOnce(&mut Stage, &mut Output) -> Result<(), OperatorError>,
     ) {
         let started_at = Instant::now();
         let mut output = std::mem::take(&mut self.output);
-        let mut result = run_operator(self, &mut output);
+        let mut result = call(self, &mut output);
         let mut chain_output = Output::default();
         for (port, batch) in output.drain() {
             if port > 0 || self.rest.is_empty() {

@@ -82,7 +82,7 @@ impl Watermark {
     pub(super) fn restore(&mut self, latest: EventTime) {
         if latest > BEGINNING {
             self.coverage.earliest = self.coverage.earliest.min(latest);
-            self.coverage.reached = self.coverage.reached.max(self.watermark_for(latest));
+            self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(latest));
         }
     }
 
@@ -102,7 +102,7 @@ impl Watermark {
             _ => times.iter().flatten().max(),
         };
         split.latest = split.latest.max(latest.unwrap_or(BEGINNING));
-        self.coverage.reached = self.coverage.reached.max(self.watermark_for(split.latest));
+        self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(split.latest));
     }
 
     /// Records the initial content of a split, when it is first read to its end.
@@ -111,8 +111,8 @@ impl Watermark {
             && (split.ended || split.idle_since.is_some())
             && !std::mem::replace(&mut split.was_read_to_end, true)
         {
-            self.coverage.landed_start = self.coverage.landed_start.max(start);
-            self.coverage.landed = self.coverage.landed.max(self.watermark_for(split.latest));
+            self.coverage.completed_start = self.coverage.completed_start.max(start);
+            self.coverage.completed_watermark = self.coverage.completed_watermark.max(self.watermark_for(split.latest));
         }
     }
 
@@ -184,14 +184,14 @@ impl Watermark {
             return None;
         }
         let own_watermark = self.watermark_for(split.latest);
-        let next = self.global_progress.landed_start;
+        let next = self.global_progress.completed_start;
         match split.outlook {
             _ if split.idle_since.is_none() => Some(own_watermark),
             Outlook::Rotated => None,
             // Only the initial content of other files counts. A file that grows is a log, and this split may be a
             // slower log beside it.
             Outlook::Landed if next >= own_watermark && next > split.start.unwrap_or(BEGINNING) => {
-                Some(own_watermark.max(self.global_progress.landed))
+                Some(own_watermark.max(self.global_progress.completed_watermark))
             }
             Outlook::Landed | Outlook::Open => Some(own_watermark),
         }
@@ -248,7 +248,10 @@ mod tests {
             (Outlook::Rotated, 0, None),
         ] {
             let mut watermark = watermark(None);
-            (watermark.global_progress.landed_start, watermark.global_progress.landed) = (next, 5 * MINUTE);
+            (
+                watermark.global_progress.completed_start,
+                watermark.global_progress.completed_watermark,
+            ) = (next, 5 * MINUTE);
             let mut split = quiet(0, 50_000, outlook);
             assert_eq!(watermark.limit(&split), expected, "{outlook:?} {next}");
             split.idle_since = None;

@@ -1,4 +1,4 @@
-//! The values of a batch, row by row, for those who write them as text.
+//! Row-wise access to the values of a batch, for the text encoders.
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
@@ -13,7 +13,7 @@ use arrow_buffer::NullBuffer;
 use crate::batch::{DataType, RecordBatch};
 use crate::calendar::TimePattern;
 
-/// A column of a batch.
+/// A typed view of one column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cells<'a> {
     nulls: Option<&'a NullBuffer>,
@@ -35,14 +35,14 @@ enum Values<'a> {
     Nested(&'a dyn Array),
 }
 
-/// A value.
+/// One value of a column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cell<'a> {
     Null,
     Boolean(bool),
     Integer(i64),
     Double(f64),
-    /// So many units of `10^-scale`.
+    /// An unscaled value and its scale.
     Decimal(i128, i8),
     Text(&'a str),
     Timestamp(i64),
@@ -50,26 +50,26 @@ pub(crate) enum Cell<'a> {
     /// Microseconds since midnight.
     Time(i64),
     Bytes(&'a [u8]),
-    /// An ARRAY or a ROW, and which row of the column it is.
+    /// An ARRAY or ROW column, and the row index.
     Nested(&'a dyn Array, usize),
 }
 
 impl Cell<'_> {
-    /// A TIMESTAMP, a DATE or a TIME as a pattern says.
-    pub(crate) fn by_pattern(self, pattern: &TimePattern) -> Option<String> {
-        let moment = match self {
-            Cell::Timestamp(moment) => moment,
+    /// Formats a TIMESTAMP, DATE or TIME with a pattern.
+    pub(crate) fn format_with(self, pattern: &TimePattern) -> Option<String> {
+        let millis = match self {
+            Cell::Timestamp(millis) => millis,
             Cell::Date(day) => i64::from(day) * 86_400_000,
             Cell::Time(micros) => micros / 1_000,
             _ => return None,
         };
         let mut text = String::new();
-        pattern.write(moment, &mut text);
+        pattern.write(millis, &mut text);
         Some(text)
     }
 }
 
-/// The columns of a batch, which has a schema that [`super::rows::Rows`] accepts.
+/// Returns a view of each column. The schema must be one that [`super::rows::BatchBuilder`] accepts.
 pub(crate) fn cells(batch: &RecordBatch) -> Vec<Cells<'_>> {
     batch.columns().iter().map(|array| Cells::new(array.as_ref())).collect()
 }
@@ -88,7 +88,7 @@ impl<'a> Cells<'a> {
             DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
             DataType::Binary => Values::Bytes(array.as_binary()),
             DataType::List(_) | DataType::Struct(_) => Values::Nested(array),
-            other => panic!("{other} is not a type of the planner's"),
+            other => panic!("the planner does not produce the type {other}"),
         };
         Cells {
             nulls: array.nulls(),
@@ -96,7 +96,6 @@ impl<'a> Cells<'a> {
         }
     }
 
-    /// The value in a row.
     #[inline]
     pub(crate) fn at(&self, row: usize) -> Cell<'a> {
         if self.nulls.is_some_and(|nulls| nulls.is_null(row)) {

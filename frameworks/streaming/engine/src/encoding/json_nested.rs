@@ -1,4 +1,4 @@
-//! Values within others, ARRAY and ROW: they stand in records as JSON, and in batches as lists and structures of Arrow.
+//! Conversion of ARRAY and ROW values between JSON text and Arrow lists and structs.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::rows::column_of;
 use super::text::Timestamps;
 use crate::batch::{DataType, Field};
 
-/// Whether values of a type have others within.
+/// Returns true for ARRAY and ROW.
 pub(crate) fn is_nested(data_type: &DataType) -> bool {
     matches!(data_type, DataType::List(_) | DataType::Struct(_))
 }
 
-/// How deep values may lie in each other.
+/// The maximum nesting depth.
 const DEPTH_MAX: usize = 127;
 
-/// A value of JSON, with the text that it was written as.
+/// A parsed JSON value with its source text.
 #[derive(Debug)]
 pub(crate) struct Node<'a> {
     pub(crate) text: &'a str,
@@ -33,8 +33,8 @@ pub(crate) struct Node<'a> {
 #[derive(Debug)]
 pub(crate) enum Kind<'a> {
     Null,
-    /// A number, or TRUE or FALSE: its text says it.
-    Plain,
+    /// A number or boolean, whose value is its source text.
+    Literal,
     Text(Cow<'a, str>),
     List(Vec<Node<'a>>),
     Object(Vec<(Cow<'a, str>, Node<'a>)>),
@@ -44,46 +44,46 @@ impl<'a> Node<'a> {
     pub(crate) fn read(text: &'a str) -> Option<Node<'a>> {
         let mut scanner = Scanner::new(text.as_bytes());
         let mut unescaped = Vec::new();
-        scanner.space();
-        let node = Node::next(text, &mut scanner, DEPTH_MAX, &mut unescaped).ok()?;
-        scanner.space();
+        scanner.skip_whitespace();
+        let node = Node::parse_value(text, &mut scanner, DEPTH_MAX, &mut unescaped).ok()?;
+        scanner.skip_whitespace();
         scanner.is_at_end().then_some(node)
     }
 
-    fn next(
-        all: &'a str,
+    fn parse_value(
+        source: &'a str,
         scanner: &mut Scanner<'a>,
         depth: usize,
         unescaped: &mut Vec<u8>,
     ) -> Result<Node<'a>, Malformed> {
-        let begin = scanner.at();
+        let start = scanner.offset();
         let kind = match scanner.peek() {
             b'"' => Kind::Text(string(scanner, unescaped)?),
             open @ (b'[' | b'{') => {
                 let depth = depth.checked_sub(1).ok_or(Malformed)?;
                 let end = if open == b'[' { b']' } else { b'}' };
                 let (mut list, mut object) = (Vec::new(), Vec::new());
-                scanner.step();
-                let mut next = scanner.space();
+                scanner.advance();
+                let mut next = scanner.skip_whitespace();
                 while next != end {
                     if open == b'{' {
                         if scanner.peek() != b'"' {
                             return Err(Malformed);
                         }
                         let name = string(scanner, unescaped)?;
-                        if scanner.space() != b':' {
+                        if scanner.skip_whitespace() != b':' {
                             return Err(Malformed);
                         }
-                        scanner.step();
-                        scanner.space();
-                        object.push((name, Node::next(all, scanner, depth, unescaped)?));
+                        scanner.advance();
+                        scanner.skip_whitespace();
+                        object.push((name, Node::parse_value(source, scanner, depth, unescaped)?));
                     } else {
-                        list.push(Node::next(all, scanner, depth, unescaped)?);
+                        list.push(Node::parse_value(source, scanner, depth, unescaped)?);
                     }
-                    next = scanner.space();
+                    next = scanner.skip_whitespace();
                     if next == b',' {
-                        scanner.step();
-                        next = scanner.space();
+                        scanner.advance();
+                        next = scanner.skip_whitespace();
                         if next == end {
                             return Err(Malformed);
                         }
@@ -91,7 +91,7 @@ impl<'a> Node<'a> {
                         return Err(Malformed);
                     }
                 }
-                scanner.step();
+                scanner.advance();
                 if open == b'[' {
                     Kind::List(list)
                 } else {
@@ -99,35 +99,41 @@ impl<'a> Node<'a> {
                 }
             }
             b'n' => {
-                scanner.word_is(b"null")?;
+                scanner.expect_literal(b"null")?;
                 Kind::Null
             }
             _ => {
                 scanner.value(unescaped)?;
-                Kind::Plain
+                Kind::Literal
             }
         };
-        let text = all.get(begin..scanner.at()).ok_or(Malformed)?;
+        let text = source.get(start..scanner.offset()).ok_or(Malformed)?;
         Ok(Node { text, kind })
     }
 
-    /// The member of a name: the exact one, or else one that differs in the case of its letters.
+    /// Finds a member by exact name, or else case-insensitively.
     pub(crate) fn member(&self, name: &str) -> Option<&Node<'a>> {
         let Kind::Object(members) = &self.kind else { return None };
-        let find = |is: &dyn Fn(&str) -> bool| members.iter().rev().find(|(known, _)| is(known)).map(|(_, node)| node);
-        find(&|known| known == name).or_else(|| find(&|known| known.eq_ignore_ascii_case(name)))
+        let find = |is_match: &dyn Fn(&str) -> bool| {
+            members
+                .iter()
+                .rev()
+                .find(|(key, _)| is_match(key))
+                .map(|(_, node)| node)
+        };
+        find(&|key| key == name).or_else(|| find(&|key| key.eq_ignore_ascii_case(name)))
     }
 
     /// The content of a string, or the text of a number or a boolean.
     pub(crate) fn scalar(&self) -> Option<&str> {
         match &self.kind {
             Kind::Text(text) => Some(text),
-            Kind::Plain => Some(self.text),
+            Kind::Literal => Some(self.text),
             _ => None,
         }
     }
 
-    fn is(&self, data_type: &DataType) -> bool {
+    fn has_type(&self, data_type: &DataType) -> bool {
         match data_type {
             DataType::List(_) => matches!(self.kind, Kind::List(_)),
             _ => matches!(self.kind, Kind::Object(_)),
@@ -144,13 +150,13 @@ fn string<'a>(scanner: &mut Scanner<'a>, unescaped: &mut Vec<u8>) -> Result<Cow<
     }
 }
 
-/// Whether a text is JSON for a value of the type.
+/// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type.
 pub(crate) fn fits(text: &[u8], data_type: &DataType) -> bool {
     let node = std::str::from_utf8(text).ok().and_then(Node::read);
-    node.is_some_and(|node| node.is(data_type))
+    node.is_some_and(|node| node.has_type(data_type))
 }
 
-/// Makes a column of texts that are JSON. What is of another type is NULL.
+/// Parses JSON texts into a column. Values of another type become NULL.
 pub(crate) fn nested_of<'a>(texts: impl Iterator<Item = Option<&'a str>>, data_type: &DataType) -> ArrayRef {
     let nodes: Vec<Option<Node<'_>>> = texts.map(|text| Node::read(text?)).collect();
     let nodes: Vec<Option<&Node<'_>>> = nodes.iter().map(Option::as_ref).collect();
@@ -176,11 +182,11 @@ fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> ArrayRef {
 fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef) -> ArrayRef {
     let (mut elements, mut lengths) = (Vec::new(), Vec::with_capacity(nodes.len()));
     for node in nodes {
-        let before = elements.len();
+        let previous_length = elements.len();
         if let Some(Kind::List(list)) = node.map(|node| &node.kind) {
             elements.extend(list.iter().map(Some));
         }
-        lengths.push(elements.len() - before);
+        lengths.push(elements.len() - previous_length);
     }
     let values = column(&elements, item.data_type());
     let offsets = OffsetBuffer::from_lengths(lengths);
@@ -188,7 +194,7 @@ fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef) -> A
         Arc::clone(item),
         offsets,
         values,
-        there(nodes, data_type),
+        validity(nodes, data_type),
     ))
 }
 
@@ -201,18 +207,20 @@ fn structure(nodes: &[Option<&Node<'_>>], data_type: &DataType, fields: &Fields)
         column(&members, field.data_type())
     };
     let columns = fields.iter().map(member).collect();
-    let nulls = there(nodes, data_type);
+    let nulls = validity(nodes, data_type);
     match StructArray::try_new_with_length(fields.clone(), columns, nulls, nodes.len()) {
         Ok(array) => Arc::new(array),
         Err(_) => arrow_array::new_null_array(data_type, nodes.len()),
     }
 }
 
-/// Which values are of the type.
-fn there(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> Option<NullBuffer> {
-    let there = nodes.iter().map(|node| node.is_some_and(|node| node.is(data_type)));
-    let there: NullBuffer = there.collect::<Vec<bool>>().into();
-    (there.null_count() > 0).then_some(there)
+/// The null buffer in which the nodes of `data_type` are valid.
+fn validity(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> Option<NullBuffer> {
+    let validity = nodes
+        .iter()
+        .map(|node| node.is_some_and(|node| node.has_type(data_type)));
+    let validity: NullBuffer = validity.collect::<Vec<bool>>().into();
+    (validity.null_count() > 0).then_some(validity)
 }
 
 /// Appends the value of a row as JSON.
@@ -221,17 +229,17 @@ pub(crate) fn write(array: &dyn Array, row: usize, timestamps: Timestamps, bytes
         let elements = list.value(row);
         let cells = Cells::new(elements.as_ref());
         bytes.push(b'[');
-        for place in 0..elements.len() {
-            if place > 0 {
+        for index in 0..elements.len() {
+            if index > 0 {
                 bytes.push(b',');
             }
-            put(timestamps, cells.at(place), bytes);
+            put(timestamps, cells.at(index), bytes);
         }
         bytes.push(b']');
     } else if let Some(structure) = array.as_struct_opt() {
         bytes.push(b'{');
-        for (place, (field, column)) in structure.fields().iter().zip(structure.columns()).enumerate() {
-            if place > 0 {
+        for (index, (field, column)) in structure.fields().iter().zip(structure.columns()).enumerate() {
+            if index > 0 {
                 bytes.push(b',');
             }
             super::json_write::put_text(field.name(), bytes);
@@ -242,7 +250,7 @@ pub(crate) fn write(array: &dyn Array, row: usize, timestamps: Timestamps, bytes
     }
 }
 
-/// Values as texts that are JSON.
+/// Formats each value of a column as JSON.
 pub(crate) fn nested_texts(array: &dyn Array) -> ArrayRef {
     let mut bytes = Vec::new();
     let text = |row: usize| {

@@ -1,76 +1,75 @@
-//! Finds the value at a path of a JSON text, without making anything of the rest.
+//! JSON path lookup. It scans the text once, and copies only the value at the path.
 
 use super::json_scan::{Malformed, Scanner, Text};
 
-/// As deep as a path may lead.
+/// The maximum number of steps in a path.
 const DEPTH_MAX: usize = 127;
 
-/// A step of a path into JSON.
+/// A step of a JSON path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Into an object.
+    /// A member of an object.
     Key(String),
-    /// Into an array, from 0.
+    /// An element of an array, from 0.
     Index(usize),
 }
 
-/// Appends what is at a path, if it is a text, a number as it was written, or a truth value; or, where `whole`, an object or an
-/// array as it stands. Of members of one name the last
-/// counts. There is none where the text is not JSON.
-pub(crate) fn json_value(text: &str, steps: &[Step], whole: bool, into: &mut String) -> Option<()> {
-    let wanted = if whole { Wanted::Container } else { Wanted::Scalar };
-    Search::new(text, wanted, into).finds(steps).then_some(())
+/// Appends the scalar at a path or, if `container` is true, the source text of the object or array there. For duplicate
+/// names, the last member wins. Returns `None` if there is no such value, or the text is not JSON.
+pub(crate) fn json_value(text: &str, steps: &[Step], container: bool, output: &mut String) -> Option<()> {
+    let wanted = if container { Accept::Container } else { Accept::Scalar };
+    PathSearch::new(text, wanted, output).find_path(steps).then_some(())
 }
 
-/// Whether a text is JSON and has a value at a path, be it `null`.
+/// Returns true if `text` is JSON and has a value at the path, even `null`.
 pub(crate) fn json_exists(text: &str, steps: &[Step]) -> bool {
-    Search::new(text, Wanted::Presence, &mut String::new()).finds(steps)
+    PathSearch::new(text, Accept::Presence, &mut String::new()).find_path(steps)
 }
 
-/// The members of a text that is a JSON object. Strings are unescaped, `null` is None, and other values are as they were written.
+/// The members of a JSON object. Strings are unescaped, `null` is `None`, and other values keep their source text.
 pub(crate) fn json_members(text: &str) -> Option<Vec<(String, Option<String>)>> {
     let mut value = String::new();
-    let mut search = Search::new(text, Wanted::Any, &mut value);
+    let mut search = PathSearch::new(text, Accept::Any, &mut value);
     let members = search.members().ok()?;
-    search.scanner.space();
+    search.scanner.skip_whitespace();
     search.scanner.is_at_end().then_some(members)
 }
 
-/// Which values at the end of a path count.
+/// The kinds of value that a search accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum Accept {
     Scalar,
     Container,
-    /// All but `null`.
+    /// Any value but `null`.
     Any,
-    /// All, and none is copied.
+    /// Any value. It is not copied.
     Presence,
 }
 
-struct Search<'a, 'b> {
+struct PathSearch<'a, 'b> {
     scanner: Scanner<'a>,
     unescaped: Vec<u8>,
-    into: &'b mut String,
-    /// Where in `into` the value is.
-    begin: usize,
-    wanted: Wanted,
+    output: &'b mut String,
+    /// The offset of the value in `output`.
+    start: usize,
+    wanted: Accept,
 }
 
-impl<'a, 'b> Search<'a, 'b> {
-    fn new(text: &'a str, wanted: Wanted, into: &'b mut String) -> Search<'a, 'b> {
-        Search {
+impl<'a, 'b> PathSearch<'a, 'b> {
+    fn new(text: &'a str, wanted: Accept, output: &'b mut String) -> PathSearch<'a, 'b> {
+        PathSearch {
             scanner: Scanner::new(text.as_bytes()),
             unescaped: Vec::new(),
-            begin: into.len(),
-            into,
+            start: output.len(),
+            output,
             wanted,
         }
     }
 
-    /// Whether the whole text is JSON and has a wanted value at the path.
-    fn finds(&mut self, steps: &[Step]) -> bool {
+    /// Returns true if the whole text is JSON and has an accepted value at the path.
+    fn find_path(&mut self, steps: &[Step]) -> bool {
         let found = steps.len() <= DEPTH_MAX && self.value(steps).is_ok_and(|found| found);
-        self.scanner.space();
+        self.scanner.skip_whitespace();
         found && self.scanner.is_at_end()
     }
 
@@ -79,46 +78,46 @@ impl<'a, 'b> Search<'a, 'b> {
         self.expect(b'{')?;
         let mut is_done = self.expect(b'}').is_ok();
         while !is_done {
-            if self.scanner.space() != b'"' {
+            if self.scanner.skip_whitespace() != b'"' {
                 return Err(Malformed);
             }
-            self.take()?;
-            let key = self.into.clone();
+            self.copy_value()?;
+            let key = self.output.clone();
             self.expect(b':')?;
-            members.push((key, self.value(&[])?.then(|| self.into.clone())));
-            is_done = self.ends(b'}')?;
+            members.push((key, self.value(&[])?.then(|| self.output.clone())));
+            is_done = self.read_separator(b'}')?;
         }
         Ok(members)
     }
 
     fn expect(&mut self, byte: u8) -> Result<(), Malformed> {
-        (self.scanner.space() == byte)
-            .then(|| self.scanner.step())
+        (self.scanner.skip_whitespace() == byte)
+            .then(|| self.scanner.advance())
             .ok_or(Malformed)
     }
 
-    /// Passes over a value, and says whether it has something at the path.
+    /// Consumes a value. Returns true if it has an accepted value at the path.
     fn value(&mut self, steps: &[Step]) -> Result<bool, Malformed> {
-        match (steps.split_first(), self.scanner.space()) {
-            (None, _) => self.take(),
+        match (steps.split_first(), self.scanner.skip_whitespace()) {
+            (None, _) => self.copy_value(),
             (Some((Step::Key(name), rest)), b'{') => self.member(name, rest),
-            (Some((Step::Index(place), rest)), b'[') => self.element(*place, rest),
-            _ => self.pass(),
+            (Some((Step::Index(index), rest)), b'[') => self.element(*index, rest),
+            _ => self.skip_value(),
         }
     }
 
-    fn pass(&mut self) -> Result<bool, Malformed> {
-        self.scanner.space();
+    fn skip_value(&mut self) -> Result<bool, Malformed> {
+        self.scanner.skip_whitespace();
         self.scanner.value(&mut self.unescaped)?;
         Ok(false)
     }
 
-    fn take(&mut self) -> Result<bool, Malformed> {
-        self.into.truncate(self.begin);
+    fn copy_value(&mut self) -> Result<bool, Malformed> {
+        self.output.truncate(self.start);
         let next = self.scanner.peek();
         match (self.wanted, matches!(next, b'{' | b'[')) {
-            (Wanted::Presence, _) => return self.pass().map(|_| true),
-            (Wanted::Scalar, true) | (Wanted::Container, false) => return self.pass(),
+            (Accept::Presence, _) => return self.skip_value().map(|_| true),
+            (Accept::Scalar, true) | (Accept::Container, false) => return self.skip_value(),
             _ => {}
         }
         let found = match next {
@@ -126,39 +125,39 @@ impl<'a, 'b> Search<'a, 'b> {
                 Text::Plain(text) => text,
                 Text::Escaped => &self.unescaped,
             },
-            b'n' => return self.pass(),
+            b'n' => return self.skip_value(),
             _ => self.scanner.value(&mut self.unescaped)?,
         };
-        self.into.push_str(std::str::from_utf8(found).map_err(|_| Malformed)?);
+        self.output.push_str(std::str::from_utf8(found).map_err(|_| Malformed)?);
         Ok(true)
     }
 
     fn member(&mut self, wanted: &str, steps: &[Step]) -> Result<bool, Malformed> {
         let mut found = false;
-        self.scanner.step();
-        if self.scanner.space() == b'}' {
-            self.scanner.step();
+        self.scanner.advance();
+        if self.scanner.skip_whitespace() == b'}' {
+            self.scanner.advance();
             return Ok(false);
         }
         loop {
-            if self.scanner.space() != b'"' {
+            if self.scanner.skip_whitespace() != b'"' {
                 return Err(Malformed);
             }
             let name = match self.scanner.string(&mut self.unescaped)? {
                 Text::Plain(name) => name,
                 Text::Escaped => &self.unescaped,
             };
-            let same = name == wanted.as_bytes();
-            if self.scanner.space() != b':' {
+            let is_match = name == wanted.as_bytes();
+            if self.scanner.skip_whitespace() != b':' {
                 return Err(Malformed);
             }
-            self.scanner.step();
-            if same {
+            self.scanner.advance();
+            if is_match {
                 found = self.value(steps)?;
             } else {
-                self.pass()?;
+                self.skip_value()?;
             }
-            if self.ends(b'}')? {
+            if self.read_separator(b'}')? {
                 return Ok(found);
             }
         }
@@ -166,28 +165,28 @@ impl<'a, 'b> Search<'a, 'b> {
 
     fn element(&mut self, wanted: usize, steps: &[Step]) -> Result<bool, Malformed> {
         let mut found = false;
-        self.scanner.step();
-        if self.scanner.space() == b']' {
-            self.scanner.step();
+        self.scanner.advance();
+        if self.scanner.skip_whitespace() == b']' {
+            self.scanner.advance();
             return Ok(false);
         }
-        for place in 0.. {
-            if place == wanted {
+        for index in 0.. {
+            if index == wanted {
                 found = self.value(steps)?;
             } else {
-                self.pass()?;
+                self.skip_value()?;
             }
-            if self.ends(b']')? {
+            if self.read_separator(b']')? {
                 break;
             }
         }
         Ok(found)
     }
 
-    /// Passes over what is behind a member or an element, and says whether it was the last.
-    fn ends(&mut self, end: u8) -> Result<bool, Malformed> {
-        let next = self.scanner.space();
-        self.scanner.step();
+    /// Consumes the separator after a member or element. Returns true if it closes the container.
+    fn read_separator(&mut self, end: u8) -> Result<bool, Malformed> {
+        let next = self.scanner.skip_whitespace();
+        self.scanner.advance();
         match next {
             b',' => Ok(false),
             next if next == end => Ok(true),

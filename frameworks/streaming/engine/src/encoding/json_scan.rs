@@ -1,202 +1,203 @@
-//! Reads JSON text (RFC 8259) from left to right, once, eight bytes at a time where it can.
+//! A single-pass JSON scanner (RFC 8259) that examines eight bytes at a time where it can.
 //!
-//! Strings are not looked at for being UTF-8: [`Scanner::is_wide`] says whether somebody has to.
+//! It does not validate UTF-8. The caller must do that if [`Scanner::has_non_ascii`] returns true.
 
-/// How deep arrays and objects may lie in each other: what is deeper is refused, since each takes a piece of the stack.
+/// The maximum nesting depth, which bounds the recursion.
 const DEPTH_MAX: u32 = 127;
 
 /// The text is not JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// A string as it stands between its quotes.
+/// The content of a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Text<'a> {
-    /// It means itself.
+    /// A string without escapes.
     Plain(&'a [u8]),
-    /// It had escapes: what it means is in the buffer that was given.
+    /// A string with escapes. Its content is in the caller's buffer.
     Escaped,
 }
 
-/// A place in a text.
+/// A cursor in JSON text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scanner<'a> {
     bytes: &'a [u8],
-    at: usize,
-    /// The bits of all bytes of strings, and of some beside them.
-    seen: u64,
+    offset: usize,
+    /// The bitwise OR of all words that were scanned in strings. It may include adjacent bytes.
+    string_bits: u64,
 }
 
-const ONES: u64 = 0x0101_0101_0101_0101;
-const HIGHS: u64 = 0x8080_8080_8080_8080;
+const LOW_BITS: u64 = 0x0101_0101_0101_0101;
+const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 
-/// Marks the first byte of a string that does not mean itself: a quote, a backslash, a control character. Bytes behind that
-/// one may be marked wrongly.
+/// Sets the high bit of the first quote, backslash or control character. Later bytes may be marked wrongly.
 #[inline]
-fn special(word: u64) -> u64 {
-    let zero = |word: u64| word.wrapping_sub(ONES) & !word;
-    let control = word.wrapping_sub(ONES * 0x20) & !word;
-    (zero(word ^ (ONES * u64::from(b'"'))) | zero(word ^ (ONES * u64::from(b'\\'))) | control) & HIGHS
+fn mark_special(word: u64) -> u64 {
+    let zero = |word: u64| word.wrapping_sub(LOW_BITS) & !word;
+    let control = word.wrapping_sub(LOW_BITS * 0x20) & !word;
+    (zero(word ^ (LOW_BITS * u64::from(b'"'))) | zero(word ^ (LOW_BITS * u64::from(b'\\'))) | control) & HIGH_BITS
 }
 
-/// Marks the first byte that is no digit. Bytes behind that one may be marked wrongly.
+/// Sets the high bit of the first non-digit. Later bytes may be marked wrongly.
 #[inline]
-fn other_than_digit(word: u64) -> u64 {
-    (word.wrapping_sub(ONES * 0x30) | word.wrapping_add(ONES * 0x46)) & HIGHS
+fn mark_non_digit(word: u64) -> u64 {
+    (word.wrapping_sub(LOW_BITS * 0x30) | word.wrapping_add(LOW_BITS * 0x46)) & HIGH_BITS
 }
 
-/// The number that eight digits mean, each a byte from 0 to 9.
+/// Converts eight digits, each a byte from 0 to 9, to a number.
 #[inline]
-fn eight_digits(digits: u64) -> u64 {
-    // Neighbours are added up, then pairs, then fours.
+fn parse_eight_digits(digits: u64) -> u64 {
+    // Combine adjacent digits, then pairs, then groups of four.
     let pairs = digits.wrapping_mul(10).wrapping_add(digits >> 8);
     let fours = (pairs & 0x0000_00ff_0000_00ff).wrapping_mul(0x000f_4240_0000_0064);
     let others = ((pairs >> 16) & 0x0000_00ff_0000_00ff).wrapping_mul(0x0000_2710_0000_0001);
     fours.wrapping_add(others) >> 32
 }
 
-/// What a number grows by when so many digits are put behind it.
-const GROWTH: [u64; 8] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000];
+const POWERS_OF_TEN: [u64; 8] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000];
 
-/// So many digits fit into 64 bits, whatever they are.
+/// The number of digits that always fit in 64 bits.
 const DIGITS_MAX: usize = 19;
 
 impl<'a> Scanner<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Scanner<'a> {
-        Scanner { bytes, at: 0, seen: 0 }
+        Scanner {
+            bytes,
+            offset: 0,
+            string_bits: 0,
+        }
     }
 
-    /// Whether there may have been something else than ASCII in a string.
+    /// Returns true if a string may have contained a non-ASCII byte.
     #[inline]
-    pub(crate) fn is_wide(&self) -> bool {
-        self.seen & HIGHS != 0
+    pub(crate) fn has_non_ascii(&self) -> bool {
+        self.string_bits & HIGH_BITS != 0
     }
 
-    /// Where it is.
     #[inline]
-    pub(crate) fn at(&self) -> usize {
+    pub(crate) fn offset(&self) -> usize {
         self.at
     }
 
-    /// What was read since a place.
-    pub(crate) fn since(&self, begin: usize) -> &'a [u8] {
-        &self.bytes[begin..self.at]
+    /// The bytes from `start` to the cursor.
+    pub(crate) fn slice_from(&self, start: usize) -> &'a [u8] {
+        &self.bytes[start..self.offset]
     }
 
-    /// Passes over some text, if that is what comes next.
+    /// Consumes `text` if it comes next.
     #[inline]
-    pub(crate) fn pass_over(&mut self, text: &[u8]) -> bool {
-        let Some(next) = self.bytes.get(self.at..self.at + text.len()) else {
+    pub(crate) fn consume(&mut self, text: &[u8]) -> bool {
+        let Some(next) = self.bytes.get(self.offset..self.offset + text.len()) else {
             return false;
         };
         let same = match (text.first_chunk::<8>(), text.last_chunk::<8>()) {
-            // Two words that may overlap have all of it.
+            // Compare two words that may overlap.
             (Some(first), Some(last)) if text.len() <= 16 => {
                 next.first_chunk() == Some(first) && next.last_chunk() == Some(last)
             }
             _ => next == text,
         };
-        self.at += if same { text.len() } else { 0 };
+        self.offset += if same { text.len() } else { 0 };
         same
     }
 
-    /// The next byte; zero, which JSON has nowhere, at the end.
+    /// The next byte, or zero at the end. Valid JSON contains no zero byte.
     #[inline]
     pub(crate) fn peek(&self) -> u8 {
-        self.bytes.get(self.at).copied().unwrap_or(0)
+        self.bytes.get(self.offset).copied().unwrap_or(0)
     }
 
-    /// Passes over white space, and returns the next byte.
+    /// Skips whitespace, and returns the next byte.
     #[inline]
-    pub(crate) fn space(&mut self) -> u8 {
+    pub(crate) fn skip_whitespace(&mut self) -> u8 {
         let mut next = self.peek();
         while matches!(next, b' ' | b'\n' | b'\r' | b'\t') {
-            self.at += 1;
+            self.offset += 1;
             next = self.peek();
         }
         next
     }
 
-    /// Passes over the next byte, whatever it is.
+    /// Skips one byte.
     #[inline]
-    pub(crate) fn step(&mut self) {
-        self.at += 1;
+    pub(crate) fn advance(&mut self) {
+        self.offset += 1;
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
-        self.at >= self.bytes.len()
+        self.offset >= self.bytes.len()
     }
 
-    /// The next eight bytes from a place on, with zeros behind the end.
+    /// The eight bytes at `offset`, padded with zeros.
     #[inline]
-    fn word(&self, at: usize) -> u64 {
-        match self.bytes.get(at..).and_then(<[u8]>::first_chunk) {
+    fn word(&self, offset: usize) -> u64 {
+        match self.bytes.get(offset..).and_then(<[u8]>::first_chunk) {
             Some(bytes) => u64::from_le_bytes(*bytes),
-            None => self.last_word(at),
+            None => self.last_word(offset),
         }
     }
 
     #[inline]
-    fn last_word(&self, at: usize) -> u64 {
-        let left = self.bytes.len().saturating_sub(at);
+    fn last_word(&self, offset: usize) -> u64 {
+        let remaining = self.bytes.len().saturating_sub(offset);
         match self.bytes.last_chunk() {
-            Some(bytes) if left > 0 => u64::from_le_bytes(*bytes) >> (64 - 8 * left),
-            _ => head(self.bytes.get(at..).unwrap_or_default()),
+            Some(bytes) if remaining > 0 => u64::from_le_bytes(*bytes) >> (64 - 8 * remaining),
+            _ => head(self.bytes.get(offset..).unwrap_or_default()),
         }
     }
 
-    /// The first byte from a place on that does not mean itself in a string.
+    /// Finds the next quote, backslash or control character.
     #[inline]
-    fn plain_end(&mut self, mut at: usize) -> usize {
+    fn find_special(&mut self, mut offset: usize) -> usize {
         loop {
-            let word = self.word(at);
-            self.seen |= word;
-            let found = special(word);
+            let word = self.word(offset);
+            self.string_bits |= word;
+            let found = mark_special(word);
             if found != 0 {
-                return at + found.trailing_zeros() as usize / 8;
+                return offset + found.trailing_zeros() as usize / 8;
             }
-            at += 8;
+            offset += 8;
         }
     }
 
     /// Reads a string whose opening quote is next.
     #[inline(always)]
     pub(crate) fn string(&mut self, unescaped: &mut Vec<u8>) -> Result<Text<'a>, Malformed> {
-        let begin = self.at + 1;
-        let end = self.plain_end(begin);
+        let start = self.offset + 1;
+        let end = self.find_special(start);
         if self.bytes.get(end) == Some(&b'"') {
-            self.at = end + 1;
-            return Ok(Text::Plain(&self.bytes[begin..end]));
+            self.offset = end + 1;
+            return Ok(Text::Plain(&self.bytes[start..end]));
         }
         unescaped.clear();
-        self.escaped(begin, end, unescaped)?;
+        self.unescape_string(start, end, unescaped)?;
         Ok(Text::Escaped)
     }
 
     #[cold]
-    fn escaped(&mut self, mut begin: usize, mut end: usize, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
+    fn unescape_string(&mut self, mut start: usize, mut end: usize, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
         loop {
-            unescaped.extend_from_slice(&self.bytes[begin..end]);
+            unescaped.extend_from_slice(&self.bytes[start..end]);
             match self.bytes.get(end) {
                 Some(b'"') => {
-                    self.at = end + 1;
+                    self.offset = end + 1;
                     return Ok(());
                 }
                 Some(b'\\') => {
-                    self.at = end + 1;
-                    self.escape(unescaped)?;
+                    self.offset = end + 1;
+                    self.read_escape(unescaped)?;
                 }
                 _ => return Err(Malformed),
             }
-            begin = self.at;
-            end = self.plain_end(begin);
+            start = self.offset;
+            end = self.find_special(start);
         }
     }
 
     /// Reads what follows a backslash.
-    fn escape(&mut self, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
+    fn read_escape(&mut self, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
         let kind = self.peek();
-        self.at += 1;
+        self.offset += 1;
         unescaped.push(match kind {
             b'"' | b'\\' | b'/' => kind,
             b'b' => 0x08,
@@ -206,12 +207,12 @@ impl<'a> Scanner<'a> {
             b't' => b'\t',
             b'u' => {
                 let mut code = self.code_unit()?;
-                if (0xd800..0xdc00).contains(&code) && self.bytes[self.at..].starts_with(b"\\u") {
-                    self.at += 2;
+                if (0xd800..0xdc00).contains(&code) && self.bytes[self.offset..].starts_with(b"\\u") {
+                    self.offset += 2;
                     let low = self.code_unit()?.checked_sub(0xdc00).filter(|low| *low < 0x400);
                     code = 0x1_0000 + ((code - 0xd800) << 10) + low.ok_or(Malformed)?;
                 }
-                // Half of a pair is no character.
+                // A lone surrogate is not a character.
                 let character = char::from_u32(code).ok_or(Malformed)?;
                 unescaped.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 return Ok(());
@@ -222,155 +223,157 @@ impl<'a> Scanner<'a> {
     }
 
     fn code_unit(&mut self) -> Result<u32, Malformed> {
-        let digits = self.bytes[self.at..].first_chunk::<4>().ok_or(Malformed)?;
-        self.at += 4;
+        let digits = self.bytes[self.offset..].first_chunk::<4>().ok_or(Malformed)?;
+        self.offset += 4;
         digits.iter().try_fold(0, |code, digit| {
             let digit = char::from(*digit).to_digit(16).ok_or(Malformed)?;
             Ok(code << 4 | digit)
         })
     }
 
-    /// Reads one of the words `true`, `false` and `null`.
+    /// Consumes the literal `true`, `false` or `null`.
     #[inline]
-    pub(crate) fn word_is(&mut self, word: &[u8]) -> Result<(), Malformed> {
-        if !self.bytes[self.at..].starts_with(word) {
+    pub(crate) fn expect_literal(&mut self, word: &[u8]) -> Result<(), Malformed> {
+        if !self.bytes[self.offset..].starts_with(word) {
             return Err(Malformed);
         }
-        self.at += word.len();
+        self.offset += word.len();
         Ok(())
     }
 
-    /// Reads digits behind those of `amount`, and returns how many. With more than [`DIGITS_MAX`] it means nothing.
+    /// Appends digits to `mantissa`, and returns their count. It may overflow after [`DIGITS_MAX`] digits.
     #[inline(always)]
-    fn digits(&mut self, amount: &mut u64) -> usize {
-        let begin = self.at;
+    fn digits(&mut self, mantissa: &mut u64) -> usize {
+        let start = self.offset;
         loop {
-            let word = self.word(self.at);
-            let others = other_than_digit(word);
-            let digits = word & (ONES * 0x0f);
+            let word = self.word(self.offset);
+            let others = mark_non_digit(word);
+            let digits = word & (LOW_BITS * 0x0f);
             if others == 0 {
-                *amount = amount.wrapping_mul(100_000_000).wrapping_add(eight_digits(digits));
-                self.at += 8;
+                *mantissa = mantissa
+                    .wrapping_mul(100_000_000)
+                    .wrapping_add(parse_eight_digits(digits));
+                self.offset += 8;
                 continue;
             }
             let count = others.trailing_zeros() as usize / 8;
             if count > 0 {
-                let digits = eight_digits(digits << (64 - 8 * count));
-                *amount = amount.wrapping_mul(GROWTH[count]).wrapping_add(digits);
-                self.at += count;
+                let digits = parse_eight_digits(digits << (64 - 8 * count));
+                *mantissa = mantissa.wrapping_mul(POWERS_OF_TEN[count]).wrapping_add(digits);
+                self.offset += count;
             }
-            return self.at - begin;
+            return self.offset - start;
         }
     }
 
-    /// Reads a whole number, if it is one without anything unusual. Else nothing was read.
+    /// The fast path for short integers. Consumes nothing if it returns `None`.
     #[inline(always)]
     pub(crate) fn integer(&mut self) -> Option<i64> {
-        let begin = self.at;
+        let start = self.offset;
         let negative = self.peek() == b'-';
-        self.at += usize::from(negative);
-        let (first, mut amount) = (self.peek(), 0);
-        let count = self.digits(&mut amount);
-        let usual = (1..DIGITS_MAX).contains(&count) && (first != b'0' || count == 1);
-        if !usual || matches!(self.peek(), b'.' | b'e' | b'E') {
-            self.at = begin;
+        self.offset += usize::from(negative);
+        let (first, mut mantissa) = (self.peek(), 0);
+        let count = self.digits(&mut mantissa);
+        let is_simple = (1..DIGITS_MAX).contains(&count) && (first != b'0' || count == 1);
+        if !is_simple || matches!(self.peek(), b'.' | b'e' | b'E') {
+            self.offset = start;
             return None;
         }
-        let amount = amount as i64;
-        Some(if negative { -amount } else { amount })
+        let mantissa = mantissa as i64;
+        Some(if negative { -mantissa } else { mantissa })
     }
 
     /// Reads a number.
     #[inline]
     pub(crate) fn number(&mut self) -> Result<Number<'a>, Malformed> {
-        let begin = self.at;
+        let start = self.offset;
         let negative = self.peek() == b'-';
-        self.at += usize::from(negative);
-        let (first, mut amount) = (self.peek(), 0);
-        let mut count = self.digits(&mut amount);
+        self.offset += usize::from(negative);
+        let (first, mut mantissa) = (self.peek(), 0);
+        let mut count = self.digits(&mut mantissa);
         if count == 0 || count > 1 && first == b'0' {
             return Err(Malformed);
         }
-        let (mut places, mut is_whole) = (0, true);
+        let (mut scale, mut is_integer) = (0, true);
         if self.peek() == b'.' {
-            is_whole = false;
-            self.at += 1;
-            places = self.digits(&mut amount);
-            count += places;
-            if places == 0 {
+            is_integer = false;
+            self.offset += 1;
+            scale = self.digits(&mut mantissa);
+            count += scale;
+            if scale == 0 {
                 return Err(Malformed);
             }
         }
-        let mut fits = count <= DIGITS_MAX;
+        let mut is_exact = count <= DIGITS_MAX;
         if matches!(self.peek(), b'e' | b'E') {
-            (is_whole, fits) = (false, false);
-            self.at += 1;
-            self.at += usize::from(matches!(self.peek(), b'+' | b'-'));
+            (is_integer, is_exact) = (false, false);
+            self.offset += 1;
+            self.offset += usize::from(matches!(self.peek(), b'+' | b'-'));
             if self.digits(&mut 0) == 0 {
                 return Err(Malformed);
             }
         }
         Ok(Number {
-            text: &self.bytes[begin..self.at],
+            text: &self.bytes[start..self.offset],
             negative,
-            amount,
-            places,
-            is_whole,
-            fits,
+            mantissa,
+            scale,
+            is_integer,
+            is_exact,
         })
     }
 
-    /// Passes over any value, and returns its text.
+    /// Consumes any value, and returns its text.
     #[inline]
     pub(crate) fn value(&mut self, unescaped: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
-        let begin = self.at;
-        // What most values are.
-        let passed = match self.peek() {
+        let start = self.offset;
+        // Fast path: most values are strings or integers.
+        let is_consumed = match self.peek() {
             b'"' => self.string(unescaped).is_ok(),
             _ => self.integer().is_some(),
         };
-        if !passed {
-            self.at = begin;
-            self.pass(DEPTH_MAX - 1, unescaped)?;
+        if !is_consumed {
+            self.offset = start;
+            self.skip_value(DEPTH_MAX - 1, unescaped)?;
         }
-        Ok(&self.bytes[begin..self.at])
+        Ok(&self.bytes[start..self.offset])
     }
 
-    fn pass(&mut self, depth: u32, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
+    fn skip_value(&mut self, depth: u32, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
         match self.peek() {
             b'"' => self.string(unescaped).map(drop),
             b'-' | b'0'..=b'9' => self.number().map(drop),
-            b't' => self.word_is(b"true"),
-            b'f' => self.word_is(b"false"),
-            b'n' => self.word_is(b"null"),
-            b'{' => self.members(depth.checked_sub(1).ok_or(Malformed)?, b'}', unescaped),
-            b'[' => self.members(depth.checked_sub(1).ok_or(Malformed)?, b']', unescaped),
+            b't' => self.expect_literal(b"true"),
+            b'f' => self.expect_literal(b"false"),
+            b'n' => self.expect_literal(b"null"),
+            b'{' => self.skip_container(depth.checked_sub(1).ok_or(Malformed)?, b'}', unescaped),
+            b'[' => self.skip_container(depth.checked_sub(1).ok_or(Malformed)?, b']', unescaped),
             _ => Err(Malformed),
         }
     }
 
-    /// Passes over an array or an object whose opening bracket is next.
-    fn members(&mut self, depth: u32, end: u8, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
-        self.at += 1;
-        if self.space() == end {
-            self.at += 1;
+    /// Skips an array or object, starting at its opening bracket.
+    fn skip_container(&mut self, depth: u32, end: u8, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
+        self.offset += 1;
+        if self.skip_whitespace() == end {
+            self.offset += 1;
             return Ok(());
         }
         loop {
             if end == b'}' {
-                if self.space() != b'"' {
+                if self.skip_whitespace() != b'"' {
                     return Err(Malformed);
                 }
                 self.string(unescaped)?;
-                if self.space() != b':' {
+                if self.skip_whitespace() != b':' {
                     return Err(Malformed);
                 }
-                self.at += 1;
+                self.offset += 1;
             }
-            self.space();
-            self.pass(depth, unescaped)?;
-            let next = self.space();
-            self.at += 1;
+            self.skip_whitespace();
+            self.skip_value(depth, unescaped)?;
+            let next = self.skip_whitespace();
+            self.offset += 1;
             if next == end {
                 return Ok(());
             }
@@ -381,7 +384,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The first eight bytes of a name; zeros behind a shorter one.
+/// The first eight bytes of a name, padded with zeros.
 pub(crate) fn head(name: &[u8]) -> u64 {
     let mut head = [0; 8];
     let length = name.len().min(8);
@@ -389,44 +392,44 @@ pub(crate) fn head(name: &[u8]) -> u64 {
     u64::from_le_bytes(head)
 }
 
-/// A number, and what its digits mean.
+/// A scanned number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Number<'a> {
     pub(crate) text: &'a [u8],
     pub(crate) negative: bool,
-    /// Its digits without the point.
-    amount: u64,
-    /// How many of them are behind the point.
-    places: usize,
-    /// Whether it has neither fraction nor exponent.
-    is_whole: bool,
-    /// Whether `amount` and `places` are all there is to it.
-    fits: bool,
+    /// The digits without the decimal point.
+    mantissa: u64,
+    /// The number of fractional digits.
+    scale: usize,
+    /// True if it has neither fraction nor exponent.
+    is_integer: bool,
+    /// True if `mantissa` and `scale` represent it exactly.
+    is_exact: bool,
 }
 
 /// The powers of ten that a DOUBLE holds exactly.
-const TENS: [f64; 23] = [
+const EXACT_POWERS_OF_TEN: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20,
     1e21, 1e22,
 ];
 
 impl Number<'_> {
-    /// The whole number that it is.
+    /// The value, if it is an integer in range.
     #[inline]
     pub(crate) fn integer(&self) -> Option<i64> {
-        if self.is_whole && self.fits {
-            super::text::signed(self.amount, self.negative)
+        if self.is_integer && self.is_exact {
+            super::text::signed(self.mantissa, self.negative)
         } else {
             None
         }
     }
 
-    /// The nearest DOUBLE; none where it is too great for one.
+    /// The nearest DOUBLE, or `None` on overflow.
     #[inline]
     pub(crate) fn double(&self) -> Option<f64> {
-        // Both are exact, so that the quotient is rounded once.
-        if self.fits && self.amount < 1 << 53 && self.places < TENS.len() {
-            let number = self.amount as f64 / TENS[self.places];
+        // Both operands are exact, so the quotient is rounded only once.
+        if self.is_exact && self.mantissa < 1 << 53 && self.scale < EXACT_POWERS_OF_TEN.len() {
+            let number = self.mantissa as f64 / EXACT_POWERS_OF_TEN[self.scale];
             return Some(if self.negative { -number } else { number });
         }
         super::text::double(self.text)
@@ -441,17 +444,17 @@ mod tests {
     fn eight_digits_are_read_at_once_and_nothing_else_is() {
         for digits in ["12345678", "90000009", "00000000", "7", "1234567890123456789", "0012"] {
             let mut scanner = Scanner::new(digits.as_bytes());
-            let mut amount = 0;
-            assert_eq!(scanner.digits(&mut amount), digits.len());
-            assert_eq!(amount, digits.parse::<u64>().unwrap());
+            let mut mantissa = 0;
+            assert_eq!(scanner.digits(&mut mantissa), digits.len());
+            assert_eq!(mantissa, digits.parse::<u64>().unwrap());
         }
         for place in 0..8 {
             for byte in (0..=255).filter(|byte: &u8| !byte.is_ascii_digit()) {
                 let mut digits = *b"47110815";
                 digits[place] = byte;
-                let mut amount = 0;
-                assert_eq!(Scanner::new(&digits).digits(&mut amount), place, "{digits:?}");
-                assert_eq!(amount, "47110815"[..place].parse().unwrap_or(0), "{digits:?}");
+                let mut mantissa = 0;
+                assert_eq!(Scanner::new(&digits).digits(&mut mantissa), place, "{digits:?}");
+                assert_eq!(mantissa, "47110815"[..place].parse().unwrap_or(0), "{digits:?}");
             }
         }
     }
@@ -462,7 +465,7 @@ mod tests {
             for byte in 0..=255_u8 {
                 let mut text = *b"a\xffb~ !#c";
                 text[place] = byte;
-                let found = special(u64::from_le_bytes(text));
+                let found = mark_special(u64::from_le_bytes(text));
                 let ends = byte < 0x20 || byte == b'"' || byte == b'\\';
                 assert_eq!(found != 0, ends, "{text:?}");
                 if ends {

@@ -1,4 +1,4 @@
-//! Writes single values as JSON.
+//! JSON encoding of single values.
 
 use super::cells::Cell;
 use super::text::{self, Timestamps};
@@ -11,7 +11,7 @@ pub(crate) fn put(timestamps: Timestamps, cell: Cell<'_>, bytes: &mut Vec<u8>) {
         Cell::Boolean(value) => bytes.extend_from_slice(if value { b"true" } else { b"false" }),
         Cell::Integer(value) => text::write_integer(value, bytes),
         Cell::Double(value) if value.is_finite() => text::write_double(value, bytes),
-        // JSON has no word for them, but the decoder reads their names.
+        // JSON has no literals for NaN and infinity, but the decoder accepts their names.
         Cell::Double(value) => quoted(bytes, |bytes| text::write_double(value, bytes)),
         Cell::Decimal(value, scale) => text::write_decimal(value, scale, bytes),
         Cell::Text(value) => put_text(value, bytes),
@@ -34,8 +34,8 @@ fn quoted(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 
 pub(crate) fn put_text(text: &str, bytes: &mut Vec<u8>) {
     bytes.push(b'"');
-    let mut begin = 0;
-    for (at, &byte) in text.as_bytes().iter().enumerate() {
+    let mut start = 0;
+    for (offset, &byte) in text.as_bytes().iter().enumerate() {
         let escape = match byte {
             b'"' | b'\\' => byte,
             b'\n' => b'n',
@@ -44,14 +44,14 @@ pub(crate) fn put_text(text: &str, bytes: &mut Vec<u8>) {
             0..0x20 => b'u',
             _ => continue,
         };
-        bytes.extend_from_slice(&text.as_bytes()[begin..at]);
+        bytes.extend_from_slice(&text.as_bytes()[start..offset]);
         bytes.extend_from_slice(&[b'\\', escape]);
         if escape == b'u' {
             let digit = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
             bytes.extend_from_slice(&[b'0', b'0', digit(byte >> 4), digit(byte & 15)]);
         }
-        begin = at + 1;
+        start = offset + 1;
     }
-    bytes.extend_from_slice(&text.as_bytes()[begin..]);
+    bytes.extend_from_slice(&text.as_bytes()[start..]);
     bytes.push(b'"');
 }

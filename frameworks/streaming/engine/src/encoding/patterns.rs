@@ -1,4 +1,4 @@
-//! Times that are written as people write them: a pattern for a column, by the option `pattern.COLUMN`.
+//! Custom date and time patterns for columns, set by the option `pattern.COLUMN`.
 
 use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIME};
 use crate::calendar::TimePattern;
@@ -6,7 +6,7 @@ use crate::options::{OptionError, Options};
 
 const PREFIX: &str = "pattern.";
 
-/// The patterns of columns, by their names.
+/// The patterns by column name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Patterns(Vec<(String, TimePattern)>);
 
@@ -21,28 +21,28 @@ impl Patterns {
         all.collect::<Result<_, _>>().map(Patterns)
     }
 
-    /// Checks that each is for a TIMESTAMP, a DATE or a TIME.
+    /// Checks that each pattern names a TIMESTAMP, DATE or TIME column.
     pub(crate) fn check(&self, schema: &SchemaRef) -> Result<(), OptionError> {
         for (name, _) in &self.0 {
             let field = schema.fields().iter().find(|field| field.name() == name);
             if !field.is_some_and(|field| [EVENT_TIME, DataType::Date32, TIME].contains(field.data_type())) {
-                let expected = "the name of a column that is a TIMESTAMP, a DATE or a TIME, behind the point";
+                let expected = "pattern.COLUMN, where COLUMN is a TIMESTAMP, DATE or TIME column";
                 return Err(OptionError::new(format!("{PREFIX}{name}"), expected));
             }
         }
         Ok(())
     }
 
-    pub(crate) fn of(&self, name: &str) -> Option<&TimePattern> {
+    pub(crate) fn get(&self, name: &str) -> Option<&TimePattern> {
         self.0
             .iter()
-            .find(|(known, _)| known == name)
+            .find(|(column, _)| column == name)
             .map(|(_, pattern)| pattern)
     }
 
-    /// Those of the columns of a schema, in their order.
+    /// The pattern of each column of a schema, in order.
     pub(crate) fn by_column(&self, schema: &SchemaRef) -> Vec<Option<TimePattern>> {
         let fields = schema.fields().iter();
-        fields.map(|field| self.of(field.name()).cloned()).collect()
+        fields.map(|field| self.get(field.name()).cloned()).collect()
     }
 }

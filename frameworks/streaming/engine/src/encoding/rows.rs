@@ -1,4 +1,4 @@
-//! The columns of a batch while its rows are being read: a row is whole, or nothing is left of it.
+//! Column builders for decoders. A row is appended completely or rolled back.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) enum Values {
     Dates(Vec<i32>),
     Times(Vec<i64>),
     Bytes(Texts),
-    /// Timestamps that were read by a pattern. A DATE or a TIME takes its part of them.
+    /// Timestamps parsed with a pattern. For a DATE or TIME column, they are converted when the batch is built.
     Patterned {
         values: Vec<i64>,
         pattern: TimePattern,
@@ -46,15 +46,15 @@ pub(crate) enum Values {
     },
 }
 
-/// Texts or BYTES, one behind the other.
+/// A builder for VARCHAR or BYTES values.
 #[derive(Debug)]
 pub(crate) struct Texts {
     bytes: Vec<u8>,
-    /// Where each text begins; the last number is where the next one will.
-    begins: Vec<i32>,
+    /// The start offset of each value, followed by the end offset of the last.
+    offsets: Vec<i32>,
 }
 
-/// One column.
+/// The builder of one column.
 #[derive(Debug)]
 pub(crate) struct Column {
     pub(crate) values: Values,
@@ -65,22 +65,22 @@ pub(crate) struct Column {
     data_type: DataType,
 }
 
-/// The rows of a batch that is not full yet.
+/// A batch that is being built row by row.
 #[derive(Debug)]
-pub(crate) struct Rows {
+pub(crate) struct BatchBuilder {
     schema: SchemaRef,
     columns: Vec<Column>,
     rows: usize,
-    /// How many columns of the present row are there.
+    /// The number of columns that have a value in the current row.
     filled: usize,
 }
 
-impl Rows {
-    /// No rows yet. An error names the column whose type no format has.
-    pub(crate) fn new(schema: &SchemaRef, patterns: &Patterns) -> Result<Rows, OptionError> {
+impl BatchBuilder {
+    /// Creates an empty builder. Fails for a column of an unsupported type.
+    pub(crate) fn new(schema: &SchemaRef, patterns: &Patterns) -> Result<BatchBuilder, OptionError> {
         let column = |field: &Arc<Field>| {
             let mut column = Column::new(field)?;
-            if let Some(pattern) = patterns.of(field.name()) {
+            if let Some(pattern) = patterns.get(field.name()) {
                 column.values = Values::Patterned {
                     values: Vec::new(),
                     pattern: pattern.clone(),
@@ -89,7 +89,7 @@ impl Rows {
             Ok(column)
         };
         let columns = schema.fields().iter().map(column);
-        Ok(Rows {
+        Ok(BatchBuilder {
             columns: columns.collect::<Result<_, _>>()?,
             schema: Arc::clone(schema),
             rows: 0,
@@ -105,12 +105,13 @@ impl Rows {
         self.rows
     }
 
-    /// A column, to put its value in the present row: exactly one. What was there is replaced.
+    /// Returns a column, to which the caller must append exactly one value. It replaces any earlier value in the
+    /// current row.
     #[inline]
     pub(crate) fn column(&mut self, column: usize) -> &mut Column {
         let column = &mut self.columns[column];
         if column.length > self.rows {
-            column.cut(self.rows);
+            column.truncate(self.rows);
         } else {
             self.filled += 1;
         }
@@ -118,16 +119,16 @@ impl Rows {
         column
     }
 
-    /// Whether a column has its value in the present row.
+    /// Returns true if a column has a value in the current row.
     pub(crate) fn has(&self, column: usize) -> bool {
         self.columns[column].length > self.rows
     }
 
-    /// Ends the present row. Columns without a value are NULL, if they may be.
+    /// Finishes the current row. Nullable columns without a value become NULL.
     #[inline]
     pub(crate) fn end(&mut self) -> Result<(), DecodeError> {
         if self.filled < self.columns.len() {
-            self.fill()?;
+            self.fill_nulls()?;
         }
         self.filled = 0;
         self.rows += 1;
@@ -135,37 +136,37 @@ impl Rows {
     }
 
     #[cold]
-    fn fill(&mut self) -> Result<(), DecodeError> {
-        for place in 0..self.columns.len() {
-            if self.columns[place].length == self.rows && !self.column(place).null() {
-                return Err(self.missing(place));
+    fn fill_nulls(&mut self) -> Result<(), DecodeError> {
+        for index in 0..self.columns.len() {
+            if self.columns[index].length == self.rows && !self.column(index).null() {
+                return Err(self.missing(index));
             }
         }
         Ok(())
     }
 
-    /// Forgets what there is of the present row.
+    /// Rolls back the current row.
     #[cold]
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         self.filled = 0;
         for column in &mut self.columns {
-            column.cut(self.rows);
+            column.truncate(self.rows);
         }
     }
 
-    /// What is wrong with a row that lacks a value.
+    /// The error for a missing value in a NOT NULL column.
     pub(crate) fn missing(&self, column: usize) -> DecodeError {
         let name = self.schema.field(column).name();
         DecodeError::new(format!("{name}: no value, but the column is NOT NULL"))
     }
 
-    /// What is wrong with a value that is not of the column's type.
+    /// The error for a value of the wrong type.
     pub(crate) fn mistyped(&self, column: usize) -> DecodeError {
         let field = self.schema.field(column);
         DecodeError::mistyped(field.name(), type_name(field.data_type()))
     }
 
-    /// Takes the rows that are whole.
+    /// Takes the finished rows as a batch.
     pub(crate) fn take(&mut self) -> RecordBatch {
         let rows = std::mem::take(&mut self.rows);
         let columns = self.columns.iter_mut().map(|column| column.take(rows)).collect();
@@ -206,7 +207,7 @@ impl Column {
                     is_list: false,
                 }
             }
-            other => return Err(unreadable(field, other)),
+            other => return Err(unsupported_type(field, other)),
         };
         Ok(Column {
             values,
@@ -217,7 +218,7 @@ impl Column {
         })
     }
 
-    /// Whether it has numbers.
+    /// Returns true if the column is numeric.
     pub(crate) fn is_number(&self) -> bool {
         matches!(
             self.values,
@@ -225,7 +226,7 @@ impl Column {
         )
     }
 
-    /// Puts a NULL, and says whether the column may have one.
+    /// Appends NULL. Returns false if the column is NOT NULL.
     pub(crate) fn null(&mut self) -> bool {
         match &mut self.values {
             Values::Booleans(values) => values.push(false),
@@ -240,27 +241,26 @@ impl Column {
         self.nullable
     }
 
-    /// Puts a text, which is UTF-8, or what it says. False where it says nothing that the column could hold.
+    /// Parses and appends UTF-8 text. Returns false if it is not a valid value of the column's type.
     #[inline]
     pub(crate) fn put_text(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
-        self.put_plain(text, timestamps) || self.put_unusual(text, timestamps)
+        self.put_strict(text, timestamps) || self.put_lenient(text, timestamps)
     }
 
-    /// The same for what people and other programs write beside the plainest form: white space around it, a plus sign, and
-    /// whole numbers with a fraction of zeros.
+    /// The slow path, which tolerates surrounding whitespace, a plus sign, and a fraction of zeros.
     #[cold]
-    fn put_unusual(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
-        let bare = text::bare(text);
-        bare.len() < text.len() && self.put_plain(bare, timestamps)
+    fn put_lenient(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        let strip_decoration = text::strip_decoration(text);
+        strip_decoration.len() < text.len() && self.put_strict(strip_decoration, timestamps)
     }
 
     #[inline]
-    fn put_plain(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
-        let small = || text::integer(text).and_then(|number| i32::try_from(number).ok());
+    fn put_strict(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        let int32 = || text::integer(text).and_then(|number| i32::try_from(number).ok());
         match &mut self.values {
             Values::Texts(texts) => texts.put(text),
             Values::Booleans(values) => put(values, text::boolean(text)),
-            Values::Ints(values) => put(values, small()),
+            Values::Ints(values) => put(values, int32()),
             Values::BigInts(values) => put(values, text::integer(text)),
             Values::Doubles(values) => put(values, text::double(text)),
             Values::Decimals {
@@ -280,7 +280,7 @@ impl Column {
         }
     }
 
-    fn cut(&mut self, rows: usize) {
+    fn truncate(&mut self, rows: usize) {
         match &mut self.values {
             Values::Booleans(values) => values.truncate(rows),
             Values::Ints(values) | Values::Dates(values) => values.truncate(rows),
@@ -289,8 +289,8 @@ impl Column {
             Values::Decimals { values, .. } => values.truncate(rows),
             Values::Patterned { values, .. } => values.truncate(rows),
             Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => {
-                texts.begins.truncate(rows + 1);
-                texts.bytes.truncate(texts.begins[rows] as usize);
+                texts.offsets.truncate(rows + 1);
+                texts.bytes.truncate(texts.offsets[rows] as usize);
             }
         }
         while self.nulls.last().is_some_and(|null| *null as usize >= rows) {
@@ -308,21 +308,21 @@ impl Column {
                 values.clear();
                 Arc::new(array)
             }
-            Values::Ints(values) => Arc::new(Int32Array::new(fresh(values).into(), nulls)),
-            Values::BigInts(values) => Arc::new(Int64Array::new(fresh(values).into(), nulls)),
-            Values::Doubles(values) => Arc::new(Float64Array::new(fresh(values).into(), nulls)),
-            Values::Timestamps(values) => Arc::new(TimestampMillisecondArray::new(fresh(values).into(), nulls)),
-            Values::Dates(values) => Arc::new(Date32Array::new(fresh(values).into(), nulls)),
+            Values::Ints(values) => Arc::new(Int32Array::new(take_values(values).into(), nulls)),
+            Values::BigInts(values) => Arc::new(Int64Array::new(take_values(values).into(), nulls)),
+            Values::Doubles(values) => Arc::new(Float64Array::new(take_values(values).into(), nulls)),
+            Values::Timestamps(values) => Arc::new(TimestampMillisecondArray::new(take_values(values).into(), nulls)),
+            Values::Dates(values) => Arc::new(Date32Array::new(take_values(values).into(), nulls)),
             Values::Decimals {
                 values,
                 precision,
                 scale,
             } => {
-                let array = Decimal128Array::new(fresh(values).into(), nulls);
+                let array = Decimal128Array::new(take_values(values).into(), nulls);
                 let array = array.with_precision_and_scale(*precision, *scale);
                 Arc::new(array.expect("values were read for this precision"))
             }
-            Values::Times(values) => Arc::new(Time64MicrosecondArray::new(fresh(values).into(), nulls)),
+            Values::Times(values) => Arc::new(Time64MicrosecondArray::new(take_values(values).into(), nulls)),
             Values::Bytes(values) => Arc::new(values.take_bytes(nulls)),
             Values::Patterned { values, .. } if self.data_type == TIME => {
                 let times = values.drain(..).map(|ms| ms.rem_euclid(DAY) * 1_000);
@@ -332,7 +332,9 @@ impl Column {
                 let days = values.drain(..).map(|ms| ms.div_euclid(DAY) as i32);
                 Arc::new(Date32Array::new(days.collect::<Vec<_>>().into(), nulls))
             }
-            Values::Patterned { values, .. } => Arc::new(TimestampMillisecondArray::new(fresh(values).into(), nulls)),
+            Values::Patterned { values, .. } => {
+                Arc::new(TimestampMillisecondArray::new(take_values(values).into(), nulls))
+            }
             Values::Texts(texts) => Arc::new(texts.take(nulls)),
             Values::Nested { texts, .. } => json_nested::nested_of(texts.take(nulls).iter(), &self.data_type),
         }
@@ -351,13 +353,13 @@ impl Column {
     }
 }
 
-/// Takes the values, and leaves room for as many.
-fn fresh<T>(values: &mut Vec<T>) -> Vec<T> {
-    let room = Vec::with_capacity(values.len());
-    std::mem::replace(values, room)
+/// Takes the values, and leaves an empty vector with capacity for as many.
+fn take_values<T>(values: &mut Vec<T>) -> Vec<T> {
+    let empty = Vec::with_capacity(values.len());
+    std::mem::replace(values, empty)
 }
 
-/// Puts a value, if there is one.
+/// Appends a value. Returns false for `None`.
 #[inline]
 pub(crate) fn put<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
     let Some(value) = value else { return false };
@@ -365,7 +367,7 @@ pub(crate) fn put<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
     true
 }
 
-/// A column of so many values of a type that is not nested. What is not put is NULL.
+/// Builds a column of a non-nested type. Rows for which `put` returns false become NULL.
 pub(crate) fn column_of(field: &Field, rows: usize, put: impl Fn(usize, &mut Column) -> bool) -> ArrayRef {
     let Ok(mut column) = Column::new(field) else {
         return arrow_array::new_null_array(field.data_type(), rows);
@@ -383,7 +385,7 @@ impl Texts {
     fn new() -> Texts {
         Texts {
             bytes: Vec::new(),
-            begins: vec![0],
+            offsets: vec![0],
         }
     }
 
@@ -392,16 +394,20 @@ impl Texts {
     }
 
     fn take_bytes(&mut self, nulls: Option<NullBuffer>) -> BinaryArray {
-        let begins = fresh(&mut self.begins);
-        self.begins.push(0);
-        BinaryArray::new(OffsetBuffer::new(begins.into()), fresh(&mut self.bytes).into(), nulls)
+        let offsets = take_values(&mut self.offsets);
+        self.offsets.push(0);
+        BinaryArray::new(
+            OffsetBuffer::new(offsets.into()),
+            take_values(&mut self.bytes).into(),
+            nulls,
+        )
     }
 
-    /// Puts a value, which for a VARCHAR must be UTF-8. Always returns true.
+    /// Appends a value, which for a VARCHAR must be UTF-8. Always returns true.
     #[inline]
     pub(crate) fn put(&mut self, text: &[u8]) -> bool {
         match text.first_chunk::<8>() {
-            // Two words that may overlap are copied without a call.
+            // Copy two words that may overlap, to avoid calling `memcpy`.
             Some(first) if text.len() <= 16 => {
                 let last = text.last_chunk::<8>().unwrap_or(first);
                 self.bytes.extend_from_slice(first);
@@ -409,15 +415,14 @@ impl Texts {
             }
             _ => self.bytes.extend_from_slice(text),
         }
-        // Batches end long before this does not fit: see [`crate::format::BATCH_BYTES_MAX`].
+        // Batches are closed long before this overflows; see [`crate::format::BATCH_BYTES_MAX`].
         let next = i32::try_from(self.bytes.len()).expect("a batch has less than 2 GiB of text");
-        self.begins.push(next);
+        self.offsets.push(next);
         true
     }
 }
 
-/// The error for a column of a type that no format has.
-pub(crate) fn unreadable(field: &Field, data_type: &DataType) -> OptionError {
+pub(crate) fn unsupported_type(field: &Field, data_type: &DataType) -> OptionError {
     OptionError::new(
         "format",
         format!(

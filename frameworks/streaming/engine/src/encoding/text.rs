@@ -1,4 +1,4 @@
-//! Values as people and other programs write them: numbers, TRUE and FALSE, dates, times and bytes.
+//! Text parsing and formatting of SQL values: numbers, booleans, dates, times and bytes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -7,7 +7,7 @@ use crate::calendar::Date;
 use crate::options::{OptionError, Options};
 use crate::read_result::DecodeError;
 
-/// How event times and other timestamps are written, and what their numbers mean. Text of ISO 8601 is always read.
+/// The option `timestamps`: the unit of numeric timestamps, and the output format. ISO 8601 input is always accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timestamps {
     Seconds,
@@ -29,30 +29,30 @@ impl Timestamps {
             .unwrap_or(Timestamps::Milliseconds))
     }
 
-    /// Milliseconds since the Unix epoch from a number in its own text. What is less than a millisecond is cut off.
+    /// Parses a numeric timestamp as milliseconds since the Unix epoch, rounded down.
     pub(crate) fn number(self, text: &[u8]) -> Option<i64> {
         match self {
             Timestamps::Milliseconds => integer(text),
-            Timestamps::Iso => digits_date(text).map(|days| days * DAY_MS),
+            Timestamps::Iso => parse_compact_date(text).map(|days| days * DAY_MS),
             Timestamps::Microseconds => integer(text).map(|number| number.div_euclid(1_000)),
             Timestamps::Seconds => {
-                // In units of a microsecond, so that rounding does not reach the milliseconds.
+                // Parse as microseconds, so that rounding does not affect the milliseconds.
                 let number = decimal(text, 38, 6)?.div_euclid(1_000);
                 i64::try_from(number).ok()
             }
         }
     }
 
-    /// The same from a number or ISO 8601.
+    /// Parses a numeric or ISO 8601 timestamp.
     pub(crate) fn text(self, text: &[u8]) -> Option<i64> {
         self.number(text).or_else(|| timestamp(text))
     }
 
-    /// Appends a timestamp. True where it is text that may need quotes.
+    /// Appends a timestamp.
     pub(crate) fn write(self, millis: i64, bytes: &mut Vec<u8>) {
         match self {
             Timestamps::Milliseconds => write_integer(millis, bytes),
-            Timestamps::Microseconds => write_wide(i128::from(millis) * 1_000, bytes),
+            Timestamps::Microseconds => write_i128(i128::from(millis) * 1_000, bytes),
             Timestamps::Seconds => write_decimal(i128::from(millis), 3, bytes),
             Timestamps::Iso => write_timestamp(millis, bytes),
         }
@@ -61,12 +61,12 @@ impl Timestamps {
 
 const DAY_MS: i64 = 86_400_000;
 
-/// The text of a record.
+/// Validates that a record is UTF-8.
 pub(crate) fn utf8(record: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(record).map_err(|_| DecodeError::not_utf8())
 }
 
-/// A whole number, without white space or a plus sign.
+/// Parses an integer without whitespace or a plus sign.
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = sign(text);
     if digits.is_empty() {
@@ -83,7 +83,7 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     signed(value, negative)
 }
 
-/// A number without a fraction of zeros, which programs write that keep all numbers as DOUBLE.
+/// Strips a fraction of zeros, as written by programs that store all numbers as doubles.
 pub(crate) fn whole(number: &[u8]) -> &[u8] {
     match number.iter().position(|byte| *byte == b'.') {
         Some(point) if number[point + 1..].iter().all(|byte| *byte == b'0') => &number[..point],
@@ -91,9 +91,9 @@ pub(crate) fn whole(number: &[u8]) -> &[u8] {
     }
 }
 
-/// A value without what means nothing: white space around it, a plus sign, and a fraction of zeros. `1.000` stays as it is:
-/// half of the world reads it as a thousand.
-pub(crate) fn bare(text: &[u8]) -> &[u8] {
+/// Strips surrounding whitespace, a plus sign, and a fraction of zeros. `1.000` is kept, because it means a thousand in
+/// many locales.
+pub(crate) fn strip_decoration(text: &[u8]) -> &[u8] {
     let text = match text.trim_ascii() {
         [b'+', number @ ..] if matches!(number, [b'0'..=b'9' | b'.', ..]) => number,
         text => text,
@@ -112,63 +112,62 @@ fn sign(text: &[u8]) -> (bool, &[u8]) {
     }
 }
 
-/// A number from its amount and sign.
+/// Applies a sign. Returns `None` on overflow.
 #[inline]
-pub(crate) fn signed(amount: u64, negative: bool) -> Option<i64> {
+pub(crate) fn signed(magnitude: u64, negative: bool) -> Option<i64> {
     if negative {
-        0_i64.checked_sub_unsigned(amount)
+        0_i64.checked_sub_unsigned(magnitude)
     } else {
-        i64::try_from(amount).ok()
+        i64::try_from(magnitude).ok()
     }
 }
 
-/// A number with any fraction and exponent, as Rust reads them.
+/// Parses a floating-point number in Rust's syntax.
 pub(crate) fn double(text: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    // Infinity is written as a word; a number that is too great is none.
+    // Accept infinity only if it is spelled out, not as the result of an overflow.
     let word = || text.iter().any(u8::is_ascii_alphabetic) && !text.iter().any(u8::is_ascii_digit);
     (number.is_finite() || word()).then_some(number)
 }
 
-/// A number as so many units of `10^-scale`; further digits are rounded half away from zero. None where it has more than
-/// `precision` digits.
+/// Parses a decimal as an unscaled value, rounded half away from zero. Returns `None` if it exceeds `precision` digits.
 pub(crate) fn decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
     let (negative, text) = sign(text);
     let (mantissa, exponent) = match text.iter().position(|byte| matches!(byte, b'e' | b'E')) {
         None => (text, 0),
-        Some(at) => {
-            let exponent = &text[at + 1..];
+        Some(offset) => {
+            let exponent = &text[offset + 1..];
             let exponent = integer(exponent.strip_prefix(b"+").unwrap_or(exponent))?;
-            (&text[..at], exponent.clamp(-100_000_000, 100_000_000))
+            (&text[..offset], exponent.clamp(-100_000_000, 100_000_000))
         }
     };
     let point = mantissa.iter().position(|byte| *byte == b'.');
     let (whole, fraction) = match point {
-        Some(at) => (&mantissa[..at], &mantissa[at + 1..]),
+        Some(offset) => (&mantissa[..offset], &mantissa[offset + 1..]),
         None => (mantissa, &[][..]),
     };
     if whole.is_empty() && fraction.is_empty() || !whole.iter().chain(fraction).all(u8::is_ascii_digit) {
         return None;
     }
-    // So many digits from the first on are whole units.
-    let kept = i64::try_from(whole.len()).ok()? + exponent + i64::from(scale);
+    // The number of leading digits that form the unscaled value.
+    let kept_digits = i64::try_from(whole.len()).ok()? + exponent + i64::from(scale);
     let mut value: i128 = 0;
     let mut digits = whole.iter().chain(fraction).map(|byte| i128::from(byte - b'0'));
-    for _ in 0..kept.max(0) {
+    for _ in 0..kept_digits.max(0) {
         match digits.next() {
             Some(digit) => value = value.checked_mul(10)?.checked_add(digit)?,
             None if value == 0 => break,
             None => value = value.checked_mul(10)?,
         }
     }
-    if kept >= 0 && digits.next().is_some_and(|digit| digit >= 5) {
+    if kept_digits >= 0 && digits.next().is_some_and(|digit| digit >= 5) {
         value += 1;
     }
     let fits = value < 10_i128.checked_pow(u32::from(precision))?;
     fits.then_some(if negative { -value } else { value })
 }
 
-/// TRUE or FALSE in any case, or 1 or 0.
+/// Parses `true`, `t`, `1`, `false`, `f` or `0`, case-insensitively.
 pub(crate) fn boolean(text: &[u8]) -> Option<bool> {
     let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
     if is("true") || is("t") || is("1") {
@@ -180,65 +179,65 @@ pub(crate) fn boolean(text: &[u8]) -> Option<bool> {
     }
 }
 
-/// Days since 1 January 1970 from a date of ISO 8601: `2025-03-01`, or `20250301`.
+/// Parses an ISO 8601 date, `2025-03-01` or `20250301`, as days since the Unix epoch.
 pub(crate) fn date(text: &[u8]) -> Option<i32> {
-    let days = match begin_date(text) {
+    let days = match parse_date_prefix(text) {
         Some((days, [])) => days,
-        _ => digits_date(text)?,
+        _ => parse_compact_date(text)?,
     };
     i32::try_from(days).ok()
 }
 
-/// The days of a date that is eight digits.
-fn digits_date(text: &[u8]) -> Option<i64> {
+/// Parses `YYYYMMDD` as days since the Unix epoch.
+fn parse_compact_date(text: &[u8]) -> Option<i64> {
     let digits: &[u8; 8] = text.try_into().ok()?;
     if !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
     let [y0, y1, y2, y3, m0, m1, d0, d1] = *digits;
-    begin_date(&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1]).map(|(days, _)| days)
+    parse_date_prefix(&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1]).map(|(days, _)| days)
 }
 
-/// Milliseconds since the Unix epoch from a date and time of ISO 8601, with `T` or a space between them. Without a zone it is
-/// UTC; without a time it is midnight.
+/// Parses an ISO 8601 timestamp as milliseconds since the Unix epoch. The separator is `T` or a space. The defaults are
+/// UTC and midnight.
 pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
-    let (days, rest) = begin_date(text)?;
+    let (days, rest) = parse_date_prefix(text)?;
     let midnight = days.checked_mul(DAY_MS)?;
     let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
         return rest.is_empty().then_some(midnight);
     };
-    let (micros, rest) = begin_time(rest, 23)?;
-    midnight.checked_add(micros / 1_000 - zone(rest)? * 60_000)
+    let (micros, rest) = parse_time_prefix(rest, 23)?;
+    midnight.checked_add(micros / 1_000 - parse_utc_offset(rest)? * 60_000)
 }
 
-/// Microseconds since midnight from a time of ISO 8601, up to 24:00:00. A time with an offset is converted to UTC.
+/// Parses an ISO 8601 time up to 24:00:00 as microseconds since midnight. A time with an offset is converted to UTC.
 pub(crate) fn time(text: &[u8]) -> Option<i64> {
     let (micros, rest) = match text {
         [hour, b':', rest @ ..] => {
             return time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
         }
-        _ => begin_time(text, 24).filter(|(micros, _)| *micros <= DAY_MS * 1_000)?,
+        _ => parse_time_prefix(text, 24).filter(|(micros, _)| *micros <= DAY_MS * 1_000)?,
     };
-    match zone(rest)? {
+    match parse_utc_offset(rest)? {
         0 => Some(micros),
         minutes => Some((micros - minutes * 60_000_000).rem_euclid(DAY_MS * 1_000)),
     }
 }
 
-/// The microseconds of a time at the beginning.
-fn begin_time(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
-    let (hour, rest) = two(text, hour_max)?;
-    let (minute, rest) = two(rest.strip_prefix(b":")?, 59)?;
+/// Parses a leading time as microseconds, and returns the rest.
+fn parse_time_prefix(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
+    let (hour, rest) = parse_two_digits(text, hour_max)?;
+    let (minute, rest) = parse_two_digits(rest.strip_prefix(b":")?, 59)?;
     let (second, rest) = match rest.strip_prefix(b":") {
-        // The sixtieth second is one that was put in: the clock shows the next one.
-        Some(rest) => two(rest, 60)?,
+        // A leap second is read as the following second.
+        Some(rest) => parse_two_digits(rest, 60)?,
         None => (0, rest),
     };
     let (micros, rest) = fraction(rest)?;
     Some((((hour * 60 + minute) * 60 + second) * 1_000_000 + micros, rest))
 }
 
-fn two(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
+fn parse_two_digits(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
     let (digits, rest) = text.split_first_chunk::<2>()?;
     let number = integer(digits).filter(|number| (0..=max).contains(number) && digits[0] != b'-')?;
     Some((number, rest))
@@ -249,13 +248,13 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
         return Some((0, text));
     };
     let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let digit = |place: usize| digits[..count].get(place).map_or(0, |byte| i64::from(byte - b'0'));
-    let micros = (0..6).fold(0, |micros, place| micros * 10 + digit(place));
+    let digit = |index: usize| digits[..count].get(index).map_or(0, |byte| i64::from(byte - b'0'));
+    let micros = (0..6).fold(0, |micros, index| micros * 10 + digit(index));
     (count > 0).then_some((micros, &digits[count..]))
 }
 
-/// How many minutes a zone is before UTC.
-fn zone(text: &[u8]) -> Option<i64> {
+/// Parses a UTC offset in minutes.
+fn parse_utc_offset(text: &[u8]) -> Option<i64> {
     let (sign, rest) = match text.split_first() {
         None => return Some(0),
         Some((b'Z' | b'z', [])) => return Some(0),
@@ -263,49 +262,53 @@ fn zone(text: &[u8]) -> Option<i64> {
         Some((b'-', rest)) => (-1, rest),
         Some(_) => return None,
     };
-    let (hours, rest) = two(rest, 23)?;
+    let (hours, rest) = parse_two_digits(rest, 23)?;
     let rest = rest.strip_prefix(b":").unwrap_or(rest);
-    let (minutes, rest) = if rest.is_empty() { (0, rest) } else { two(rest, 59)? };
+    let (minutes, rest) = if rest.is_empty() {
+        (0, rest)
+    } else {
+        parse_two_digits(rest, 59)?
+    };
     rest.is_empty().then_some(sign * (hours * 60 + minutes))
 }
 
-/// The days of a date at the beginning. A year has four digits, or a sign and up to nine.
-fn begin_date(text: &[u8]) -> Option<(i64, &[u8])> {
+/// Parses a leading date as days, and returns the rest. A year has four digits, or a sign and up to nine.
+fn parse_date_prefix(text: &[u8]) -> Option<(i64, &[u8])> {
     let signed = matches!(text.first(), Some(b'+' | b'-'));
-    let begin = usize::from(signed);
-    let digits = text[begin..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let start = usize::from(signed);
+    let digits = text[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     if digits != 4 && !(signed && (4..=9).contains(&digits)) {
         return None;
     }
-    let year = integer(&text[begin..begin + digits])? * if text[0] == b'-' { -1 } else { 1 };
-    let (month, rest) = two(text[begin + digits..].strip_prefix(b"-")?, 12)?;
-    let (day, rest) = two(rest.strip_prefix(b"-")?, 31)?;
+    let year = integer(&text[start..start + digits])? * if text[0] == b'-' { -1 } else { 1 };
+    let (month, rest) = parse_two_digits(text[start + digits..].strip_prefix(b"-")?, 12)?;
+    let (day, rest) = parse_two_digits(rest.strip_prefix(b"-")?, 31)?;
     let date = Date { year, month, day };
     let days = date.to_days();
-    // A day that its month does not have would be one of the next.
+    // The round trip rejects dates such as 30 February.
     (month > 0 && day > 0 && Date::from_days(days) == date).then_some((days, rest))
 }
 
-/// Appends a whole number.
+/// Appends an integer.
 pub(crate) fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     if number < 0 {
         bytes.push(b'-');
     }
     let mut digits = [0; 20];
-    let mut begin = digits.len();
-    let mut left = number.unsigned_abs();
+    let mut start = digits.len();
+    let mut remaining = number.unsigned_abs();
     loop {
-        begin -= 1;
-        digits[begin] = b'0' + (left % 10) as u8;
-        left /= 10;
-        if left == 0 {
+        start -= 1;
+        digits[start] = b'0' + (remaining % 10) as u8;
+        remaining /= 10;
+        if remaining == 0 {
             break;
         }
     }
-    bytes.extend_from_slice(&digits[begin..]);
+    bytes.extend_from_slice(&digits[start..]);
 }
 
-fn write_wide(number: i128, bytes: &mut Vec<u8>) {
+fn write_i128(number: i128, bytes: &mut Vec<u8>) {
     match i64::try_from(number) {
         Ok(number) => write_integer(number, bytes),
         Err(_) => bytes.extend_from_slice(number.to_string().as_bytes()),
@@ -313,13 +316,13 @@ fn write_wide(number: i128, bytes: &mut Vec<u8>) {
 }
 
 fn write_padded(number: i64, width: usize, bytes: &mut Vec<u8>) {
-    let begin = bytes.len();
+    let start = bytes.len();
     write_integer(number, bytes);
-    let missing = width.saturating_sub(bytes.len() - begin);
-    bytes.splice(begin..begin, std::iter::repeat_n(b'0', missing));
+    let missing = width.saturating_sub(bytes.len() - start);
+    bytes.splice(start..start, std::iter::repeat_n(b'0', missing));
 }
 
-/// Appends a number of units of `10^-scale`, with all digits behind the point.
+/// Appends an unscaled decimal with all `scale` fractional digits.
 pub(crate) fn write_decimal(units: i128, scale: i8, bytes: &mut Vec<u8>) {
     if units < 0 {
         bytes.push(b'-');
@@ -343,17 +346,17 @@ pub(crate) fn write_decimal(units: i128, scale: i8, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Appends the shortest text that is read as the same number.
+/// Appends the shortest text that parses as the same number.
 pub(crate) fn write_double(number: f64, bytes: &mut Vec<u8>) {
     use std::io::Write;
     if number.is_infinite() {
         return bytes.extend_from_slice(if number > 0.0 { b"Infinity" } else { b"-Infinity" });
     }
     let written = write!(bytes, "{number:?}");
-    written.expect("memory takes what is written to it");
+    written.expect("writing to memory cannot fail");
 }
 
-/// Appends a date of ISO 8601.
+/// Appends an ISO 8601 date.
 pub(crate) fn write_date(days: i64, bytes: &mut Vec<u8>) {
     let Date { year, month, day } = Date::from_days(days);
     if !(0..=9_999).contains(&year) {
@@ -366,23 +369,23 @@ pub(crate) fn write_date(days: i64, bytes: &mut Vec<u8>) {
     write_padded(day, 2, bytes);
 }
 
-/// Appends a date and time of ISO 8601, in UTC.
+/// Appends an ISO 8601 timestamp in UTC.
 pub(crate) fn write_timestamp(millis: i64, bytes: &mut Vec<u8>) {
     write_date(millis.div_euclid(86_400_000), bytes);
     let time = millis.rem_euclid(86_400_000);
-    for (mark, number, width) in [
+    for (separator, number, width) in [
         (b'T', time / 3_600_000, 2),
         (b':', time / 60_000 % 60, 2),
         (b':', time / 1_000 % 60, 2),
         (b'.', time % 1_000, 3),
     ] {
-        bytes.push(mark);
+        bytes.push(separator);
         write_padded(number, width, bytes);
     }
     bytes.push(b'Z');
 }
 
-/// Appends a time of ISO 8601. Its fraction has no trailing zeros.
+/// Appends an ISO 8601 time, without trailing zeros in its fraction.
 pub(crate) fn write_time(micros: i64, bytes: &mut Vec<u8>) {
     let seconds = micros / 1_000_000;
     write_padded(seconds / 3_600, 2, bytes);
@@ -397,14 +400,14 @@ pub(crate) fn write_time(micros: i64, bytes: &mut Vec<u8>) {
     }
 }
 
-/// A date as [`write_date`] writes it.
+/// Formats a date like [`write_date`].
 pub(crate) fn date_text(days: i64) -> String {
     let mut bytes = Vec::new();
     write_date(days, &mut bytes);
     bytes.into_iter().map(char::from).collect()
 }
 
-/// A time as [`write_time`] writes it.
+/// Formats a time like [`write_time`].
 pub(crate) fn time_text(micros: i64) -> String {
     let mut bytes = Vec::new();
     write_time(micros, &mut bytes);
@@ -517,7 +520,7 @@ mod tests {
             ("+-7", "+-7"),
             ("1e3", "1e3"),
         ] {
-            assert_eq!(bare(text.as_bytes()), number.as_bytes(), "{text}");
+            assert_eq!(strip_decoration(text.as_bytes()), number.as_bytes(), "{text}");
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) enum BlankLines {
 
 impl BlankLines {
     #[inline]
-    fn is(self, line: &[u8]) -> bool {
+    fn skips(self, line: &[u8]) -> bool {
         match self {
             BlankLines::Never => false,
             BlankLines::Empty => line.is_empty(),
@@ -68,48 +68,48 @@ impl Batcher {
         }
     }
 
-    /// Decodes a record. `place` returns its position, and is called only if it is rejected.
+    /// Decodes a record. `location` returns its position, and is called only if it is rejected.
     #[inline]
-    pub fn record(&mut self, record: &[u8], place: impl FnOnce() -> String, intake: &mut ReadResult) {
+    pub fn record(&mut self, record: &[u8], location: impl FnOnce() -> String, result: &mut ReadResult) {
         if record.len() > self.record_bytes_max {
-            return self.too_long(record, place, intake);
+            return self.too_long(record, location, result);
         }
         let record = if self.is_binary { record } else { strip_bom(record) };
-        let taken = match self.charset {
+        let decoded = match self.charset {
             None => self.decoder.record(record),
             Some(charset) => charset.utf8(record).and_then(|record| self.decoder.record(&record)),
         };
-        if let Err(decode_error) = taken {
-            intake.rejected.push(Rejected::new(&decode_error, place(), record));
+        if let Err(decode_error) = decoded {
+            result.rejected.push(Rejected::new(&decode_error, location(), record));
             return;
         }
-        self.count(record.len(), intake);
+        self.count(record.len(), result);
     }
 
     /// Processes a tombstone, a record with a key but no value. See [`Decoder::tombstone`].
-    pub fn tombstone(&mut self, key: &[u8], intake: &mut ReadResult) {
+    pub fn tombstone(&mut self, key: &[u8], result: &mut ReadResult) {
         if key.len() <= self.record_bytes_max {
             self.decoder.tombstone(key);
-            self.count(key.len(), intake);
+            self.count(key.len(), result);
         }
     }
 
     /// Accounts for a record of `bytes`, and closes the batch if it is full.
     #[inline]
-    fn count(&mut self, bytes: usize, intake: &mut ReadResult) {
+    fn count(&mut self, bytes: usize, result: &mut ReadResult) {
         self.bytes += bytes;
         if self.decoder.rows() >= ROWS_MAX || self.bytes >= BATCH_BYTES_MAX {
-            self.finish(intake);
+            self.finish(result);
         }
     }
 
     /// Decodes a line of a file or stream. Skips blank lines, depending on the format.
     #[inline]
-    pub fn line(&mut self, piece: Piece<'_>, place: impl FnOnce() -> String, intake: &mut ReadResult) {
+    pub fn line(&mut self, piece: Piece<'_>, location: impl FnOnce() -> String, result: &mut ReadResult) {
         match piece {
-            Piece::Line(line) if self.blank.is(line) => {}
-            Piece::Line(line) => self.record(line, place, intake),
-            Piece::TooLong(beginning) => self.too_long(beginning, place, intake),
+            Piece::Line(line) if self.blank.skips(line) => {}
+            Piece::Line(line) => self.record(line, location, result),
+            Piece::TooLong(beginning) => self.too_long(beginning, location, result),
         }
     }
 
@@ -134,9 +134,11 @@ impl Batcher {
 
     /// Rejects an oversized record, of which only `beginning` was kept.
     #[cold]
-    pub fn too_long(&mut self, beginning: &[u8], place: impl FnOnce() -> String, intake: &mut ReadResult) {
+    pub fn too_long(&mut self, beginning: &[u8], location: impl FnOnce() -> String, result: &mut ReadResult) {
         let decode_error = DecodeError::too_long(self.record_bytes_max);
-        intake.rejected.push(Rejected::new(&decode_error, place(), beginning));
+        result
+            .rejected
+            .push(Rejected::new(&decode_error, location(), beginning));
     }
 
     /// The number of buffered rows.
@@ -145,10 +147,10 @@ impl Batcher {
     }
 
     /// Flushes the buffered rows as a batch. Call it before a read returns.
-    pub fn finish(&mut self, intake: &mut ReadResult) {
+    pub fn finish(&mut self, result: &mut ReadResult) {
         self.bytes = 0;
         if self.decoder.rows() > 0 {
-            intake.batches.push(self.decoder.take());
+            result.batches.push(self.decoder.take());
         }
     }
 }
@@ -170,14 +172,14 @@ mod tests {
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let options = || Options::new([("format".to_owned(), format.to_owned())]);
         let mut batcher = Batcher::new(&Decoding::parse(&Columns::all(&schema), &mut options()).unwrap());
-        let (mut intake, mut written) = (ReadResult::default(), Records::default());
+        let (mut result, mut written) = (ReadResult::default(), Records::default());
         for record in records {
-            batcher.record(record, String::new, &mut intake);
+            batcher.record(record, String::new, &mut result);
         }
-        batcher.finish(&mut intake);
+        batcher.finish(&mut result);
         let mut encoder = Encoding::parse(&schema, &mut options()).unwrap().encoder();
-        encoder.encode(&intake.batches[0], &mut written);
-        let reasons = intake.rejected.iter().map(|rejected| rejected.reason.as_bytes());
+        encoder.encode(&result.batches[0], &mut written);
+        let reasons = result.rejected.iter().map(|rejected| rejected.reason.as_bytes());
         written.iter().chain(reasons).map(<[u8]>::to_vec).collect()
     }
 

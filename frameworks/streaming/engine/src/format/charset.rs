@@ -17,10 +17,10 @@ impl Charset {
         let Some(label) = options.text("encoding") else {
             return Ok(None);
         };
-        let known = Encoding::for_label(label.as_bytes()).filter(|encoding| encoding.is_ascii_compatible());
+        let supported = Encoding::for_label(label.as_bytes()).filter(|encoding| encoding.is_ascii_compatible());
         let expected = "utf-8, windows-1252, or another ASCII-compatible encoding; UTF-16 is detected by its byte order mark \
          and needs no option";
-        let encoding = known.ok_or_else(|| OptionError::new("encoding", expected))?;
+        let encoding = supported.ok_or_else(|| OptionError::new("encoding", expected))?;
         Ok(Some(Charset(encoding)).filter(|_| encoding != encoding_rs::UTF_8))
     }
 
@@ -29,7 +29,7 @@ impl Charset {
         match self.0.decode_without_bom_handling_and_without_replacement(record) {
             Some(Cow::Borrowed(text)) => Ok(Cow::Borrowed(text.as_bytes())),
             Some(Cow::Owned(text)) => Ok(Cow::Owned(text.into_bytes())),
-            None => Err(DecodeError::new(format!("not {}", self.0.name()))),
+            None => Err(DecodeError::new(format!("the record is not valid {}", self.0.name()))),
         }
     }
 }

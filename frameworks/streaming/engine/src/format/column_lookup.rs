@@ -36,20 +36,21 @@ impl ColumnLookup {
     pub(super) fn new(columns: &Columns) -> ColumnLookup {
         let declared = columns.declared().fields();
         let folded: Vec<_> = declared.iter().map(|field| field.name().to_lowercase()).collect();
-        let name = |(place, folded_name): (usize, &String)| ColumnName {
-            exact: declared[place].name().clone(),
+        let name = |(index, folded_name): (usize, &String)| ColumnName {
+            exact: declared[index].name().clone(),
             folded: (folded.iter().filter(|other| *other == folded_name).count() == 1).then(|| folded_name.clone()),
-            wanted: columns.wanted().index_of(declared[place].name()).ok(),
+            wanted: columns.wanted().index_of(declared[index].name()).ok(),
         };
         ColumnLookup(folded.iter().enumerate().map(name).collect())
     }
 
     pub(super) fn find(&self, name: &[u8]) -> NameMatch {
-        if let Some(found) = self.0.iter().find(|known| known.exact.as_bytes() == name) {
+        if let Some(found) = self.0.iter().find(|column| column.exact.as_bytes() == name) {
             return found.wanted.map_or(NameMatch::Unused, NameMatch::Column);
         }
-        let like = |known: &&ColumnName| known.folded.as_ref().is_some_and(|folded| same(folded, name));
-        match self.0.iter().find(like) {
+        let matches_folded =
+            |column: &&ColumnName| column.folded.as_ref().is_some_and(|folded| equals_folded(folded, name));
+        match self.0.iter().find(matches_folded) {
             Some(found) => found.wanted.map_or(NameMatch::Unused, NameMatch::CaseInsensitive),
             None => NameMatch::Unknown,
         }
@@ -57,7 +58,7 @@ impl ColumnLookup {
 }
 
 /// Returns true if `name` in lower case equals `folded`.
-fn same(folded: &str, name: &[u8]) -> bool {
+fn equals_folded(folded: &str, name: &[u8]) -> bool {
     if name.is_ascii() {
         return folded.as_bytes().eq_ignore_ascii_case(name);
     }
@@ -72,15 +73,15 @@ impl Columns {
         let mut counts: HashMap<&str, usize> = HashMap::new();
         let name = |(index, &name): (usize, &&'a str)| {
             let count = counts.entry(name).and_modify(|count| *count += 1).or_insert(1);
-            let mut made = match (name, *count) {
+            let mut unique = match (name, *count) {
                 ("", _) => format!("column_{}", index + 1),
                 (_, 1) => return name.to_owned(),
                 (_, count) => format!("{name}_{count}"),
             };
-            while !taken.insert(made.clone()) {
-                made.push('_');
+            while !taken.insert(unique.clone()) {
+                unique.push('_');
             }
-            made
+            unique
         };
         header.iter().enumerate().map(name).collect()
     }
@@ -92,24 +93,24 @@ impl Columns {
     pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, DecodeError> {
         let found: Vec<_> = found.into_iter().collect();
         let names = ColumnLookup::new(self);
-        let meanings: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
-        if meanings.iter().all(|meaning| *meaning == NameMatch::Unknown) && !names.0.is_empty() {
+        let matches: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
+        if matches.iter().all(|name_match| *name_match == NameMatch::Unknown) && !names.0.is_empty() {
             let declared = self.declared().fields().iter().map(|field| field.name().as_str());
             return Err(DecodeError::new(format!(
                 "expected the columns {}, found {}",
-                list(declared),
-                list(found.into_iter())
+                format_names(declared),
+                format_names(found.into_iter())
             )));
         }
-        let place = |column| {
-            let of = |meaning| meanings.iter().position(|found| *found == meaning);
-            of(NameMatch::Column(column)).or_else(|| of(NameMatch::CaseInsensitive(column)))
+        let index = |column| {
+            let position_of = |name_match| matches.iter().position(|found| *found == name_match);
+            position_of(NameMatch::Column(column)).or_else(|| position_of(NameMatch::CaseInsensitive(column)))
         };
-        Ok((0..self.wanted().fields().len()).map(place).collect())
+        Ok((0..self.wanted().fields().len()).map(index).collect())
     }
 }
 
-fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
+fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let more = names.len().saturating_sub(LISTED_MAX);
     let mut listed: Vec<_> = names.take(LISTED_MAX).map(|name| format!("{name:?}")).collect();
     if more > 0 {

@@ -9,7 +9,7 @@ use crate::calendar::TimePattern;
 use crate::encoding::cells::{Cell, cells};
 use crate::encoding::json_nested;
 use crate::encoding::patterns::Patterns;
-use crate::encoding::rows::Rows;
+use crate::encoding::rows::BatchBuilder;
 use crate::encoding::text::{self, Timestamps};
 use crate::options::{OptionError, Options};
 
@@ -21,7 +21,7 @@ pub(super) struct Dialect {
     null: Vec<u8>,
     timestamps: Timestamps,
     /// True if numbers have a decimal comma, and points as thousands separators.
-    comma: bool,
+    decimal_comma: bool,
     /// Skips spaces after a delimiter. `None` infers this from the header.
     skip_initial_space: Option<bool>,
     patterns: Patterns,
@@ -32,13 +32,15 @@ impl Dialect {
         let delimiter = match options.text("delimiter").as_deref() {
             None => b',',
             Some("\\t") => b'\t',
-            Some(text) => single(text).ok_or_else(|| OptionError::new("delimiter", "one ASCII character, or \\t"))?,
+            Some(text) => {
+                single_ascii(text).ok_or_else(|| OptionError::new("delimiter", "one ASCII character, or \\t"))?
+            }
         };
         let quote = match options.text("quote").as_deref() {
             None => Some(b'"'),
             Some("") => None,
             Some(text) => {
-                let quote = single(text).filter(|quote| *quote != delimiter);
+                let quote = single_ascii(text).filter(|quote| *quote != delimiter);
                 let expected = "one ASCII character other than the delimiter, or '' to disable quoting";
                 Some(quote.ok_or_else(|| OptionError::new("quote", expected))?)
             }
@@ -48,7 +50,7 @@ impl Dialect {
             quote,
             null: options.text("null").unwrap_or_default().into_bytes(),
             timestamps: Timestamps::parse(options)?,
-            comma: options
+            decimal_comma: options
                 .choice("decimal", &[(".", false), (",", true)])?
                 .unwrap_or(false),
             skip_initial_space: options.choice("skip_initial_space", &[("true", true), ("false", false)])?,
@@ -85,7 +87,7 @@ impl Dialect {
     }
 }
 
-fn single(text: &str) -> Option<u8> {
+fn single_ascii(text: &str) -> Option<u8> {
     match text.as_bytes() {
         [byte] if byte.is_ascii() && !matches!(byte, b'\n' | b'\r') => Some(*byte),
         _ => None,
@@ -109,57 +111,58 @@ enum FieldRange {
 }
 
 impl Fields {
-    fn split(&mut self, record: &[u8], settings: &Dialect) -> Result<(), DecodeError> {
+    fn split(&mut self, record: &[u8], dialect: &Dialect) -> Result<(), DecodeError> {
         self.unquoted.clear();
         self.places.clear();
-        let mut at = 0;
+        let mut offset = 0;
         loop {
-            if settings.quote.is_some() && record.get(at).copied() == settings.quote {
-                at = self.quoted(record, at + 1, settings)?;
+            if dialect.quote.is_some() && record.get(offset).copied() == dialect.quote {
+                offset = self.quoted(record, offset + 1, dialect)?;
             } else {
-                let rest = &record[at..];
-                let end = memchr::memchr(settings.delimiter, rest).unwrap_or(rest.len());
-                self.places.push(FieldRange::Plain(at..at + end));
-                at += end;
+                let rest = &record[offset..];
+                let end = memchr::memchr(dialect.delimiter, rest).unwrap_or(rest.len());
+                self.places.push(FieldRange::Plain(offset..offset + end));
+                offset += end;
             }
-            if at == record.len() {
+            if offset == record.len() {
                 return Ok(());
             }
-            at += 1;
-            while settings.skip_initial_space == Some(true) && record.get(at) == Some(&b' ') {
-                at += 1;
+            offset += 1;
+            while dialect.skip_initial_space == Some(true) && record.get(offset) == Some(&b' ') {
+                offset += 1;
             }
         }
     }
 
     /// Reads a quoted field from after its opening quote. Returns the position of the next delimiter.
-    fn quoted(&mut self, record: &[u8], mut at: usize, settings: &Dialect) -> Result<usize, DecodeError> {
-        let quote = settings.quote.unwrap_or_default();
-        let begin = self.unquoted.len();
+    fn quoted(&mut self, record: &[u8], mut offset: usize, dialect: &Dialect) -> Result<usize, DecodeError> {
+        let quote = dialect.quote.unwrap_or_default();
+        let start = self.unquoted.len();
         loop {
-            let end = memchr::memchr(quote, &record[at..]).ok_or(DecodeError::new("invalid CSV: unclosed quote"))?;
-            self.unquoted.extend_from_slice(&record[at..at + end]);
-            at += end + 1;
-            match record.get(at) {
+            let end =
+                memchr::memchr(quote, &record[offset..]).ok_or(DecodeError::new("invalid CSV: unclosed quote"))?;
+            self.unquoted.extend_from_slice(&record[offset..offset + end]);
+            offset += end + 1;
+            match record.get(offset) {
                 // A doubled quote is an escaped quote.
                 Some(next) if *next == quote => {
                     self.unquoted.push(quote);
-                    at += 1;
+                    offset += 1;
                 }
-                Some(next) if *next != settings.delimiter => {
+                Some(next) if *next != dialect.delimiter => {
                     return Err(DecodeError::new("invalid CSV: text after a closing quote"));
                 }
                 _ => {
-                    self.places.push(FieldRange::Unquoted(begin..self.unquoted.len()));
-                    return Ok(at);
+                    self.places.push(FieldRange::Unquoted(start..self.unquoted.len()));
+                    return Ok(offset);
                 }
             }
         }
     }
 
     /// The content of a field, and whether it was quoted.
-    fn get<'a>(&'a self, record: &'a [u8], place: usize) -> Option<(&'a [u8], bool)> {
-        self.places.get(place).map(|place| match place {
+    fn get<'a>(&'a self, record: &'a [u8], index: usize) -> Option<(&'a [u8], bool)> {
+        self.places.get(index).map(|index| match index {
             FieldRange::Plain(range) => (&record[range.clone()], false),
             FieldRange::Unquoted(range) => (&self.unquoted[range.clone()], true),
         })
@@ -168,9 +171,9 @@ impl Fields {
 
 #[derive(Debug)]
 pub(super) struct CsvDecoder {
-    settings: Dialect,
+    dialect: Dialect,
     header_decides_spaces: bool,
-    rows: Rows,
+    rows: BatchBuilder,
     fields: Fields,
     columns: Columns,
     /// The field index of each column, or `None` if the header lacks it.
@@ -182,20 +185,20 @@ pub(super) struct CsvDecoder {
 }
 
 impl CsvDecoder {
-    pub(super) fn new(columns: &Columns, settings: &Dialect) -> Result<CsvDecoder, OptionError> {
-        settings.patterns.check(columns.declared())?;
+    pub(super) fn new(columns: &Columns, dialect: &Dialect) -> Result<CsvDecoder, OptionError> {
+        dialect.patterns.check(columns.declared())?;
         let declared = columns.declared().fields();
-        let place = |name: &str| declared.iter().position(|field| field.name() == name);
+        let index = |name: &str| declared.iter().position(|field| field.name() == name);
         Ok(CsvDecoder {
-            settings: settings.clone(),
-            header_decides_spaces: settings.skip_initial_space.is_none(),
-            rows: Rows::new(columns.wanted(), &settings.patterns)?,
+            dialect: dialect.clone(),
+            header_decides_spaces: dialect.skip_initial_space.is_none(),
+            rows: BatchBuilder::new(columns.wanted(), &dialect.patterns)?,
             fields: Fields::default(),
             places: columns
                 .wanted()
                 .fields()
                 .iter()
-                .map(|field| place(field.name()))
+                .map(|field| index(field.name()))
                 .collect(),
             count: declared.len(),
             columns: columns.clone(),
@@ -205,33 +208,36 @@ impl CsvDecoder {
 
     fn row(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         text::utf8(record)?;
-        self.fields.split(record, &self.settings)?;
+        self.fields.split(record, &self.dialect)?;
         let count = self.fields.places.len();
         // Extra fields are ignored, so columns can be appended to a file's schema later.
         if count < self.count {
-            let none = if count == 1 {
+            let hint = if count == 1 {
                 ": the delimiter was not found"
             } else {
                 ""
             };
-            return Err(DecodeError::new(format!("fewer than {} fields{none}", self.count)));
+            return Err(DecodeError::new(format!(
+                "the CSV record has fewer than {} fields{hint}",
+                self.count
+            )));
         }
-        for (column, place) in self.places.iter().enumerate() {
-            let Some((text, quoted)) = place.and_then(|place| self.fields.get(record, place)) else {
+        for (column, index) in self.places.iter().enumerate() {
+            let Some((text, quoted)) = index.and_then(|index| self.fields.get(record, index)) else {
                 continue;
             };
             let cell = self.rows.column(column);
-            let is_null = !quoted && text == self.settings.null;
+            let is_null = !quoted && text == self.dialect.null;
             if !is_null {
-                let number = match self.settings.comma && cell.is_number() {
+                let number = match self.dialect.decimal_comma && cell.is_number() {
                     true => normalize_decimal_comma(text, &mut self.number),
                     false => Some(text),
                 };
-                if number.is_some_and(|text| cell.put_text(text, self.settings.timestamps)) {
+                if number.is_some_and(|text| cell.put_text(text, self.dialect.timestamps)) {
                     continue;
                 }
                 // Many programs quote every field, so a quoted or padded NULL marker counts if it is not a valid value.
-                if text.trim_ascii() != self.settings.null {
+                if text.trim_ascii() != self.dialect.null {
                     return Err(self.rows.mistyped(column));
                 }
             }
@@ -245,17 +251,17 @@ impl CsvDecoder {
 
 impl Decoder for CsvDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
-        self.row(record).inspect_err(|_| self.rows.forget())
+        self.row(record).inspect_err(|_| self.rows.roll_back())
     }
 
     fn header(&mut self, record: &[u8]) -> Result<(), DecodeError> {
-        text::utf8(record).map_err(|_| DecodeError::new("not UTF-8: set the option `encoding`"))?;
+        text::utf8(record).map_err(|_| DecodeError::new("the header is not valid UTF-8: set the option `encoding`"))?;
         if self.header_decides_spaces {
-            self.settings.skip_initial_space = Some(self.settings.is_spaced(record));
+            self.dialect.skip_initial_space = Some(self.dialect.is_spaced(record));
         }
-        self.fields.split(record, &self.settings)?;
+        self.fields.split(record, &self.dialect)?;
         let names: Vec<_> = (0..self.fields.places.len())
-            .filter_map(|place| self.fields.get(record, place))
+            .filter_map(|index| self.fields.get(record, index))
             .filter_map(|(name, _)| std::str::from_utf8(name).ok())
             .map(str::trim)
             .collect();
@@ -283,8 +289,8 @@ impl Decoder for CsvDecoder {
 
 /// Converts a number with a decimal comma to one with a point, and removes thousands separators.
 fn normalize_decimal_comma<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-    let comma = text.iter().position(|byte| *byte == b',');
-    let mut groups = text[..comma.unwrap_or(text.len())].split(|byte| *byte == b'.');
+    let decimal_comma = text.iter().position(|byte| *byte == b',');
+    let mut groups = text[..decimal_comma.unwrap_or(text.len())].split(|byte| *byte == b'.');
     number.clear();
     number.extend(groups.next()?);
     for group in groups {
@@ -293,16 +299,16 @@ fn normalize_decimal_comma<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&
         }
         number.extend(group);
     }
-    if let Some(comma) = comma {
+    if let Some(decimal_comma) = decimal_comma {
         number.push(b'.');
-        number.extend(&text[comma + 1..]);
+        number.extend(&text[decimal_comma + 1..]);
     }
     Some(number)
 }
 
 #[derive(Debug)]
 pub(super) struct CsvEncoder {
-    settings: Dialect,
+    dialect: Dialect,
     names: Vec<String>,
     /// The date or time pattern of each column that has one.
     patterns: Vec<Option<TimePattern>>,
@@ -310,12 +316,12 @@ pub(super) struct CsvEncoder {
 }
 
 impl CsvEncoder {
-    pub(super) fn new(schema: &SchemaRef, settings: &Dialect) -> Result<CsvEncoder, OptionError> {
-        Rows::new(schema, &settings.patterns)?;
-        settings.patterns.check(schema)?;
+    pub(super) fn new(schema: &SchemaRef, dialect: &Dialect) -> Result<CsvEncoder, OptionError> {
+        BatchBuilder::new(schema, &dialect.patterns)?;
+        dialect.patterns.check(schema)?;
         Ok(CsvEncoder {
-            patterns: settings.patterns.by_column(schema),
-            settings: settings.clone(),
+            patterns: dialect.patterns.by_column(schema),
+            dialect: dialect.clone(),
             names: schema.fields().iter().map(|field| field.name().clone()).collect(),
             field: Vec::new(),
         })
@@ -324,7 +330,7 @@ impl CsvEncoder {
     /// Writes a number with the configured decimal separator.
     fn fraction(&self, field: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         write(field);
-        if self.settings.comma
+        if self.dialect.decimal_comma
             && let Some(separator) = field.iter_mut().find(|byte| **byte == b'.')
         {
             *separator = b',';
@@ -333,12 +339,12 @@ impl CsvEncoder {
 
     /// Writes a field, and quotes it if it would otherwise be misread.
     fn put(&self, field: &[u8], bytes: &mut Vec<u8>) {
-        let Dialect { delimiter, null, .. } = &self.settings;
-        let Some(quote) = self.settings.quote else {
+        let Dialect { delimiter, null, .. } = &self.dialect;
+        let Some(quote) = self.dialect.quote else {
             return bytes.extend_from_slice(field);
         };
         let special = |byte: &u8| [*delimiter, quote, b'\n', b'\r'].contains(byte);
-        let is_spaced = self.settings.skip_initial_space == Some(true) && field.starts_with(b" ");
+        let is_spaced = self.dialect.skip_initial_space == Some(true) && field.starts_with(b" ");
         if field != null && !is_spaced && !field.iter().any(special) && !field.starts_with(BYTE_ORDER_MARK) {
             return bytes.extend_from_slice(field);
         }
@@ -355,9 +361,9 @@ impl CsvEncoder {
 
 impl Encoder for CsvEncoder {
     fn header(&mut self, records: &mut Records) {
-        for (place, name) in self.names.iter().enumerate() {
-            if place > 0 {
-                records.bytes.push(self.settings.delimiter);
+        for (index, name) in self.names.iter().enumerate() {
+            if index > 0 {
+                records.bytes.push(self.dialect.delimiter);
             }
             self.put(name.as_bytes(), &mut records.bytes);
         }
@@ -368,19 +374,19 @@ impl Encoder for CsvEncoder {
         let cells = cells(batch);
         let mut field = std::mem::take(&mut self.field);
         for row in 0..batch.num_rows() {
-            for (place, cells) in cells.iter().enumerate() {
-                if place > 0 {
-                    records.bytes.push(self.settings.delimiter);
+            for (index, cells) in cells.iter().enumerate() {
+                if index > 0 {
+                    records.bytes.push(self.dialect.delimiter);
                 }
                 field.clear();
-                let pattern = self.patterns[place].as_ref();
-                if let Some(text) = pattern.and_then(|pattern| cells.at(row).by_pattern(pattern)) {
+                let pattern = self.patterns[index].as_ref();
+                if let Some(text) = pattern.and_then(|pattern| cells.offset(row).format_with(pattern)) {
                     self.put(text.as_bytes(), &mut records.bytes);
                     continue;
                 }
-                match cells.at(row) {
+                match cells.offset(row) {
                     Cell::Null => {
-                        records.bytes.extend_from_slice(&self.settings.null);
+                        records.bytes.extend_from_slice(&self.dialect.null);
                         continue;
                     }
                     Cell::Boolean(value) => field.extend_from_slice(if value { b"true" } else { b"false" }),
@@ -390,11 +396,11 @@ impl Encoder for CsvEncoder {
                         self.fraction(&mut field, |field| text::write_decimal(value, scale, field));
                     }
                     Cell::Text(value) => field.extend_from_slice(value.as_bytes()),
-                    Cell::Timestamp(value) => self.settings.timestamps.write(value, &mut field),
+                    Cell::Timestamp(value) => self.dialect.timestamps.write(value, &mut field),
                     Cell::Date(value) => text::write_date(value.into(), &mut field),
                     Cell::Time(value) => text::write_time(value, &mut field),
                     Cell::Bytes(value) => text::write_base64(value, &mut field),
-                    Cell::Nested(array, row) => json_nested::write(array, row, self.settings.timestamps, &mut field),
+                    Cell::Nested(array, row) => json_nested::write(array, row, self.dialect.timestamps, &mut field),
                 }
                 self.put(&field, &mut records.bytes);
             }
@@ -425,12 +431,12 @@ mod tests {
         ]))
     }
 
-    fn settings(pairs: &[(&str, &str)]) -> Dialect {
+    fn dialect(pairs: &[(&str, &str)]) -> Dialect {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let mut options = Options::new(pairs.iter().map(owned));
-        let settings = Dialect::parse(&mut options).unwrap();
+        let dialect = Dialect::parse(&mut options).unwrap();
         options.finish().unwrap();
-        settings
+        dialect
     }
 
     proptest! {
@@ -449,15 +455,15 @@ mod tests {
                 Arc::new(rows.iter().map(|row| row.2).collect::<Float64Array>()),
                 Arc::new(rows.iter().map(|row| row.3).collect::<BooleanArray>()),
             ]).unwrap();
-            let settings = settings(&[("null", &null), ("delimiter", &delimiter), ("decimal", &decimal)]);
-            let mut encoder = CsvEncoder::new(&schema, &settings).unwrap();
+            let dialect = dialect(&[("null", &null), ("delimiter", &delimiter), ("decimal", &decimal)]);
+            let mut encoder = CsvEncoder::new(&schema, &dialect).unwrap();
             let mut records = Records::default();
             if header {
                 encoder.header(&mut records);
             }
             encoder.encode(&batch, &mut records);
             // Two of the columns, in another order.
-            let mut decoder = CsvDecoder::new(&Columns::new(&schema, &[3, 1]), &settings).unwrap();
+            let mut decoder = CsvDecoder::new(&Columns::new(&schema, &[3, 1]), &dialect).unwrap();
             let mut records = records.iter();
             if header {
                 decoder.header(records.next().unwrap()).unwrap();
@@ -470,7 +476,7 @@ mod tests {
 
         #[test]
         fn no_record_stops_the_reading(records in prop::collection::vec(prop::collection::vec(prop_oneof![Just(b','), Just(b'"'), any::<u8>()], 0..20), 0..5)) {
-            let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &settings(&[])).unwrap();
+            let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &dialect(&[])).unwrap();
             let _ = records.first().map(|record| decoder.header(record));
             let taken = records.iter().filter(|record| decoder.record(record).is_ok()).count();
             prop_assert_eq!(decoder.take().num_rows(), taken);
@@ -479,7 +485,7 @@ mod tests {
 
     #[test]
     fn a_header_says_where_the_columns_are_and_what_is_not_there_is_null() {
-        let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &settings(&[("quote", "'")])).unwrap();
+        let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &dialect(&[("quote", "'")])).unwrap();
         decoder.header(b"new,ok , ID").unwrap();
         decoder.record(b"'it''s, new',TRUE,7,more").unwrap();
         for (record, reason) in [
@@ -507,9 +513,9 @@ mod tests {
 
     fn rows(columns: &[DataType], pairs: &[(&str, &str)], records: &[&str]) -> Vec<Result<Vec<Value>, String>> {
         let fields = columns.iter().enumerate();
-        let fields = fields.map(|(place, kind)| Field::new(format!("c{place}"), kind.clone(), true));
+        let fields = fields.map(|(index, kind)| Field::new(format!("c{index}"), kind.clone(), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-        let mut decoder = CsvDecoder::new(&Columns::all(&schema), &settings(pairs)).unwrap();
+        let mut decoder = CsvDecoder::new(&Columns::all(&schema), &dialect(pairs)).unwrap();
         let read = records.iter().map(|record| {
             decoder
                 .record(record.as_bytes())
@@ -571,7 +577,7 @@ mod tests {
 
     #[test]
     fn a_header_without_any_column_says_what_is_there() {
-        let mut decoder = CsvDecoder::new(&Columns::new(&schema(), &[]), &settings(&[])).unwrap();
+        let mut decoder = CsvDecoder::new(&Columns::new(&schema(), &[]), &dialect(&[])).unwrap();
         let told = decoder.header(b"id;x;ok").unwrap_err().to_string();
         assert!(told.ends_with(r#"found "id;x;ok""#), "{told}");
         decoder.header(b"id,x,ok").unwrap();

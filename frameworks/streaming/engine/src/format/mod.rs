@@ -159,7 +159,7 @@ impl From<&Columns> for Columns {
 
 /// Checks that the formats support the types of all columns.
 pub fn check_types(schema: &SchemaRef) -> Result<(), OptionError> {
-    crate::encoding::rows::Rows::new(schema, &Patterns::default()).map(drop)
+    crate::encoding::rows::BatchBuilder::new(schema, &Patterns::default()).map(drop)
 }
 
 /// A record format with its options.

@@ -4,14 +4,14 @@ use super::{Columns, DecodeError, Decoder, Encoder, Records};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::encoding::cells::{Cell, cells};
 use crate::encoding::patterns::Patterns;
-use crate::encoding::rows::{Rows, Values};
+use crate::encoding::rows::{BatchBuilder, Values};
 use crate::encoding::text;
 use crate::options::OptionError;
 
 /// Decodes each record into one row.
 #[derive(Debug)]
 pub(super) struct RawDecoder {
-    rows: Rows,
+    rows: BatchBuilder,
     is_text: bool,
 }
 
@@ -33,7 +33,7 @@ impl RawDecoder {
     pub(super) fn new(columns: &Columns) -> Result<RawDecoder, OptionError> {
         check(columns.declared())?;
         Ok(RawDecoder {
-            rows: Rows::new(columns.wanted(), &Patterns::default())?,
+            rows: BatchBuilder::new(columns.wanted(), &Patterns::default())?,
             is_text: *columns.declared().field(0).data_type() == DataType::Utf8,
         })
     }

@@ -12,7 +12,7 @@ pub(in crate::format) fn is_array(text: &[u8]) -> bool {
 /// Converts a JSON array to lines while it is read.
 #[derive(Debug)]
 pub struct ArrayLines<R> {
-    from: R,
+    inner: R,
     /// The nesting depth, including the outer array.
     depth: u64,
     in_string: bool,
@@ -22,9 +22,9 @@ pub struct ArrayLines<R> {
 
 impl<R: Read> ArrayLines<R> {
     /// Wraps a reader that is at the start of the array.
-    pub fn new(from: R) -> ArrayLines<R> {
+    pub fn new(inner: R) -> ArrayLines<R> {
         ArrayLines {
-            from,
+            inner,
             depth: 0,
             in_string: false,
             escaped: false,
@@ -60,7 +60,7 @@ impl<R: Read> ArrayLines<R> {
 
 impl<R: Read> Read for ArrayLines<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(buffer)?;
+        let read = self.inner.read(buffer)?;
         if read == 0 && !self.ended && !buffer.is_empty() {
             let error = "the JSON array is not closed; the file may be incomplete";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, error));

@@ -4,7 +4,7 @@ use super::{not_json, unframed};
 use crate::batch::RecordBatch;
 use crate::encoding::json_scan::{Malformed, Number, Scanner, Text};
 use crate::encoding::patterns::Patterns;
-use crate::encoding::rows::{Column, Rows, Values, put};
+use crate::encoding::rows::{BatchBuilder, Column, Values, put};
 use crate::encoding::text::{self, Timestamps};
 use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, DecodeError, Decoder};
@@ -12,7 +12,7 @@ use crate::options::OptionError;
 
 #[derive(Debug)]
 pub(in crate::format) struct JsonDecoder {
-    rows: Rows,
+    rows: BatchBuilder,
     names: ColumnLookup,
     /// The member sequence of an earlier record. Most records repeat it, which allows a fast path.
     shape: Vec<Member>,
@@ -59,7 +59,7 @@ impl JsonDecoder {
     ) -> Result<JsonDecoder, OptionError> {
         patterns.check(columns.declared())?;
         Ok(JsonDecoder {
-            rows: Rows::new(columns.wanted(), patterns)?,
+            rows: BatchBuilder::new(columns.wanted(), patterns)?,
             names: ColumnLookup::new(columns),
             shape: Vec::new(),
             mismatches: 0,
@@ -79,7 +79,7 @@ impl JsonDecoder {
             // Members may be missing, but only the first begins with the brace.
             let until = if expected == 0 { 1 } else { expected + 3 };
             let known = (expected..until.min(self.shape.len()))
-                .find(|place| !learns && scanner.pass_over(&self.shape[*place].before));
+                .find(|place| !learns && scanner.consume(&self.shape[*place].before));
             let column = match known {
                 Some(place) => {
                     expected = place + 1;
@@ -101,16 +101,16 @@ impl JsonDecoder {
                 _ => drop(scanner.value(&mut self.unescaped)?),
             }
             if scanner.peek() == b'}' {
-                scanner.step();
+                scanner.advance();
                 break;
             }
         }
-        scanner.space();
+        scanner.skip_whitespace();
         if !scanner.is_at_end() {
             return Err(RecordError::Malformed);
         }
-        if scanner.is_wide() {
-            text::utf8(scanner.since(0)).map_err(|_| RecordError::NotText)?;
+        if scanner.has_non_ascii() {
+            text::utf8(scanner.slice_from(0)).map_err(|_| RecordError::NotText)?;
         }
         self.mismatches += u32::from(!same && !learns);
         self.rows.end().map_err(RecordError::Missing)
@@ -119,17 +119,17 @@ impl JsonDecoder {
     /// Reads a brace or comma and the following member name. Returns its column, or `None` at the end of the object.
     #[inline(never)]
     fn name(&mut self, scanner: &mut Scanner<'_>, learns: bool) -> Result<Option<NameMatch>, RecordError> {
-        let begin = scanner.at();
+        let begin = scanner.offset();
         let first = begin == 0;
-        match (scanner.space(), first) {
-            (b'{', true) | (b',', false) => scanner.step(),
+        match (scanner.skip_whitespace(), first) {
+            (b'{', true) | (b',', false) => scanner.advance(),
             (b'}', false) => {
-                scanner.step();
+                scanner.advance();
                 return Ok(None);
             }
             (_, true) => {
                 scanner.value(&mut self.unescaped)?;
-                scanner.space();
+                scanner.skip_whitespace();
                 return Err(if scanner.is_at_end() {
                     RecordError::NotObject
                 } else {
@@ -138,10 +138,10 @@ impl JsonDecoder {
             }
             _ => return Err(RecordError::Malformed),
         }
-        match scanner.space() {
+        match scanner.skip_whitespace() {
             b'"' => {}
             b'}' if first => {
-                scanner.step();
+                scanner.advance();
                 return Ok(None);
             }
             _ => return Err(RecordError::Malformed),
@@ -151,12 +151,12 @@ impl JsonDecoder {
             Text::Escaped => &self.unescaped,
         };
         let column = self.names.find(name);
-        if scanner.space() != b':' {
+        if scanner.skip_whitespace() != b':' {
             return Err(RecordError::Malformed);
         }
-        scanner.step();
-        scanner.space();
-        let before = scanner.since(begin);
+        scanner.advance();
+        scanner.skip_whitespace();
+        let before = scanner.slice_from(begin);
         if learns && self.shape.len() < MEMBERS_MAX && before.is_ascii() {
             let before = before.into();
             self.shape.push(Member { before, column });
@@ -185,7 +185,7 @@ impl JsonDecoder {
         }
         let next = scanner.peek();
         if next == b'n' {
-            scanner.word_is(b"null")?;
+            scanner.expect_literal(b"null")?;
             return if column.null() {
                 Ok(())
             } else {
@@ -203,7 +203,7 @@ impl JsonDecoder {
             b'-' | b'0'..=b'9' => put_number(column, &scanner.number()?, self.timestamps),
             b't' | b'f' => {
                 let word: &[u8] = if next == b't' { b"true" } else { b"false" };
-                scanner.word_is(word)?;
+                scanner.expect_literal(word)?;
                 // `true` would pass as base64.
                 !matches!(column.values, Values::Bytes(_)) && column.put_text(word, self.timestamps)
             }
@@ -226,7 +226,7 @@ impl JsonDecoder {
 
     #[cold]
     fn reject(&mut self, fault: &RecordError, record: &[u8]) -> DecodeError {
-        self.rows.forget();
+        self.rows.roll_back();
         let json = unframed(record);
         if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
             return not_json(record);

@@ -5,7 +5,7 @@ use crate::calendar::TimePattern;
 use crate::encoding::cells::cells;
 use crate::encoding::json_write::{put, put_text};
 use crate::encoding::patterns::Patterns;
-use crate::encoding::rows::Rows;
+use crate::encoding::rows::BatchBuilder;
 use crate::encoding::text::Timestamps;
 use crate::format::{Encoder, Records};
 use crate::options::OptionError;
@@ -25,7 +25,7 @@ impl JsonEncoder {
         timestamps: Timestamps,
         patterns: &Patterns,
     ) -> Result<JsonEncoder, OptionError> {
-        Rows::new(schema, patterns)?;
+        BatchBuilder::new(schema, patterns)?;
         patterns.check(schema)?;
         let name = |(place, name): (usize, &str)| {
             let mut before = vec![if place == 0 { b'{' } else { b',' }];
@@ -51,7 +51,7 @@ impl Encoder for JsonEncoder {
             }
             for ((cells, name), pattern) in cells.iter().zip(&self.names).zip(&self.patterns) {
                 records.bytes.extend_from_slice(name);
-                match pattern.as_ref().and_then(|pattern| cells.at(row).by_pattern(pattern)) {
+                match pattern.as_ref().and_then(|pattern| cells.at(row).format_with(pattern)) {
                     Some(text) => put_text(&text, &mut records.bytes),
                     None => put(self.timestamps, cells.at(row), &mut records.bytes),
                 }

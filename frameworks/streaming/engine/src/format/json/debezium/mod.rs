@@ -64,11 +64,11 @@ impl DebeziumDecoder {
         let mut members = Members::new(text)?;
         while let Some(name) = members.next_name(&mut self.unescaped)? {
             // The schema is most of a record. Comparing it with a cached one is faster than scanning it.
-            let begin = members.scanner.at();
-            if name != b"\"schema\"" || !self.writer.schemas().any(|known| members.scanner.pass_over(known)) {
+            let start = members.scanner.offset();
+            if name != b"\"schema\"" || !self.writer.schemas().any(|cached| members.scanner.consume(cached)) {
                 members.scanner.value(&mut self.unescaped)?;
             }
-            let value = Some(members.scanner.since(begin)).filter(|value| *value != b"null");
+            let value = Some(members.scanner.slice_from(start)).filter(|value| *value != b"null");
             match name {
                 b"\"schema\"" => found.schema = value,
                 b"\"payload\"" => (found.payload, found.is_tombstone) = (value, value.is_none()),
@@ -160,10 +160,10 @@ struct Members<'a> {
 impl<'a> Members<'a> {
     fn new(text: &'a [u8]) -> Result<Members<'a>, Malformed> {
         let mut scanner = Scanner::new(text);
-        if scanner.space() != b'{' {
+        if scanner.skip_whitespace() != b'{' {
             return Err(Malformed);
         }
-        scanner.step();
+        scanner.advance();
         Ok(Members {
             scanner,
             is_first: true,
@@ -173,25 +173,25 @@ impl<'a> Members<'a> {
     /// Returns the next name with its quotes, or `None` at the end. The caller then reads the value from the scanner.
     fn next_name(&mut self, unescaped: &mut Vec<u8>) -> Result<Option<&'a [u8]>, Malformed> {
         let scanner = &mut self.scanner;
-        match (scanner.space(), std::mem::take(&mut self.is_first)) {
+        match (scanner.skip_whitespace(), std::mem::take(&mut self.is_first)) {
             (b'}', _) => {
-                scanner.step();
-                scanner.space();
+                scanner.advance();
+                scanner.skip_whitespace();
                 return if scanner.is_at_end() { Ok(None) } else { Err(Malformed) };
             }
-            (b',', false) => scanner.step(),
+            (b',', false) => scanner.advance(),
             (_, false) => return Err(Malformed),
             (_, true) => {}
         }
-        if scanner.space() != b'"' {
+        if scanner.skip_whitespace() != b'"' {
             return Err(Malformed);
         }
         let name = scanner.value(unescaped)?;
-        if scanner.space() != b':' {
+        if scanner.skip_whitespace() != b':' {
             return Err(Malformed);
         }
-        scanner.step();
-        scanner.space();
+        scanner.advance();
+        scanner.skip_whitespace();
         Ok(Some(name))
     }
 }
