@@ -168,7 +168,7 @@ impl Master {
         }
         if let Some((leader, mut step)) = self.parts(effects) {
             pending_calls::resume_deferred(leader, &mut step);
-            request_forwarding::review(leader, &mut step);
+            request_forwarding::fail_disconnected(leader, &mut step);
             drain::review(leader, &mut step);
             allocation::run(leader, &mut step);
             operator_events::publish(leader, &mut step);
@@ -212,7 +212,7 @@ impl Master {
             _ => {}
         }
         if let Some(pending) = proposal.and_then(|id| leader.pending.remove(&id)) {
-            pending_calls::committed(leader, &mut step, pending, (index, &applied));
+            pending_calls::on_committed(leader, &mut step, pending, (index, &applied));
         } else if let Some(proposal) = proposal.and_then(|id| leader.proposals.remove(&id)) {
             proposals::committed(leader, &mut step, proposal);
         } else if !framework_state::is_independent(change) {
@@ -244,7 +244,7 @@ impl Master {
     /// Drops the leader state, fails pending calls and closes all streams.
     fn lost_leadership(&mut self, effects: &mut Effects) {
         let Some(leader) = self.leader.take() else { return };
-        for request in pending_calls::waiting(&leader) {
+        for request in pending_calls::unanswered_requests(&leader) {
             effects.answer(request, Answer::NotLeader);
         }
         for connection in leader.connections.sorted().into_keys().copied() {
@@ -295,7 +295,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
     match input {
         Input::ProposalDropped { proposal } => {
             if let Some(pending) = leader.pending.remove(&proposal) {
-                pending_calls::dropped(leader, step, pending);
+                pending_calls::on_dropped(leader, step, pending);
             } else if let Some(proposal) = leader.proposals.remove(&proposal) {
                 proposals::dropped(leader, step, proposal);
             }
@@ -335,7 +335,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             caller,
             stream,
         } => operator_events::subscribe(leader, step, request, &caller, stream),
-        Input::OperatorLeft { stream } => operator_events::left(leader, stream),
+        Input::OperatorLeft { stream } => operator_events::unsubscribe(leader, stream),
         Input::Access { request, caller, call } => authorization::call(leader, step, request, &caller, *call),
         Input::State { request, caller, call } => framework_state::call(leader, step, request, &caller, *call),
         Input::Watch {

@@ -28,7 +28,7 @@ pub(crate) fn enforce(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[
     }
     for stream in revoked.operators {
         step.effects.push(Effect::CloseStream { stream });
-        operator_events::left(leader, stream);
+        operator_events::unsubscribe(leader, stream);
     }
     for stream in revoked.watches {
         step.effects.push(Effect::CloseStream { stream });

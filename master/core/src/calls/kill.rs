@@ -18,7 +18,7 @@ use crate::state::step::Step;
 /// Handles a scheduler's KILL. A task that waits for an operation is never launched. An unknown task is reconciled
 /// instead.
 pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, request: RequestId, call: Kill) {
-    if let Err(rejection) = check(call.kill_policy.as_ref()) {
+    if let Err(rejection) = check_policy(call.kill_policy.as_ref()) {
         return step.effects.answer(request, Answer::Rejected(rejection.within("kill")));
     }
     let Some(task) = leader.frameworks[slot].tasks.get(&call.task_id) else {
@@ -31,8 +31,8 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
         return reconcile::one(leader, step, slot, &call.task_id, call.agent_id.as_ref());
     };
     let agent = &leader.agents[leader.tasks[task].agent];
-    if let Some(named) = call.agent_id.filter(|named| *named != agent.id) {
-        let problem = format!("is {:?}, but the task is on another agent", named.value);
+    if let Some(requested) = call.agent_id.filter(|requested| *requested != agent.id) {
+        let problem = format!("is {:?}, but the task is on another agent", requested.value);
         let rejection = Rejection::new("kill.agent_id", problem, format!("{:?}, or none", agent.id.value));
         return step.effects.answer(request, Answer::NoEffect(rejection));
     }
@@ -48,13 +48,13 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     }
 }
 
-pub(crate) fn by_operator(
+pub(crate) fn operator_kill(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     request: RequestId,
     call: v1::master::call::KillTask,
 ) {
-    match find(leader, step, &call) {
+    match find_task(leader, step, &call) {
         Ok(task) => {
             step.effects.answer(request, Answer::Accepted);
             send::kill(leader, step, task, call.kill_policy);
@@ -68,22 +68,22 @@ pub(crate) fn by_operator(
     }
 }
 
-fn find(leader: &LeaderState, step: &Step<'_>, call: &v1::master::call::KillTask) -> Result<TaskSlot, Rejection> {
-    check(call.kill_policy.as_ref())?;
+fn find_task(leader: &LeaderState, step: &Step<'_>, call: &v1::master::call::KillTask) -> Result<TaskSlot, Rejection> {
+    check_policy(call.kill_policy.as_ref())?;
     let framework = frameworks::find(leader, step, &call.framework_id)?;
     match leader.frameworks[framework].tasks.get(&call.task_id) {
         Some(task) if !leader.tasks[task].state().is_terminal() => Ok(task),
-        _ => Err(unknown(&call.task_id)),
+        _ => Err(unknown_task(&call.task_id)),
     }
 }
 
 /// Returns the rejection for a task that is not running, or is hidden from the caller.
-pub(crate) fn unknown(task: &v1::TaskId) -> Rejection {
+pub(crate) fn unknown_task(task: &v1::TaskId) -> Rejection {
     let problem = format!("is {:?}, which is not a running task of the framework", task.value);
     Rejection::new("task_id", problem, "the id of a task that has not ended")
 }
 
-fn check(policy: Option<&KillPolicy>) -> Result<(), Rejection> {
+fn check_policy(policy: Option<&KillPolicy>) -> Result<(), Rejection> {
     let grace = policy.and_then(|policy| policy.grace_period.as_ref());
     validate::check_duration(grace, "kill_policy.grace_period.nanoseconds")
 }

@@ -16,8 +16,8 @@ use crate::state::input::RequestId;
 use crate::state::step::Step;
 
 pub(crate) fn call(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
-    if let Err(refusal) = authorization::authorize_operator_call(leader, step, caller, &call) {
-        return step.effects.answer(request, refusal);
+    if let Err(denial) = authorization::authorize_operator_call(leader, step, caller, &call) {
+        return step.effects.answer(request, denial);
     }
     if let Err(rejection) = dispatch(leader, step, request, caller, call) {
         step.effects.answer(request, Answer::Rejected(rejection));
@@ -39,8 +39,8 @@ fn dispatch(
         let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
-    if let Some((agent, order)) = operations::order(&call, request)? {
-        order.start(leader, step, &agent);
+    if let Some((agent, update)) = operations::parse_call(&call, request)? {
+        update.start(leader, step, &agent);
         return Ok(());
     }
     match kind {
@@ -69,12 +69,12 @@ fn dispatch(
         }
         Type::KillTask => {
             let payload = required(call.kill_task, "kill_task")?;
-            kill::by_operator(leader, step, request, payload);
+            kill::operator_kill(leader, step, request, payload);
         }
         Type::Ask => {
             let payload = required(call.ask, "ask")?;
-            let asked = request_forwarding::ask(leader, step, request, caller, payload);
-            asked.map_err(|rejection| rejection.within("ask"))?;
+            let forwarded = request_forwarding::forward(leader, step, request, caller, payload);
+            forwarded.map_err(|rejection| rejection.within("ask"))?;
         }
         Type::UpdateMaintenanceSchedule => {
             let payload = required(call.update_maintenance_schedule, "update_maintenance_schedule")?;
@@ -88,8 +88,8 @@ fn dispatch(
             let payload = required(call.stop_maintenance, "stop_maintenance")?;
             maintenance::order(leader, step, MaintenanceRequest::Stop(payload.machines), request);
         }
-        _ => match order_about_roles(kind, &call)? {
-            Some(order) => roles::order(leader, step, order, request),
+        _ => match parse_role_update(kind, &call)? {
+            Some(update) => roles::update(leader, step, update, request),
             None => {
                 let response = query(leader, step, caller, kind, &call)?;
                 step.effects.answer(request, Answer::Response(Box::new(response)));
@@ -126,13 +126,13 @@ fn query(
             ..Response::default()
         });
     }
-    let known = ViewContext {
+    let context = ViewContext {
         config: step.config,
         registry: step.registry,
         history: step.history,
         now: step.now,
     };
-    let view = View::new(leader, &known).with_visibility(visibility);
+    let view = View::new(leader, &context).with_visibility(visibility);
     Ok(match kind {
         // Waiting for the next event is up to the transport.
         Type::GetEvents => Response {
@@ -146,22 +146,22 @@ fn query(
 
 /// Parses the calls that set quotas and weights.
 #[allow(deprecated)]
-fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::RoleUpdate>, Rejection> {
-    let order = match kind {
-        Type::UpdateQuota => roles::of_update(required(call.update_quota.as_ref(), "update_quota")?)?,
+fn parse_role_update(kind: Type, call: &Call) -> Result<Option<roles::RoleUpdate>, Rejection> {
+    let update = match kind {
+        Type::UpdateQuota => roles::parse_update_quota(required(call.update_quota.as_ref(), "update_quota")?)?,
         Type::SetQuota => {
             let payload = required(call.set_quota.as_ref(), "set_quota")?;
-            roles::of_request(&payload.quota_request)?
+            roles::parse_set_quota(&payload.quota_request)?
         }
         Type::RemoveQuota => {
             let payload = required(call.remove_quota.as_ref(), "remove_quota")?;
-            roles::of_removal(&payload.role)?
+            roles::parse_remove_quota(&payload.role)?
         }
         Type::UpdateWeights => {
             let payload = required(call.update_weights.as_ref(), "update_weights")?;
-            roles::weights(&payload.weight_infos)?
+            roles::parse_weights(&payload.weight_infos)?
         }
         _ => return Ok(None),
     };
-    Ok(Some(order))
+    Ok(Some(update))
 }

@@ -42,8 +42,8 @@ pub(crate) fn subscribe(
         let reason = format!("the limit of {STREAMS_MAX} operator event streams is reached; close one first");
         return step.effects.answer(request, Answer::Exhausted(reason));
     }
-    if let Err(refusal) = authorization::authorize_operator_stream(leader, step, caller, stream) {
-        return step.effects.answer(request, refusal);
+    if let Err(denial) = authorization::authorize_operator_stream(leader, step, caller, stream) {
+        return step.effects.answer(request, denial);
     }
     // Flush first: existing subscribers still need the changes that the new snapshot already contains.
     publish(leader, step);
@@ -52,7 +52,7 @@ pub(crate) fn subscribe(
     leader.changes.enabled = true;
 }
 
-pub(crate) fn left(leader: &mut LeaderState, stream: StreamId) {
+pub(crate) fn unsubscribe(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
     leader.access.forget(stream);
     leader.changes.enabled = !leader.subscribers.0.is_empty();
@@ -69,12 +69,14 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
     let streams = leader.subscribers.0.iter();
     let streams = streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.reader(*stream)?))));
     let streams: Vec<(StreamId, Visibility)> = streams.collect();
-    for noted in changes {
-        let role = match &noted {
+    for change in changes {
+        let role = match &change {
             TrackedChange::TaskAdded(_, role) | TrackedChange::TaskUpdated(_, role) => role.clone(),
             _ => String::new(),
         };
-        let Some(event) = event(leader, noted) else { continue };
+        let Some(event) = build_event(leader, change) else {
+            continue;
+        };
         for (stream, visibility) in &streams {
             let filter = VisibilityFilter {
                 visibility,
@@ -82,7 +84,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
                 registry: &registry,
                 access: &access,
             };
-            if let Some(event) = filtered(filter, event.clone(), &role) {
+            if let Some(event) = filter_event(filter, event.clone(), &role) {
                 step.effects.send_operator(*stream, event);
             }
         }
@@ -90,7 +92,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
 }
 
 /// Applies a subscriber's visibility to an event. `role` is the role of the event's task.
-fn filtered(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> Option<Event> {
+fn filter_event(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> Option<Event> {
     let Event {
         r#type: _,
         subscribed: _,
@@ -135,7 +137,7 @@ fn filtered(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> Optio
     Some(event)
 }
 
-fn of(kind: Type) -> Event {
+fn empty_event(kind: Type) -> Event {
     Event {
         r#type: Some(kind as i32),
         ..Event::default()
@@ -143,7 +145,7 @@ fn of(kind: Type) -> Event {
 }
 
 /// Builds the event for a change. Returns `None` if its object was removed in the same step.
-fn event(leader: &LeaderState, noted: TrackedChange) -> Option<Event> {
+fn build_event(leader: &LeaderState, change: TrackedChange) -> Option<Event> {
     let agent = |id| {
         let slot = *leader.agent_ids.get(id)?;
         Some(view::agent_of(leader, slot))
@@ -152,7 +154,7 @@ fn event(leader: &LeaderState, noted: TrackedChange) -> Option<Event> {
         let slot = *leader.framework_ids.get(id)?;
         Some(view::framework_of(leader, slot))
     };
-    Some(match noted {
+    Some(match change {
         TrackedChange::TaskAdded(task, _) => Event {
             task_added: Some(TaskAdded { task: *task }),
             ..of(Type::TaskAdded)

@@ -31,7 +31,7 @@ pub(crate) enum Pending {
 impl Pending {
     fn request(&self) -> Option<RequestId> {
         match self {
-            Pending::Convert(_, converting) => converting.request(),
+            Pending::Convert(_, conversion) => conversion.request(),
             Pending::Roles(request, _) | Pending::Access(request, _) => Some(*request),
             Pending::Write(write) => Some(write.request),
         }
@@ -50,32 +50,32 @@ pub(crate) fn propose(
 }
 
 /// Continues a call whose change was committed at log `index`.
-pub(crate) fn committed(
+pub(crate) fn on_committed(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     pending: Pending,
     (index, applied): (u64, &Applied),
 ) {
     match pending {
-        Pending::Convert(agent, converting) => operations::committed(leader, step, agent, *converting),
-        Pending::Roles(request, named) => roles::committed(leader, step, request, &named),
-        Pending::Write(write) => framework_state::written(leader, step, &write, index, applied),
+        Pending::Convert(agent, conversion) => operations::on_committed(leader, step, agent, *conversion),
+        Pending::Roles(request, role_names) => roles::on_committed(leader, step, request, &role_names),
+        Pending::Write(write) => framework_state::on_applied(leader, step, &write, index, applied),
         Pending::Access(request, answer) => authorization::on_committed(leader, step, request, *answer),
     }
 }
 
 /// Handles a change that was dropped although this master still leads. The caller is asked to retry.
-pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pending) {
+pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pending) {
     if let Some(request) = pending.request() {
         step.effects.answer(request, Answer::NotLeader);
     }
     match pending {
-        Pending::Convert(agent, converting) => {
-            operations::dropped(leader, step, agent, *converting);
+        Pending::Convert(agent, conversion) => {
+            operations::on_dropped(leader, step, agent, *conversion);
             agents::retry(leader, step, agent);
         }
         Pending::Roles(..) => roles::run_deferred(leader, step),
-        Pending::Write(write) => framework_state::dropped(leader, &write),
+        Pending::Write(write) => framework_state::on_dropped(leader, &write),
         Pending::Access(..) => authorization::run_deferred(leader, step),
     }
 }
@@ -89,7 +89,7 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
         }
         match continuation {
             Continuation::Accept(parked, pending_accept) => operations::resume(leader, step, parked, pending_accept),
-            Continuation::Convert(order) => order.start(leader, step, &id),
+            Continuation::Convert(operation) => operation.start(leader, step, &id),
         }
         if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.in_flight)) {
             agents::run_deferred(leader, step, slot);
@@ -98,7 +98,7 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
 }
 
 /// Returns all requests that have no response yet.
-pub(crate) fn waiting(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
+pub(crate) fn unanswered_requests(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
     let proposed = leader.pending.values().filter_map(Pending::request);
     proposed
         .chain(proposals::waiting(leader))

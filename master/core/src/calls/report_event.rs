@@ -72,15 +72,15 @@ fn check(call: &Report) -> Result<(), Rejection> {
         let accepted = format!("1 to {KIND_BYTES_MAX} lower-case letters and hyphens");
         return Err(Rejection::new("kind", problem, accepted));
     }
-    let length = |field: &str, text: &str, min: usize, max: usize| {
+    let check_length = |field: &str, text: &str, min: usize, max: usize| {
         if (min..=max).contains(&text.len()) {
             return Ok(());
         }
         let problem = format!("is {} bytes long", text.len());
         Err(Rejection::new(field, problem, format!("{min} to {max} bytes")))
     };
-    length("subject", &call.subject, 1, SUBJECT_BYTES_MAX)?;
-    length("message", call.message(), 0, MESSAGE_BYTES_MAX)
+    check_length("subject", &call.subject, 1, SUBJECT_BYTES_MAX)?;
+    check_length("message", call.message(), 0, MESSAGE_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_framework_that_reports_much_is_heard_once_a_second() {
+    fn reports_are_limited_to_one_per_second() {
         let mut idle_at = Timestamp::default();
         let mut heard = |now: u64, times: usize| {
             let now = Timestamp(1_000_000 + now);

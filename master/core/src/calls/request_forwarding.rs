@@ -36,8 +36,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequests {
     /// The number of requests so far, which is also the last id.
-    count: u64,
-    open: BTreeMap<FrameworkSlot, SchedulerRequests>,
+    last_id: u64,
+    by_scheduler: BTreeMap<FrameworkSlot, SchedulerRequests>,
 }
 
 /// The pending requests of one scheduler.
@@ -52,18 +52,21 @@ struct SchedulerRequests {
 #[derive(Debug)]
 struct PendingRequest {
     request: RequestId,
-    until: Timestamp,
+    deadline: Timestamp,
     bytes: usize,
 }
 
 impl ForwardedRequests {
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        let all = self.open.values().flat_map(|open| open.waiting.values());
+        let all = self
+            .by_scheduler
+            .values()
+            .flat_map(|requests| requests.waiting.values());
         all.map(|waiting| waiting.request)
     }
 }
 
-pub(crate) fn ask(
+pub(crate) fn forward(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     request: RequestId,
@@ -72,54 +75,69 @@ pub(crate) fn ask(
 ) -> Result<(), Rejection> {
     let timeout = check(&call)?;
     let slot = frameworks::find(leader, step, &call.framework_id)?;
-    let asker = match authorization::authorize_ask(leader, step, caller, slot, &call) {
-        Ok(asker) => asker,
-        Err(refusal) => {
-            step.effects.answer(request, refusal);
+    let identity = match authorization::authorize_ask(leader, step, caller, slot, &call) {
+        Ok(identity) => identity,
+        Err(denial) => {
+            step.effects.answer(request, denial);
             return Ok(());
         }
     };
     let framework = &leader.frameworks[slot];
     let name = framework.info.name.clone();
-    let refused = |why: &str| Answer::Refused(format!("the scheduler of {name} {why}"));
+    let unavailable = |reason: &str| Answer::Refused(format!("the scheduler of {name} {reason}"));
     let stream = match framework.stream() {
         Some(stream) if framework.takes_requests => stream,
         Some(_) => {
             step.effects
-                .answer(request, refused("takes no requests through the masters"));
+                .answer(request, unavailable("takes no requests through the masters"));
             return Ok(());
         }
         None => {
-            step.effects.answer(request, refused("is not connected"));
+            step.effects.answer(request, unavailable("is not connected"));
             return Ok(());
         }
     };
     let bytes = call.body().len();
-    let open = leader.forwarded.open.entry(slot).or_insert_with(|| SchedulerRequests {
-        stream,
-        waiting: BTreeMap::new(),
-        bytes: 0,
-    });
-    if open.waiting.len() >= WAITING_MAX || open.bytes + bytes > WAITING_BYTES_MAX {
+    let requests = leader
+        .forwarded
+        .by_scheduler
+        .entry(slot)
+        .or_insert_with(|| SchedulerRequests {
+            stream,
+            waiting: BTreeMap::new(),
+            bytes: 0,
+        });
+    if requests.waiting.len() >= WAITING_MAX || requests.bytes + bytes > WAITING_BYTES_MAX {
         step.effects
-            .answer(request, refused("has too many unanswered requests; try again"));
+            .answer(request, unavailable("has too many unanswered requests; try again"));
         return Ok(());
     }
-    leader.forwarded.count += 1;
-    let (id, until) = (leader.forwarded.count, step.now.plus(timeout));
-    open.bytes += bytes;
-    open.waiting.insert(id, PendingRequest { request, until, bytes });
+    leader.forwarded.last_id += 1;
+    let (id, deadline) = (leader.forwarded.last_id, step.now.plus(timeout));
+    requests.bytes += bytes;
+    requests.waiting.insert(
+        id,
+        PendingRequest {
+            request,
+            deadline,
+            bytes,
+        },
+    );
     let event = scheduler::event::Ask {
         id,
         method: call.method,
         path: call.path,
         body: call.body,
         accept_encoding: call.accept_encoding.filter(|encoding| encoding == GZIP),
-        ..asker
+        ..identity
     };
     step.effects.send_event(stream, scheduler_events::ask(event));
-    if leader.timers.at(Timer::ForwardedRequests).is_none_or(|at| at > until) {
-        leader.timers.set(Timer::ForwardedRequests, until);
+    if leader
+        .timers
+        .at(Timer::ForwardedRequests)
+        .is_none_or(|current| current > deadline)
+    {
+        leader.timers.set(Timer::ForwardedRequests, deadline);
     }
     Ok(())
 }
@@ -154,7 +172,7 @@ fn check(call: &call::Ask) -> Result<Duration, Rejection> {
 }
 
 /// Handles a scheduler's ANSWER. It is dropped if the request has already failed.
-pub(crate) fn answer(
+pub(crate) fn handle_response(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -169,15 +187,15 @@ pub(crate) fn answer(
         ));
     }
     step.effects.answer(request, Answer::Accepted);
-    let Some(open) = leader.forwarded.open.get_mut(&slot) else {
+    let Some(requests) = leader.forwarded.by_scheduler.get_mut(&slot) else {
         return Ok(());
     };
-    let Some(waiting) = open.waiting.remove(&call.id) else {
+    let Some(waiting) = requests.waiting.remove(&call.id) else {
         return Ok(());
     };
-    open.bytes -= waiting.bytes;
-    if open.waiting.is_empty() {
-        leader.forwarded.open.remove(&slot);
+    requests.bytes -= waiting.bytes;
+    if requests.waiting.is_empty() {
+        leader.forwarded.by_scheduler.remove(&slot);
     }
     let response = Response {
         r#type: Some(response::Type::Ask as i32),
@@ -195,33 +213,35 @@ pub(crate) fn answer(
 }
 
 /// Fails the requests of schedulers that have disconnected. The requests may already have taken effect.
-pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>) {
+pub(crate) fn fail_disconnected(leader: &mut LeaderState, step: &mut Step<'_>) {
     let LeaderState { forwarded, cluster, .. } = leader;
-    forwarded.open.retain(|slot, open| {
-        let present = cluster.frameworks.get(*slot).and_then(|framework| framework.stream());
-        let is_there = present == Some(open.stream);
-        if !is_there {
-            let why = "the scheduler left before it answered; a change may have been made";
-            for waiting in open.waiting.values() {
-                step.effects.answer(waiting.request, Answer::Refused(why.to_owned()));
+    forwarded.by_scheduler.retain(|slot, requests| {
+        let current_stream = cluster.frameworks.get(*slot).and_then(|framework| framework.stream());
+        let is_connected = current_stream == Some(requests.stream);
+        if !is_connected {
+            let reason = "the scheduler left before it answered; a change may have been made";
+            for waiting in requests.waiting.values() {
+                step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
             }
         }
-        is_there
+        is_connected
     });
 }
 
 pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
     let mut next: Option<Timestamp> = None;
-    leader.forwarded.open.retain(|_, open| {
-        let late = open.waiting.extract_if(.., |_, waiting| waiting.until <= step.now);
-        for (_, waiting) in late {
-            open.bytes -= waiting.bytes;
-            let why = "the scheduler did not answer in time; a change may still be made";
-            step.effects.answer(waiting.request, Answer::Refused(why.to_owned()));
+    leader.forwarded.by_scheduler.retain(|_, requests| {
+        let expired = requests
+            .waiting
+            .extract_if(.., |_, waiting| waiting.deadline <= step.now);
+        for (_, waiting) in expired {
+            requests.bytes -= waiting.bytes;
+            let reason = "the scheduler did not answer in time; a change may still be made";
+            step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
         }
-        let first = open.waiting.values().map(|waiting| waiting.until).min();
+        let first = requests.waiting.values().map(|waiting| waiting.deadline).min();
         next = next.into_iter().chain(first).min();
-        !open.waiting.is_empty()
+        !requests.waiting.is_empty()
     });
     if let Some(next) = next {
         leader.timers.set(Timer::ForwardedRequests, next);

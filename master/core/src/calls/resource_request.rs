@@ -27,13 +27,13 @@ pub(crate) fn request(
         let problem = format!("contains {} requests", call.requests.len());
         return Err(Rejection::new("requests", problem, format!("up to {SHAPES_MAX}")));
     }
-    let mut wanted = Vec::new();
-    for (index, one) in call.requests.iter().enumerate() {
-        let checked = check(leader, slot, one);
-        wanted.push(checked.map_err(|rejection| rejection.at(index).within("requests"))?);
+    let mut shapes = Vec::new();
+    for (index, entry) in call.requests.iter().enumerate() {
+        let checked = check(leader, slot, entry);
+        shapes.push(checked.map_err(|rejection| rejection.at(index).within("requests"))?);
     }
     step.effects.answer(request, Answer::Accepted);
-    demand::declare(leader, slot, wanted);
+    demand::declare(leader, slot, shapes);
     Ok(())
 }
 

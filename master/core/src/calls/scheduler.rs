@@ -183,7 +183,7 @@ fn dispatch(
         }
         Type::Answer => {
             let payload = call.answer.ok_or_else(|| missing("answer"))?;
-            let answered = request_forwarding::answer(leader, step, slot, request, payload);
+            let answered = request_forwarding::handle_response(leader, step, slot, request, payload);
             answered.map_err(|rejection| rejection.within("answer"))?;
         }
     }

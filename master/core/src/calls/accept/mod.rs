@@ -130,7 +130,7 @@ pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_
     while let Some((index, operation)) = pending_accept.operations.pop_front() {
         if operations::is_conversion(&operation) {
             pending_accept.operations.push_front((index, operation));
-            match operations::begin(leader, step, pending_accept) {
+            match operations::propose_conversions(leader, step, pending_accept) {
                 Some(resumed) => pending_accept = resumed,
                 None => return,
             }

@@ -197,7 +197,7 @@ pub(super) fn check_kill_task(
         None => Denial::HiddenFramework,
     };
     Err(match denial {
-        Denial::HiddenRole => Answer::Rejected(kill::unknown(&call.task_id).within("kill_task")),
+        Denial::HiddenRole => Answer::Rejected(kill::unknown_task(&call.task_id).within("kill_task")),
         denial => target.deny(Right::Manage, &denial, "kill_task"),
     })
 }

@@ -23,13 +23,13 @@ use crate::state::registry::{Applied, WriteResult, cost};
 use crate::state::step::Step;
 
 /// A namespace and a key.
-type Name = Arc<(String, String)>;
+type EntryKey = Arc<(String, String)>;
 
 /// A proposed write.
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) request: RequestId,
-    name: Name,
+    name: EntryKey,
     /// The maximum number of bytes that it adds.
     pub(crate) growth: u64,
 }
@@ -37,29 +37,29 @@ pub(crate) struct Write {
 /// The writes that are proposed and not yet applied or dropped.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
-    by_name: BTreeMap<Name, u32>,
+    by_key: BTreeMap<EntryKey, u32>,
     /// The sum of their possible growth, in bytes.
     pub(crate) growth: u64,
 }
 
 impl PendingWrites {
     fn begin(&mut self, write: &Write) {
-        *self.by_name.entry(write.name.clone()).or_default() += 1;
+        *self.by_key.entry(write.name.clone()).or_default() += 1;
         self.growth += write.growth;
     }
 
     fn end(&mut self, write: &Write) {
         self.growth -= write.growth;
-        if let Some(count) = self.by_name.get_mut(&write.name) {
+        if let Some(count) = self.by_key.get_mut(&write.name) {
             *count -= 1;
             if *count == 0 {
-                self.by_name.remove(&write.name);
+                self.by_key.remove(&write.name);
             }
         }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_name.values().map(|count| *count as usize).sum()
+        self.by_key.values().map(|count| *count as usize).sum()
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn put(
         value: Some(put.value),
         expected_version: put.expected_version,
     };
-    begin(leader, step, request, write);
+    propose_write(leader, step, request, write);
 }
 
 pub(super) fn delete(
@@ -92,23 +92,23 @@ pub(super) fn delete(
         value: None,
         expected_version: delete.expected_version,
     };
-    begin(leader, step, request, write);
+    propose_write(leader, step, request, write);
 }
 
-fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
-    if let Err(why) = feature_level::check(step, "writing framework state") {
-        return step.effects.answer(request, Answer::Refused(why));
+fn propose_write(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
+    if let Err(reason) = feature_level::check(step, "writing framework state") {
+        return step.effects.answer(request, Answer::Refused(reason));
     }
-    let name = Name::new((change.namespace.clone(), change.key.clone()));
-    let growth = growth(leader, step, &name, change.value.as_ref());
-    let (used, coming) = (step.registry.state.bytes(), leader.state.pending_writes.growth);
+    let name = EntryKey::new((change.namespace.clone(), change.key.clone()));
+    let growth = max_growth(leader, step, &name, change.value.as_ref());
+    let (used, pending) = (step.registry.state.bytes(), leader.state.pending_writes.growth);
     let max = step.config.state_bytes_max;
-    if growth > 0 && used.saturating_add(coming).saturating_add(growth) > max {
-        let why = format!(
-            "framework state is limited to {max} bytes; {used} are in use, {coming} are pending, and this \
+    if growth > 0 && used.saturating_add(pending).saturating_add(growth) > max {
+        let reason = format!(
+            "framework state is limited to {max} bytes; {used} are in use, {pending} are pending, and this \
              write needs {growth}"
         );
-        return step.effects.answer(request, Answer::Exhausted(why));
+        return step.effects.answer(request, Answer::Exhausted(reason));
     }
     let write = Write { request, name, growth };
     leader.state.pending_writes.begin(&write);
@@ -122,24 +122,24 @@ fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, chan
 }
 
 /// Returns the maximum number of bytes that a write adds.
-fn growth(leader: &LeaderState, step: &Step<'_>, name: &Name, value: Option<&Bytes>) -> u64 {
+fn max_growth(leader: &LeaderState, step: &Step<'_>, name: &EntryKey, value: Option<&Bytes>) -> u64 {
     let (namespace, key) = &**name;
     let Some(value) = value else { return 0 };
-    let present = match leader.state.pending_writes.by_name.contains_key(name) {
+    let existing = match leader.state.pending_writes.by_key.contains_key(name) {
         true => None,
         false => step.registry.state.get(namespace, key),
     };
-    let replaced = present.map_or(0, |entry| cost(namespace, key, &entry.value));
+    let replaced = existing.map_or(0, |entry| cost(namespace, key, &entry.value));
     cost(namespace, key, value).saturating_sub(replaced)
 }
 
 /// Responds to a write that the log entry `index` has applied.
-pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
+pub(crate) fn on_applied(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
     leader.state.pending_writes.end(write);
     let (namespace, key) = &*write.name;
     match applied {
-        Applied::WriteResult(WriteResult::Conflict(present)) => {
-            let entry = present.as_ref().map(|entry| to_wire(key, entry));
+        Applied::WriteResult(WriteResult::Conflict(existing)) => {
+            let entry = existing.as_ref().map(|entry| to_wire(key, entry));
             let conflict = answer::Body::Conflict(wire::Conflict { entry });
             super::respond(step, write.request, conflict);
         }
@@ -149,14 +149,14 @@ pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Wri
         }
         // The namespace was removed with its framework while the write was pending.
         Applied::Refused | Applied::Other | Applied::Cleared { .. } => {
-            let refused = limits::check_namespace(step.registry, namespace);
-            let answer = refused.map_or_else(Answer::Rejected, |()| Answer::NotLeader);
+            let checked = limits::check_namespace(step.registry, namespace);
+            let answer = checked.map_or_else(Answer::Rejected, |()| Answer::NotLeader);
             step.effects.answer(write.request, answer);
         }
     }
 }
 
 /// Releases the reservation of a dropped write.
-pub(crate) fn dropped(leader: &mut LeaderState, write: &Write) {
+pub(crate) fn on_dropped(leader: &mut LeaderState, write: &Write) {
     leader.state.pending_writes.end(write);
 }

@@ -40,37 +40,37 @@ pub(crate) fn conversion(
 ) -> Result<Conversion, Rejection> {
     match operation.r#type() {
         Type::Reserve => {
-            let part = operation
+            let payload = operation
                 .reserve
                 .as_ref()
                 .ok_or_else(|| Rejection::missing("reserve"))?;
-            reserve(part, requester).map_err(|rejection| rejection.within("reserve"))
+            reserve(payload, requester).map_err(|rejection| rejection.within("reserve"))
         }
         Type::Unreserve => {
-            let part = operation.unreserve.as_ref();
-            let part = part.ok_or_else(|| Rejection::missing("unreserve"))?;
-            unreserve(part, requester).map_err(|rejection| rejection.within("unreserve"))
+            let payload = operation.unreserve.as_ref();
+            let payload = payload.ok_or_else(|| Rejection::missing("unreserve"))?;
+            unreserve(payload, requester).map_err(|rejection| rejection.within("unreserve"))
         }
         Type::Create => {
-            let part = operation.create.as_ref().ok_or_else(|| Rejection::missing("create"))?;
-            create(part, requester, volumes).map_err(|rejection| rejection.within("create"))
+            let payload = operation.create.as_ref().ok_or_else(|| Rejection::missing("create"))?;
+            create(payload, requester, volumes).map_err(|rejection| rejection.within("create"))
         }
         Type::Destroy => {
-            let part = operation
+            let payload = operation
                 .destroy
                 .as_ref()
                 .ok_or_else(|| Rejection::missing("destroy"))?;
-            destroy(part, requester).map_err(|rejection| rejection.within("destroy"))
+            destroy(payload, requester).map_err(|rejection| rejection.within("destroy"))
         }
         Type::GrowVolume => {
-            let part = operation.grow_volume.as_ref();
-            let part = part.ok_or_else(|| Rejection::missing("grow_volume"))?;
-            grow(part, requester).map_err(|rejection| rejection.within("grow_volume"))
+            let payload = operation.grow_volume.as_ref();
+            let payload = payload.ok_or_else(|| Rejection::missing("grow_volume"))?;
+            grow(payload, requester).map_err(|rejection| rejection.within("grow_volume"))
         }
         Type::ShrinkVolume => {
-            let part = operation.shrink_volume.as_ref();
-            let part = part.ok_or_else(|| Rejection::missing("shrink_volume"))?;
-            shrink(part, requester).map_err(|rejection| rejection.within("shrink_volume"))
+            let payload = operation.shrink_volume.as_ref();
+            let payload = payload.ok_or_else(|| Rejection::missing("shrink_volume"))?;
+            shrink(payload, requester).map_err(|rejection| rejection.within("shrink_volume"))
         }
         other => {
             let problem = format!("is {}", other.as_str_name());
@@ -80,21 +80,21 @@ pub(crate) fn conversion(
     }
 }
 
-fn reserve(part: &operation::Reserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
-    let produced = read(&part.resources, requester, "resources")?;
+fn reserve(payload: &operation::Reserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let produced = parse_resources(&payload.resources, requester, "resources")?;
     for (index, entry) in produced.iter().enumerate() {
-        reservable(entry, requester)
-            .map_err(|rejection| rejection.within(field(&part.resources, entry, "resources", index)))?;
+        check_reservable(entry, requester)
+            .map_err(|rejection| rejection.within(field_path(&payload.resources, entry, "resources", index)))?;
     }
-    if part.source.is_empty() {
+    if payload.source.is_empty() {
         return Ok(Conversion {
             consumed: produced.clone().unreserve(),
             produced,
             ..Conversion::default()
         });
     }
-    let consumed = read(&part.source, requester, "source")?;
-    without_volumes(&consumed, "source")?;
+    let consumed = parse_resources(&payload.source, requester, "source")?;
+    check_no_volumes(&consumed, "source")?;
     if consumed.clone().to_declared() != produced.clone().to_declared() {
         let problem = format!("is {consumed}, which differs from the resources to be reserved");
         let accepted = format!("the resources of {produced} with their current reservation");
@@ -107,7 +107,7 @@ fn reserve(part: &operation::Reserve, requester: Requester<'_>) -> Result<Conver
     })
 }
 
-fn reservable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
+fn check_reservable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
     let innermost = entry.key().reservations().last().filter(|layer| layer.dynamic);
     let Some(innermost) = innermost else {
         let accepted = "the resource in its reserved form: the last of its `reservations` has the type DYNAMIC";
@@ -130,26 +130,26 @@ fn reservable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> 
         return Err(Rejection::new("reservations", problem, accepted));
     }
     match (innermost.principal.as_deref(), principal) {
-        (Some(named), own) if Some(named) != own => {
-            let accepted = own.map_or("no principal: the framework has none".to_owned(), |own| {
-                format!("{own:?}, the framework's, or none")
+        (Some(requested), expected) if Some(requested) != expected => {
+            let accepted = expected.map_or("no principal: the framework has none".to_owned(), |expected| {
+                format!("{expected:?}, the framework's, or none")
             });
-            let problem = format!("has the principal {named:?}");
+            let problem = format!("has the principal {requested:?}");
             Err(Rejection::new("reservations", problem, accepted))
         }
         _ => Ok(()),
     }
 }
 
-fn unreserve(part: &operation::Unreserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
-    let consumed = read(&part.resources, requester, "resources")?;
-    without_volumes(&consumed, "resources")?;
+fn unreserve(payload: &operation::Unreserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let consumed = parse_resources(&payload.resources, requester, "resources")?;
+    check_no_volumes(&consumed, "resources")?;
     for (index, entry) in consumed.iter().enumerate() {
         let innermost = entry.key().reservations().last();
         if !innermost.is_some_and(|layer| layer.dynamic) {
             let problem = "is not reserved dynamically";
             let accepted = "resources reserved by RESERVE; static reservations are configured on the agent";
-            let field = field(&part.resources, entry, "resources", index);
+            let field = field_path(&payload.resources, entry, "resources", index);
             return Err(Rejection::new("reservations", problem, accepted).within(field));
         }
     }
@@ -161,24 +161,25 @@ fn unreserve(part: &operation::Unreserve, requester: Requester<'_>) -> Result<Co
 }
 
 fn create(
-    part: &operation::Create,
+    payload: &operation::Create,
     requester: Requester<'_>,
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<Conversion, Rejection> {
     let mut names = volumes.clone();
-    for (index, message) in part.volumes.iter().enumerate() {
-        let one = Resources::from_wire(std::slice::from_ref(message));
-        let one = one.map_err(|rejection| rejection.within(format!("volumes[{index}]")))?;
-        for entry in &one {
-            let at = |rejection: Rejection| rejection.within(format!("volumes[{index}]"));
-            creatable(entry, requester).map_err(at)?;
-            let name = resource_layout::volume_name(entry).ok_or_else(|| at(Rejection::missing("disk.persistence")))?;
+    for (index, message) in payload.volumes.iter().enumerate() {
+        let parsed = Resources::from_wire(std::slice::from_ref(message));
+        let parsed = parsed.map_err(|rejection| rejection.within(format!("volumes[{index}]")))?;
+        for entry in &parsed {
+            let at_index = |rejection: Rejection| rejection.within(format!("volumes[{index}]"));
+            check_creatable(entry, requester).map_err(at_index)?;
+            let name =
+                resource_layout::volume_name(entry).ok_or_else(|| at_index(Rejection::missing("disk.persistence")))?;
             if names.contains(&name) {
                 let problem = format!(
                     "is {:?}, a volume that role {:?} already has on the agent",
                     name.1, name.0
                 );
-                return Err(at(Rejection::new(
+                return Err(at_index(Rejection::new(
                     "disk.persistence.id",
                     problem,
                     "an id that is unique for the role on the agent",
@@ -187,7 +188,7 @@ fn create(
             names.insert(name);
         }
     }
-    let produced = read(&part.volumes, requester, "volumes")?;
+    let produced = parse_resources(&payload.volumes, requester, "volumes")?;
     Ok(Conversion {
         consumed: produced.clone().to_plain_disk(),
         produced,
@@ -195,7 +196,7 @@ fn create(
     })
 }
 
-fn creatable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
+fn check_creatable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
     let disk = entry.key().disk();
     let Some(persistence) = disk.and_then(|disk| disk.persistence.as_ref()) else {
         let accepted = "the volume to create, with `disk.persistence.id`";
@@ -218,13 +219,13 @@ fn creatable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
         ));
     }
     if let Requester::Framework { principal, .. } = requester
-        && let Some(named) = &persistence.principal
-        && Some(named.as_str()) != principal
+        && let Some(requested) = &persistence.principal
+        && Some(requested.as_str()) != principal
     {
         let accepted = "the framework's principal, or none";
         return Err(Rejection::new(
             "disk.persistence.principal",
-            format!("is {named:?}"),
+            format!("is {requested:?}"),
             accepted,
         ));
     }
@@ -254,8 +255,8 @@ pub(crate) fn check_mount(entry: &Entry) -> Result<(), Rejection> {
         ));
     }
     let path = &volume.container_path;
-    let odd = path.is_empty() || path.contains('\0') || path.split('/').any(|part| part == "..");
-    if odd {
+    let is_invalid = path.is_empty() || path.contains('\0') || path.split('/').any(|payload| payload == "..");
+    if is_invalid {
         let problem = format!("is {path:?}");
         let accepted = "an absolute path in the container or a path relative to the sandbox, without `..`";
         return Err(Rejection::new("disk.volume.container_path", problem, accepted));
@@ -263,8 +264,8 @@ pub(crate) fn check_mount(entry: &Entry) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn destroy(part: &operation::Destroy, requester: Requester<'_>) -> Result<Conversion, Rejection> {
-    let consumed = read(&part.volumes, requester, "volumes")?;
+fn destroy(payload: &operation::Destroy, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let consumed = parse_resources(&payload.volumes, requester, "volumes")?;
     if let Some(other) = consumed.iter().find(|entry| entry.key().volume_id().is_none()) {
         let problem = format!("contain {}, which is not a persistent volume", other.name());
         return Err(Rejection::new("volumes", problem, "persistent volumes"));
@@ -276,16 +277,16 @@ fn destroy(part: &operation::Destroy, requester: Requester<'_>) -> Result<Conver
     })
 }
 
-fn grow(part: &operation::GrowVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
-    let (volume, size) = one_volume(&part.volume, requester)?;
-    let addition = read(std::slice::from_ref(&part.addition), requester, "addition")?;
+fn grow(payload: &operation::GrowVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let (volume, size) = parse_volume(&payload.volume, requester)?;
+    let addition = parse_resources(std::slice::from_ref(&payload.addition), requester, "addition")?;
     let space = volume.clone().to_plain_disk();
-    let same = |entry: &Entry| space.iter().all(|own| own.key() == entry.key());
-    if addition.is_empty() || !addition.iter().all(same) {
+    let has_same_key = |entry: &Entry| space.iter().all(|expected| expected.key() == entry.key());
+    if addition.is_empty() || !addition.iter().all(has_same_key) {
         let accepted = format!("disk space with the same reservation as the volume: {space}");
         return Err(Rejection::new("addition", format!("is {addition}"), accepted));
     }
-    let produced = resized(&part.volume, size + addition.disk(), requester)?;
+    let produced = with_size(&payload.volume, size + addition.disk(), requester)?;
     Ok(Conversion {
         consumed: volume + addition,
         produced,
@@ -293,26 +294,26 @@ fn grow(part: &operation::GrowVolume, requester: Requester<'_>) -> Result<Conver
     })
 }
 
-fn shrink(part: &operation::ShrinkVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
-    let (volume, size) = one_volume(&part.volume, requester)?;
-    let subtract = Scalar::from_f64(part.subtract.value).map_err(|rejection| rejection.within("subtract.value"))?;
-    let left = size
+fn shrink(payload: &operation::ShrinkVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let (volume, size) = parse_volume(&payload.volume, requester)?;
+    let subtract = Scalar::from_f64(payload.subtract.value).map_err(|rejection| rejection.within("subtract.value"))?;
+    let new_size = size
         .checked_sub(subtract)
-        .filter(|left| !left.is_zero() && !subtract.is_zero());
-    let Some(left) = left else {
+        .filter(|new_size| !new_size.is_zero() && !subtract.is_zero());
+    let Some(new_size) = new_size else {
         let accepted = format!("more than 0 and less than {size}, the size of the volume");
         return Err(Rejection::new("subtract.value", format!("is {subtract}"), accepted));
     };
-    let freed = resized(&part.volume, subtract, requester)?.to_plain_disk();
+    let freed = with_size(&payload.volume, subtract, requester)?.to_plain_disk();
     Ok(Conversion {
         consumed: volume,
-        produced: resized(&part.volume, left, requester)? + freed,
+        produced: with_size(&payload.volume, new_size, requester)? + freed,
         ..Conversion::default()
     })
 }
 
-fn one_volume(message: &v1::Resource, requester: Requester<'_>) -> Result<(Resources, Scalar), Rejection> {
-    let volume = read(std::slice::from_ref(message), requester, "volume")?;
+fn parse_volume(message: &v1::Resource, requester: Requester<'_>) -> Result<(Resources, Scalar), Rejection> {
+    let volume = parse_resources(std::slice::from_ref(message), requester, "volume")?;
     let size = volume.disk();
     match volume.iter().next() {
         Some(entry) if entry.key().volume_id().is_some() && !entry.key().is_shared() => Ok((volume, size)),
@@ -323,15 +324,15 @@ fn one_volume(message: &v1::Resource, requester: Requester<'_>) -> Result<(Resou
     }
 }
 
-fn resized(message: &v1::Resource, size: Scalar, requester: Requester<'_>) -> Result<Resources, Rejection> {
+fn with_size(message: &v1::Resource, size: Scalar, requester: Requester<'_>) -> Result<Resources, Rejection> {
     let resized = v1::Resource {
         scalar: Some(size.into()),
         ..message.clone()
     };
-    read(&[resized], requester, "volume")
+    parse_resources(&[resized], requester, "volume")
 }
 
-fn without_volumes(resources: &Resources, field: &str) -> Result<(), Rejection> {
+fn check_no_volumes(resources: &Resources, field: &str) -> Result<(), Rejection> {
     match resources.iter().find_map(|entry| entry.key().volume_id()) {
         Some(id) => {
             let problem = format!("contain the persistent volume {id:?}");
@@ -343,16 +344,16 @@ fn without_volumes(resources: &Resources, field: &str) -> Result<(), Rejection> 
 }
 
 /// Parses resources, checks that their allocation role is the framework's, and strips it.
-fn read(list: &[v1::Resource], requester: Requester<'_>, field: &str) -> Result<Resources, Rejection> {
+fn parse_resources(list: &[v1::Resource], requester: Requester<'_>, field: &str) -> Result<Resources, Rejection> {
     let resources = Resources::from_wire(list).map_err(|rejection| rejection.within(field))?;
     if resources.is_empty() {
         return Err(Rejection::new(field, "is empty", "one or more resources"));
     }
-    if let Requester::Framework { role: own, .. } = requester {
+    if let Requester::Framework { role: expected, .. } = requester {
         let roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
-        if let Some(role) = roles.into_iter().find(|role| *role != own) {
+        if let Some(role) = roles.into_iter().find(|role| *role != expected) {
             let problem = format!("are allocated to the role {role:?}");
-            let accepted = format!("resources of the offers, which are allocated to {own:?}");
+            let accepted = format!("resources of the offers, which are allocated to {expected:?}");
             return Err(Rejection::new(field, problem, accepted));
         }
     }
@@ -360,13 +361,13 @@ fn read(list: &[v1::Resource], requester: Requester<'_>, field: &str) -> Result<
 }
 
 /// Returns the field path of the message that an entry came from, as far as that can be determined.
-fn field(list: &[v1::Resource], entry: &Entry, field: &str, index: usize) -> String {
+fn field_path(list: &[v1::Resource], entry: &Entry, field: &str, index: usize) -> String {
     if list.len() == 1 {
         return format!("{field}[0]");
     }
     let position = list.iter().position(|message| {
         Resources::from_wire(std::slice::from_ref(message))
-            .is_ok_and(|one| one.unallocate().iter().any(|own| own.key() == entry.key()))
+            .is_ok_and(|parsed| parsed.unallocate().iter().any(|expected| expected.key() == entry.key()))
     });
     format!("{field}[{}]", position.unwrap_or(index))
 }

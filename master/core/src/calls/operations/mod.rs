@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! ACCEPT or an operator's call --checked, resources held--> SetLayout proposed
-//! SetLayout committed --> the resources are converted; the agent is sent its layout; the rest of the ACCEPT goes on
-//! the agent has applied the layout --> FINISHED (or FAILED), again until acknowledged
+//! SetLayout committed --> the resources are converted; the agent is sent its layout; the rest of the ACCEPT continues
+//! the agent has applied the layout --> FINISHED (or FAILED), resent until acknowledged
 //! SetLayout dropped --> DROPPED: nothing has changed
 //! ```
 //!
@@ -21,7 +21,7 @@ use proffer_proto::v1::{self, OperationState};
 use proffer_proto::{Rejection, registry as wire};
 
 pub(crate) use convert::{check_mount, is_conversion};
-pub(crate) use operator::order;
+pub(crate) use operator::parse_call;
 
 use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::calls::pending_calls::{Pending, propose};
@@ -48,7 +48,7 @@ pub(crate) enum PendingConversion {
         parked: ParkedNumber,
         pending_accept: Box<PendingAccept>,
         /// The proposed operations, in call order.
-        run: Vec<Operation>,
+        batch: Vec<Operation>,
         /// The offered resources that remain after them.
         remaining: Resources,
     },
@@ -77,7 +77,7 @@ impl PendingAccept {
 
 /// Proposes the next conversions of an ACCEPT. Returns the call if there is nothing to propose, so that it can continue
 /// immediately.
-pub(crate) fn begin(
+pub(crate) fn propose_conversions(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     mut pending_accept: Box<PendingAccept>,
@@ -91,14 +91,14 @@ pub(crate) fn begin(
         return None;
     }
     let mut remaining = pending_accept.launcher.remaining.clone();
-    let (mut run, mut conversions) = (Vec::new(), Vec::new());
-    let mut volumes = volumes(&leader.agents[slot]);
+    let (mut batch, mut conversions) = (Vec::new(), Vec::new());
+    let mut volumes = volume_names(&leader.agents[slot]);
     while let Some((index, operation)) = pending_accept.next_conversion() {
-        match check(leader, step, &pending_accept, &operation, &run, &remaining, &volumes) {
+        match check(leader, step, &pending_accept, &operation, &batch, &remaining, &volumes) {
             Ok((conversion, rest)) => {
                 remaining = rest;
-                note(&mut volumes, &conversion);
-                run.push(operation);
+                update_volumes(&mut volumes, &conversion);
+                batch.push(operation);
                 conversions.push(conversion);
             }
             Err(rejection) => {
@@ -109,8 +109,9 @@ pub(crate) fn begin(
         }
     }
     let all: Vec<&Conversion> = conversions.iter().collect();
-    let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !run.is_empty()) else {
-        for operation in &run {
+    let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !batch.is_empty())
+    else {
+        for operation in &batch {
             let message = "the agent's recorded layout does not contain the operation's resources".to_owned();
             let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
             operation_status::report_not_applied(leader, step, framework, Some(slot), operation, state, message);
@@ -118,7 +119,7 @@ pub(crate) fn begin(
         return Some(pending_accept);
     };
     let framework = &leader.frameworks[pending_accept.launcher.framework].id;
-    for (operation, conversion) in run.iter().zip(&conversions) {
+    for (operation, conversion) in batch.iter().zip(&conversions) {
         if let Some(id) = &operation.id {
             layout.operations.push(wire::Operation {
                 framework_id: framework.clone(),
@@ -129,16 +130,16 @@ pub(crate) fn begin(
             });
         }
     }
-    let ids = run.iter().filter_map(|operation| operation.id.clone()).collect();
+    let ids = batch.iter().filter_map(|operation| operation.id.clone()).collect();
     let parked = park(leader, &pending_accept, ids);
-    let converting = PendingConversion::Accept {
+    let pending = PendingConversion::Accept {
         parked,
         pending_accept,
-        run,
+        batch,
         remaining,
     };
     let change = resource_layout::change(leader, slot, layout);
-    propose(leader, step, change, None, Pending::Convert(slot, Box::new(converting)));
+    propose(leader, step, change, None, Pending::Convert(slot, Box::new(pending)));
     None
 }
 
@@ -162,19 +163,19 @@ fn check(
     step: &Step<'_>,
     pending_accept: &PendingAccept,
     operation: &Operation,
-    before: &[Operation],
+    earlier: &[Operation],
     remaining: &Resources,
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<(Conversion, Resources), Rejection> {
     let launcher = &pending_accept.launcher;
     let agent = &leader.agents[launcher.agent];
-    if let Err(why) = check_supported(agent, step) {
-        let problem = format!("cannot be applied: {why}");
+    if let Err(reason) = check_supported(agent, step) {
+        let problem = format!("cannot be applied: {reason}");
         return Err(Rejection::new("type", problem, "only LAUNCH or LAUNCH_GROUP for now"));
     }
     if let Some(id) = &operation.id {
-        let again = before.iter().any(|other| other.id.as_ref() == Some(id));
-        if again || operation_status::is_used(leader, launcher.framework, id) {
+        let is_duplicate = earlier.iter().any(|other| other.id.as_ref() == Some(id));
+        if is_duplicate || operation_status::is_used(leader, launcher.framework, id) {
             let problem = format!("is {:?}, which an unacknowledged operation already has", id.value);
             return Err(Rejection::new("id", problem, "an id that is new within the framework"));
         }
@@ -208,7 +209,7 @@ fn check_supported(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
 }
 
 /// Returns the role and id of each volume on an agent.
-fn volumes(agent: &Agent) -> BTreeSet<(String, String)> {
+fn volume_names(agent: &Agent) -> BTreeSet<(String, String)> {
     agent
         .converted
         .iter()
@@ -216,7 +217,7 @@ fn volumes(agent: &Agent) -> BTreeSet<(String, String)> {
         .collect()
 }
 
-fn note(volumes: &mut BTreeSet<(String, String)>, conversion: &Conversion) {
+fn update_volumes(volumes: &mut BTreeSet<(String, String)>, conversion: &Conversion) {
     for entry in &conversion.consumed {
         resource_layout::volume_name(entry).map(|name| volumes.remove(&name));
     }
@@ -224,19 +225,19 @@ fn note(volumes: &mut BTreeSet<(String, String)>, conversion: &Conversion) {
 }
 
 /// Applies a committed layout, and continues the waiting call.
-pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: PendingConversion) {
+pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, pending: PendingConversion) {
     leader.agents[slot].in_flight = false;
-    match converting {
+    match pending {
         PendingConversion::Accept {
             parked,
             mut pending_accept,
             remaining,
             ..
         } => {
-            let is_there = pending_accept::release(leader, parked, &mut pending_accept);
+            let is_alive = pending_accept::release(leader, parked, &mut pending_accept);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
-            if is_there {
+            if is_alive {
                 pending_accept.launcher.remaining = remaining;
                 pending_accept.launcher.launched = true;
                 accept::resume(leader, step, pending_accept);
@@ -246,7 +247,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
             parked_resources::unpark(leader, parked);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
-            operator::done(step, request);
+            step.effects.answer(request, Answer::Accepted);
         }
     }
     if !leader.agents[slot].in_flight {
@@ -255,17 +256,17 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
 }
 
 /// Handles a dropped layout, which changes nothing. The caller responds to the request and resumes the agent's queue.
-pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: PendingConversion) {
-    match converting {
+pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, pending: PendingConversion) {
+    match pending {
         PendingConversion::Accept {
             parked,
             mut pending_accept,
-            run,
+            batch,
             ..
         } => {
             if pending_accept::release(leader, parked, &mut pending_accept) {
                 let message = "the masters failed to commit the operation";
-                for operation in &run {
+                for operation in &batch {
                     let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
                     operation_status::report_not_applied(
                         leader,

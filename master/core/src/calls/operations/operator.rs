@@ -12,7 +12,7 @@ use proffer_proto::v1::offer::{Operation, operation};
 use proffer_proto::{Rejection, v1};
 
 use super::convert::{self, Requester};
-use super::{PendingConversion, check_supported, volumes};
+use super::{PendingConversion, check_supported, volume_names};
 use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
@@ -26,67 +26,74 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
 /// Extracts the agent and the operation from a call. Returns `None` for other call types.
-pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::AgentId, OperatorOperation)>, Rejection> {
+pub(crate) fn parse_call(
+    call: &Call,
+    request: RequestId,
+) -> Result<Option<(v1::AgentId, OperatorOperation)>, Rejection> {
     let mut operation = Operation::default();
     let missing = |field: &str| Rejection::missing(field);
     let (agent, kind, field) = match call.r#type() {
         Type::ReserveResources => {
             let field = "reserve_resources";
-            let part = call.reserve_resources.clone().ok_or_else(|| missing(field))?;
+            let payload = call.reserve_resources.clone().ok_or_else(|| missing(field))?;
             operation.reserve = Some(operation::Reserve {
-                resources: part.resources,
-                source: part.source,
+                resources: payload.resources,
+                source: payload.source,
             });
-            (Some(part.agent_id), operation::Type::Reserve, field)
+            (Some(payload.agent_id), operation::Type::Reserve, field)
         }
         Type::UnreserveResources => {
             let field = "unreserve_resources";
-            let part = call.unreserve_resources.clone().ok_or_else(|| missing(field))?;
+            let payload = call.unreserve_resources.clone().ok_or_else(|| missing(field))?;
             operation.unreserve = Some(operation::Unreserve {
-                resources: part.resources,
+                resources: payload.resources,
             });
-            (Some(part.agent_id), operation::Type::Unreserve, field)
+            (Some(payload.agent_id), operation::Type::Unreserve, field)
         }
         Type::CreateVolumes => {
             let field = "create_volumes";
-            let part = call.create_volumes.clone().ok_or_else(|| missing(field))?;
-            operation.create = Some(operation::Create { volumes: part.volumes });
-            (Some(part.agent_id), operation::Type::Create, field)
+            let payload = call.create_volumes.clone().ok_or_else(|| missing(field))?;
+            operation.create = Some(operation::Create {
+                volumes: payload.volumes,
+            });
+            (Some(payload.agent_id), operation::Type::Create, field)
         }
         Type::DestroyVolumes => {
             let field = "destroy_volumes";
-            let part = call.destroy_volumes.clone().ok_or_else(|| missing(field))?;
-            operation.destroy = Some(operation::Destroy { volumes: part.volumes });
-            (Some(part.agent_id), operation::Type::Destroy, field)
+            let payload = call.destroy_volumes.clone().ok_or_else(|| missing(field))?;
+            operation.destroy = Some(operation::Destroy {
+                volumes: payload.volumes,
+            });
+            (Some(payload.agent_id), operation::Type::Destroy, field)
         }
         Type::GrowVolume => {
             let field = "grow_volume";
-            let part = call.grow_volume.clone().ok_or_else(|| missing(field))?;
+            let payload = call.grow_volume.clone().ok_or_else(|| missing(field))?;
             operation.grow_volume = Some(Box::new(operation::GrowVolume {
-                volume: part.volume,
-                addition: part.addition,
+                volume: payload.volume,
+                addition: payload.addition,
             }));
-            (part.agent_id, operation::Type::GrowVolume, field)
+            (payload.agent_id, operation::Type::GrowVolume, field)
         }
         Type::ShrinkVolume => {
             let field = "shrink_volume";
-            let part = call.shrink_volume.clone().ok_or_else(|| missing(field))?;
+            let payload = call.shrink_volume.clone().ok_or_else(|| missing(field))?;
             operation.shrink_volume = Some(Box::new(operation::ShrinkVolume {
-                volume: part.volume,
-                subtract: part.subtract,
+                volume: payload.volume,
+                subtract: payload.subtract,
             }));
-            (part.agent_id, operation::Type::ShrinkVolume, field)
+            (payload.agent_id, operation::Type::ShrinkVolume, field)
         }
         _ => return Ok(None),
     };
     operation.set_type(kind);
     let agent = agent.ok_or_else(|| missing("agent_id").within(field))?;
-    let order = OperatorOperation {
+    let parsed = OperatorOperation {
         request,
         operation,
         field,
     };
-    Ok(Some((agent, order)))
+    Ok(Some((agent, parsed)))
 }
 
 impl OperatorOperation {
@@ -109,8 +116,8 @@ impl OperatorOperation {
             let continuation = Continuation::Convert(Box::new(self));
             return leader.agent_queues.push(slot, Deferred::Continue(continuation));
         }
-        if let Err(why) = check_supported(&leader.agents[slot], step) {
-            return step.effects.answer(self.request, Answer::Refused(why));
+        if let Err(reason) = check_supported(&leader.agents[slot], step) {
+            return step.effects.answer(self.request, Answer::Refused(reason));
         }
         let request = self.request;
         if let Err(rejection) = self.begin(leader, step, slot) {
@@ -121,16 +128,16 @@ impl OperatorOperation {
     fn begin(self, leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot) -> Result<(), Rejection> {
         let agent = &leader.agents[slot];
         // The call's fields have the same names as the operation's.
-        let conversion = convert::conversion(&self.operation, Requester::Operator, &volumes(agent))?;
-        make_room(leader, step, slot, &conversion.consumed);
+        let conversion = convert::conversion(&self.operation, Requester::Operator, &volume_names(agent))?;
+        rescind_overlapping(leader, step, slot, &conversion.consumed);
         let agent = &leader.agents[slot];
         let free = agent_usage::free(leader, slot);
         if !free.contains(&conversion.consumed) {
             let problem = format!("needs {}, but not all of it is free", conversion.consumed);
             // The caller is authorized only for the roles that the call names.
-            let named = conversion.consumed.iter().map(|entry| entry.key().reservation_role());
-            let named: Vec<Option<&str>> = named.chain([None]).collect();
-            let free = free.filter(|entry| named.contains(&entry.key().reservation_role()));
+            let roles = conversion.consumed.iter().map(|entry| entry.key().reservation_role());
+            let roles: Vec<Option<&str>> = roles.chain([None]).collect();
+            let free = free.filter(|entry| roles.contains(&entry.key().reservation_role()));
             let accepted = if free.is_empty() {
                 "resources that no task uses; at present there are none".to_owned()
             } else {
@@ -151,27 +158,27 @@ impl OperatorOperation {
             killed: BTreeSet::new(),
             is_for_gang: false,
         };
-        let converting = PendingConversion::Operator {
+        let pending = PendingConversion::Operator {
             parked: parked_resources::park(leader, parked),
             request: self.request,
         };
         let change = resource_layout::change(leader, slot, layout);
-        propose(leader, step, change, None, Pending::Convert(slot, Box::new(converting)));
+        propose(leader, step, change, None, Pending::Convert(slot, Box::new(pending)));
         Ok(())
     }
 }
 
 /// Rescinds offers that overlap the wanted resources until those are free.
-fn make_room(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
+fn rescind_overlapping(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
     for number in leader.agent_usage[slot].offers.clone() {
         if agent_usage::free(leader, slot).contains(wanted) {
             return;
         }
-        let holds = leader
+        let overlaps = leader
             .offers
             .get(&number)
             .is_some_and(|offer| !offer.resources.common(wanted).is_empty());
-        if holds {
+        if overlaps {
             offers::rescind(leader, step, number);
         }
     }

@@ -18,8 +18,8 @@ use proffer_proto::{Rejection, registry as wire};
 use quota_violations::Violation;
 
 pub(crate) use queries::{get_quota, get_weights, list};
-pub(crate) use quota_calls::{of_removal, of_request, of_update};
-pub(crate) use weights::of_call as weights;
+pub(crate) use quota_calls::{parse_remove_quota, parse_set_quota, parse_update_quota};
+pub(crate) use weights::parse_weights;
 
 use crate::allocation::quota;
 use crate::calls::LeaderState;
@@ -55,17 +55,17 @@ pub(crate) enum RoleUpdate {
 }
 
 /// Validates and proposes an update.
-pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: RoleUpdate, request: RequestId) {
-    if let Err(why) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
-        return step.effects.answer(request, Answer::Refused(why));
+pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: RoleUpdate, request: RequestId) {
+    if let Err(reason) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
+        return step.effects.answer(request, Answer::Refused(reason));
     }
     if leader.roles.in_flight {
-        return leader.roles.queue.push_back((order, request));
+        return leader.roles.queue.push_back((change, request));
     }
-    match plan_change(leader, step, order) {
+    match plan_change(leader, step, change) {
         Ok(Some(body)) => {
             leader.roles.in_flight = true;
-            let roles = named(&body);
+            let roles = affected_roles(&body);
             let kind = match body {
                 Body::SetWeights(_) => "weight-set",
                 _ => "quota-set",
@@ -85,28 +85,28 @@ pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: RoleUp
 }
 
 /// Returns the change to propose, or `None` if nothing would change.
-fn plan_change(leader: &LeaderState, step: &Step<'_>, order: RoleUpdate) -> Result<Option<Body>, Answer> {
-    let known = &step.registry.roles;
-    match order {
+fn plan_change(leader: &LeaderState, step: &Step<'_>, change: RoleUpdate) -> Result<Option<Body>, Answer> {
+    let current = &step.registry.roles;
+    match change {
         RoleUpdate::Weights(mut weights) => {
-            weights.retain(|weight| known.weight(&weight.role) != weight.thousandths);
+            weights.retain(|weight| current.weight(&weight.role) != weight.thousandths);
             Ok((!weights.is_empty()).then(|| Body::SetWeights(wire::SetWeights { weights })))
         }
-        RoleUpdate::Quota(order) => {
-            order.check_presence(known)?;
-            let violations = quota_violations::violations(leader, step, &order.requested);
-            if order.dry_run {
+        RoleUpdate::Quota(change) => {
+            change.check_presence(current)?;
+            let violations = quota_violations::violations(leader, step, &change.requested);
+            if change.dry_run {
                 return Err(Answer::Response(Box::new(dry_run_response(violations))));
             }
             if let Some(first) = violations.iter().find(|violation| !violation.forcible) {
                 return Err(Answer::Rejected(first.rejection()));
             }
-            if !violations.is_empty() && !order.force {
-                return Err(Answer::Refused(refusal(&violations)));
+            if !violations.is_empty() && !change.force {
+                return Err(Answer::Refused(violations_message(&violations)));
             }
-            let mut quotas: Vec<wire::Quota> = order.requested.into_iter().map(|requested| requested.quota).collect();
-            quotas.retain(|quota| match known.quota(&quota.role) {
-                Some(known) => known != quota,
+            let mut quotas: Vec<wire::Quota> = change.requested.into_iter().map(|requested| requested.quota).collect();
+            quotas.retain(|quota| match current.quota(&quota.role) {
+                Some(current) => current != quota,
                 None => !quota.guarantees.is_empty() || !quota.limits.is_empty(),
             });
             Ok((!quotas.is_empty()).then(|| Body::SetQuotas(wire::SetQuotas { quotas })))
@@ -124,7 +124,7 @@ fn dry_run_response(violations: Vec<Violation>) -> Response {
     }
 }
 
-fn refusal(violations: &[Violation]) -> String {
+fn violations_message(violations: &[Violation]) -> String {
     let list: Vec<String> = violations
         .iter()
         .map(|violation| violation.rejection().to_string())
@@ -133,7 +133,7 @@ fn refusal(violations: &[Violation]) -> String {
 }
 
 /// Returns the roles that a change affects.
-fn named(body: &Body) -> Vec<String> {
+fn affected_roles(body: &Body) -> Vec<String> {
     match body {
         Body::SetQuotas(set) => set.quotas.iter().map(|quota| quota.role.clone()).collect(),
         Body::SetWeights(set) => set.weights.iter().map(|weight| weight.role.clone()).collect(),
@@ -142,7 +142,7 @@ fn named(body: &Body) -> Vec<String> {
 }
 
 /// Applies a committed update of these roles.
-pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
+pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
     step.effects.answer(request, Answer::Accepted);
     for role in roles {
         quota::apply_role(leader, step, role);
@@ -158,7 +158,7 @@ pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     while !leader.roles.in_flight
         && let Some((waiting, request)) = leader.roles.queue.pop_front()
     {
-        order(leader, step, waiting, request);
+        update(leader, step, waiting, request);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::cluster::executors;
 use crate::state::registry::Roles;
 use crate::state::slots::FrameworkRoleSlot;
 
-fn wire_of(amounts: &BTreeMap<String, u64>) -> BTreeMap<String, value::Scalar> {
+fn amounts_to_wire(amounts: &BTreeMap<String, u64>) -> BTreeMap<String, value::Scalar> {
     let scalar = |amount: u64| value::Scalar {
         value: Scalar::from_thousandths(amount).as_f64(),
     };
@@ -24,43 +24,43 @@ fn wire_of(amounts: &BTreeMap<String, u64>) -> BTreeMap<String, value::Scalar> {
         .collect()
 }
 
-fn weight_of(thousandths: u64) -> f64 {
+fn weight_to_wire(thousandths: u64) -> f64 {
     thousandths as f64 / 1000.0
 }
 
 /// Returns the quota and usage of every role that has a quota.
 pub(crate) fn get_quota(allocation: &Allocation, roles: &Roles) -> GetQuota {
     let quotas = || roles.quotas();
-    let named: BTreeSet<&str> = quotas().map(|quota| quota.role.as_str()).collect();
-    let mut used = usage::of_roles(allocation, &named);
+    let names: BTreeSet<&str> = quotas().map(|quota| quota.role.as_str()).collect();
+    let mut used = usage::of_roles(allocation, &names);
     let usage = |quota: &wire::Quota| {
         let used = used.remove(quota.role.as_str()).unwrap_or_default();
         QuotaUsage {
             role: quota.role.clone(),
-            allocated: wire_of(&used.allocated),
-            offered: wire_of(&used.offered),
-            reserved: wire_of(&used.reserved),
+            allocated: amounts_to_wire(&used.allocated),
+            offered: amounts_to_wire(&used.offered),
+            reserved: amounts_to_wire(&used.reserved),
         }
     };
     #[allow(deprecated)]
     let status = QuotaStatus {
-        infos: quotas().map(info_of).collect(),
-        configs: quotas().map(config_of).collect(),
+        infos: quotas().map(to_legacy_info).collect(),
+        configs: quotas().map(to_config).collect(),
         usage: quotas().map(usage).collect(),
     };
     GetQuota { status }
 }
 
-fn config_of(quota: &wire::Quota) -> QuotaConfig {
+fn to_config(quota: &wire::Quota) -> QuotaConfig {
     QuotaConfig {
         role: quota.role.clone(),
-        guarantees: wire_of(&quota.guarantees),
-        limits: wire_of(&quota.limits),
+        guarantees: amounts_to_wire(&quota.guarantees),
+        limits: amounts_to_wire(&quota.limits),
     }
 }
 
 /// Converts to the deprecated format, which has only guarantees.
-fn info_of(quota: &wire::Quota) -> QuotaInfo {
+fn to_legacy_info(quota: &wire::Quota) -> QuotaInfo {
     let guarantee = |(name, amount): (&String, &u64)| v1::Resource {
         name: name.clone(),
         r#type: value::Type::Scalar as i32,
@@ -79,7 +79,7 @@ fn info_of(quota: &wire::Quota) -> QuotaInfo {
 /// Returns the weights that operators have set.
 pub(crate) fn get_weights(roles: &Roles) -> GetWeights {
     let info = |weight: wire::Weight| WeightInfo {
-        weight: weight_of(weight.thousandths),
+        weight: weight_to_wire(weight.thousandths),
         role: Some(weight.role),
     };
     GetWeights {
@@ -126,11 +126,11 @@ pub(crate) fn list<'a>(
             roles.entry(role).or_default().resources += &offer.resources;
         }
     }
-    let role_of = |(name, known): (&str, RoleSummary<'_>)| v1::Role {
+    let to_role = |(name, summary): (&str, RoleSummary<'_>)| v1::Role {
         name: name.to_owned(),
-        weight: weight_of(registry.weight(name)),
-        frameworks: known.frameworks.into_iter().cloned().collect(),
-        resources: known.resources.to_wire(),
+        weight: weight_to_wire(registry.weight(name)),
+        frameworks: summary.frameworks.into_iter().cloned().collect(),
+        resources: summary.resources.to_wire(),
     };
-    roles.into_iter().map(role_of).collect()
+    roles.into_iter().map(to_role).collect()
 }

@@ -14,7 +14,7 @@ use crate::state::effect::Answer;
 use crate::state::registry::Roles;
 
 /// Resources that come only in whole units.
-const WHOLE: [&str; 2] = ["ports", "gpus"];
+const INTEGER_RESOURCES: [&str; 2] = ["ports", "gpus"];
 
 /// The common form of the three calls.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ pub(crate) struct QuotaUpdate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
     /// The role must not have a quota yet.
-    None,
-    Some,
+    Absent,
+    Present,
 }
 
 /// The requested quota of one role, and its field path in the call.
@@ -48,7 +48,7 @@ impl RequestedQuota {
 }
 
 /// UPDATE_QUOTA: replaces the whole quota of each role that is named.
-pub(crate) fn of_update(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejection> {
+pub(crate) fn parse_update_quota(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejection> {
     if call.quota_configs.is_empty() {
         let rejection = Rejection::new("quota_configs", "is empty", "the quota of one role or more");
         return Err(rejection.within("update_quota"));
@@ -57,7 +57,7 @@ pub(crate) fn of_update(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejecti
     let mut requested = Vec::new();
     for (index, config) in call.quota_configs.iter().enumerate() {
         let path = format!("update_quota.quota_configs[{index}]");
-        let quota = of_config(config, &mut seen).map_err(|rejection| rejection.within(&path))?;
+        let quota = parse_config(config, &mut seen).map_err(|rejection| rejection.within(&path))?;
         requested.push(RequestedQuota { path, quota });
     }
     Ok(super::RoleUpdate::Quota(QuotaUpdate {
@@ -68,19 +68,19 @@ pub(crate) fn of_update(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejecti
     }))
 }
 
-fn of_config<'a>(config: &'a QuotaConfig, seen: &mut BTreeSet<&'a str>) -> Result<wire::Quota, Rejection> {
+fn parse_config<'a>(config: &'a QuotaConfig, seen: &mut BTreeSet<&'a str>) -> Result<wire::Quota, Rejection> {
     check_role_once(&config.role, seen)?;
-    let mut guarantees = amounts(&config.guarantees).map_err(|rejection| rejection.within("guarantees"))?;
+    let mut guarantees = parse_amounts(&config.guarantees).map_err(|rejection| rejection.within("guarantees"))?;
     guarantees.retain(|_, amount| *amount > 0);
     Ok(wire::Quota {
         role: config.role.clone(),
         guarantees,
-        limits: amounts(&config.limits).map_err(|rejection| rejection.within("limits"))?,
+        limits: parse_amounts(&config.limits).map_err(|rejection| rejection.within("limits"))?,
     })
 }
 
-fn amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<String, u64>, Rejection> {
-    let of = |(name, amount): (&String, &value::Scalar)| {
+fn parse_amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<String, u64>, Rejection> {
+    let parse_entry = |(name, amount): (&String, &value::Scalar)| {
         let field = |rejection: Rejection| rejection.within(format!("[{name:?}].value"));
         if name.is_empty() {
             return Err(field(Rejection::new(
@@ -90,24 +90,24 @@ fn amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<String, u64
             )));
         }
         let scalar = Scalar::from_f64(amount.value).map_err(field)?;
-        if WHOLE.contains(&name.as_str()) && !scalar.thousandths().is_multiple_of(1000) {
+        if INTEGER_RESOURCES.contains(&name.as_str()) && !scalar.thousandths().is_multiple_of(1000) {
             let accepted = format!("a whole number of {name}");
             return Err(field(Rejection::new("", format!("is {scalar}"), accepted)));
         }
         Ok((name.clone(), scalar.thousandths()))
     };
-    map.iter().map(of).collect()
+    map.iter().map(parse_entry).collect()
 }
 
 /// SET_QUOTA: gives a role without quota a guarantee and an equal limit.
-pub(crate) fn of_request(request: &QuotaRequest) -> Result<super::RoleUpdate, Rejection> {
+pub(crate) fn parse_set_quota(request: &QuotaRequest) -> Result<super::RoleUpdate, Rejection> {
     let path = "set_quota.quota_request".to_owned();
     let quota = parse_request(request).map_err(|rejection| rejection.within(&path))?;
     Ok(super::RoleUpdate::Quota(QuotaUpdate {
         requested: vec![RequestedQuota { path, quota }],
         force: request.force(),
         dry_run: false,
-        presence: Some(Presence::None),
+        presence: Some(Presence::Absent),
     }))
 }
 
@@ -139,7 +139,7 @@ fn parse_request(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
 }
 
 /// REMOVE_QUOTA: removes an existing quota.
-pub(crate) fn of_removal(role: &str) -> Result<super::RoleUpdate, Rejection> {
+pub(crate) fn parse_remove_quota(role: &str) -> Result<super::RoleUpdate, Rejection> {
     check_role(role).map_err(|rejection| rejection.within("remove_quota"))?;
     let quota = wire::Quota {
         role: role.to_owned(),
@@ -152,20 +152,20 @@ pub(crate) fn of_removal(role: &str) -> Result<super::RoleUpdate, Rejection> {
         }],
         force: false,
         dry_run: false,
-        presence: Some(Presence::Some),
+        presence: Some(Presence::Present),
     }))
 }
 
 impl QuotaUpdate {
     /// Checks the precondition of the deprecated calls.
-    pub(super) fn check_presence(&self, known: &Roles) -> Result<(), Answer> {
+    pub(super) fn check_presence(&self, roles: &Roles) -> Result<(), Answer> {
         for RequestedQuota { path, quota } in &self.requested {
-            let there = known.quota(&quota.role).is_some();
+            let exists = roles.quota(&quota.role).is_some();
             let (problem, accepted) = match self.presence {
-                Some(Presence::None) if there => {
+                Some(Presence::Absent) if exists => {
                     ("has quota already", "a role without quota; UPDATE_QUOTA changes one")
                 }
-                Some(Presence::Some) if !there => ("has no quota", "a role with quota; GET_QUOTA lists them"),
+                Some(Presence::Present) if !exists => ("has no quota", "a role with quota; GET_QUOTA lists them"),
                 _ => continue,
             };
             let problem = format!("is {:?}, which {problem}", quota.role);

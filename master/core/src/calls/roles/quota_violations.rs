@@ -46,41 +46,42 @@ impl Violation {
 /// Thousandths by resource name.
 type Amounts = BTreeMap<String, u64>;
 
-fn show(thousandths: u64) -> Scalar {
+fn to_scalar(thousandths: u64) -> Scalar {
     Scalar::from_thousandths(thousandths)
 }
 
-fn of(amounts: &Amounts, resource: &str) -> u64 {
+fn amount_of(amounts: &Amounts, resource: &str) -> u64 {
     amounts.get(resource).copied().unwrap_or_default()
 }
 
 /// The requested quotas on top of the existing ones.
-struct Plan<'a> {
-    known: &'a crate::state::registry::Roles,
+struct QuotaPlan<'a> {
+    existing: &'a crate::state::registry::Roles,
     requested: BTreeMap<&'a str, &'a RequestedQuota>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> QuotaPlan<'a> {
     /// Returns the role's quota after the update.
-    fn after(&self, role: &str) -> Option<&'a wire::Quota> {
+    fn updated(&self, role: &str) -> Option<&'a wire::Quota> {
         match self.requested.get(role) {
             Some(requested) => Some(&requested.quota),
-            None => self.known.quota(role),
+            None => self.existing.quota(role),
         }
     }
 
     /// Returns all quotas after the update. Changed ones may be empty.
     fn all(&self) -> impl Iterator<Item = &'a wire::Quota> {
-        let kept = self.known.quotas();
-        kept.filter(|quota| !self.requested.contains_key(quota.role.as_str()))
+        let unchanged = self.existing.quotas();
+        unchanged
+            .filter(|quota| !self.requested.contains_key(quota.role.as_str()))
             .chain(self.requested.values().map(|requested| &requested.quota))
     }
 }
 
 /// Returns all violations in call order, with those that `force` cannot override first.
 pub(super) fn violations(leader: &LeaderState, step: &Step<'_>, requested: &[RequestedQuota]) -> Vec<Violation> {
-    let plan = Plan {
-        known: &step.registry.roles,
+    let plan = QuotaPlan {
+        existing: &step.registry.roles,
         requested: requested
             .iter()
             .map(|requested| (requested.quota.role.as_str(), requested))
@@ -89,14 +90,14 @@ pub(super) fn violations(leader: &LeaderState, step: &Step<'_>, requested: &[Req
     let mut violations = Vec::new();
     requested
         .iter()
-        .for_each(|requested| above_limit(requested, &mut violations));
-    above_parent(&plan, requested, &mut violations);
-    above_capacity(&plan, leader, requested, &mut violations);
-    below_use(&plan, leader, requested, &mut violations);
+        .for_each(|requested| check_own_limit(requested, &mut violations));
+    check_children(&plan, requested, &mut violations);
+    check_capacity(&plan, leader, requested, &mut violations);
+    check_usage(&plan, leader, requested, &mut violations);
     violations
 }
 
-fn above_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) {
+fn check_own_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) {
     for (resource, guarantee) in &requested.quota.guarantees {
         let Some(limit) = requested.quota.limits.get(resource).filter(|limit| *limit < guarantee) else {
             continue;
@@ -105,7 +106,11 @@ fn above_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) {
             role: requested.quota.role.clone(),
             resource: resource.clone(),
             field: requested.field("guarantees", resource),
-            problem: format!("is {}, more than the limit of {}", show(*guarantee), show(*limit)),
+            problem: format!(
+                "is {}, more than the limit of {}",
+                to_scalar(*guarantee),
+                to_scalar(*limit)
+            ),
             accepted: "a guarantee that is not above the limit of the same resource".to_owned(),
             forcible: false,
         });
@@ -113,50 +118,50 @@ fn above_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) {
 }
 
 /// Checks that each role's guarantee covers its children's.
-fn above_parent(plan: &Plan<'_>, requested: &[RequestedQuota], violations: &mut Vec<Violation>) {
+fn check_children(plan: &QuotaPlan<'_>, requested: &[RequestedQuota], violations: &mut Vec<Violation>) {
     let mut parents: BTreeSet<&str> = BTreeSet::new();
     for requested in requested {
         parents.insert(&requested.quota.role);
         parents.extend(usage::parent(&requested.quota.role));
     }
-    let mut below: BTreeMap<&str, Amounts> = BTreeMap::new();
+    let mut child_sums: BTreeMap<&str, Amounts> = BTreeMap::new();
     for quota in plan.all() {
         let Some(parent) = usage::parent(&quota.role).filter(|parent| parents.contains(parent)) else {
             continue;
         };
-        let sums = below.entry(parent).or_default();
+        let sums = child_sums.entry(parent).or_default();
         for (resource, guarantee) in &quota.guarantees {
             *sums.entry(resource.clone()).or_default() += guarantee;
         }
     }
-    for (role, sums) in below {
-        let own = plan.after(role);
+    for (role, sums) in child_sums {
+        let own_quota = plan.updated(role);
         for (resource, sum) in sums {
-            let guarantee = own.map_or(0, |quota| of(&quota.guarantees, &resource));
+            let guarantee = own_quota.map_or(0, |quota| amount_of(&quota.guarantees, &resource));
             if guarantee < sum {
-                violations.extend(blame(plan, requested, role, &resource, guarantee, sum));
+                violations.extend(attribute_violation(plan, requested, role, &resource, guarantee, sum));
             }
         }
     }
 }
 
 /// Attributes a too small parent guarantee to a field of the call.
-fn blame(
-    plan: &Plan<'_>,
+fn attribute_violation(
+    plan: &QuotaPlan<'_>,
     requested: &[RequestedQuota],
     role: &str,
     resource: &str,
     guarantee: u64,
     sum: u64,
 ) -> Option<Violation> {
-    let (guarantee, sum) = (show(guarantee), show(sum));
+    let (guarantee, sum) = (to_scalar(guarantee), to_scalar(sum));
     let accepted =
         format!("a {resource} guarantee of at least {sum} for {role:?}, or smaller guarantees for its child roles");
-    if let Some(own) = plan.requested.get(role) {
+    if let Some(own_quota) = plan.requested.get(role) {
         return Some(Violation {
             role: role.to_owned(),
             resource: resource.to_owned(),
-            field: own.field("guarantees", resource),
+            field: own_quota.field("guarantees", resource),
             problem: format!("is {guarantee}, less than the {sum} guaranteed to the child roles of {role:?}"),
             accepted,
             forcible: false,
@@ -171,7 +176,7 @@ fn blame(
         field: child.field("guarantees", resource),
         problem: format!(
             "is {}, which brings the child roles of {role:?} to {sum}, but its own guarantee is {guarantee}",
-            show(of(&child.quota.guarantees, resource))
+            to_scalar(amount_of(&child.quota.guarantees, resource))
         ),
         accepted,
         forcible: false,
@@ -179,8 +184,8 @@ fn blame(
 }
 
 /// Checks that the guarantees of the top-level roles, which include all others, fit the cluster.
-fn above_capacity(
-    plan: &Plan<'_>,
+fn check_capacity(
+    plan: &QuotaPlan<'_>,
     leader: &LeaderState,
     requested: &[RequestedQuota],
     violations: &mut Vec<Violation>,
@@ -194,48 +199,53 @@ fn above_capacity(
         }
         sums
     };
-    let (before, after) = (sum(&mut plan.known.quotas()), sum(&mut plan.all()));
-    let grown = |(resource, sum): &(&String, &u64)| **sum > of(&before, resource);
-    let grown: Vec<_> = after.iter().filter(grown).collect();
+    let (before, updated) = (sum(&mut plan.existing.quotas()), sum(&mut plan.all()));
+    let grown = |(resource, sum): &(&String, &u64)| **sum > amount_of(&before, resource);
+    let grown: Vec<_> = updated.iter().filter(grown).collect();
     if grown.is_empty() {
         return;
     }
     let capacity = usage::capacity(leader);
     for (resource, sum) in grown {
-        let there = of(&capacity, resource);
-        if *sum <= there {
+        let available = amount_of(&capacity, resource);
+        if *sum <= available {
             continue;
         }
-        let raises = |requested: &&RequestedQuota| {
-            let known = plan.known.quota(&requested.quota.role);
-            let before = known.map_or(0, |quota| of(&quota.guarantees, resource));
-            usage::parent(&requested.quota.role).is_none() && of(&requested.quota.guarantees, resource) > before
+        let raises_guarantee = |requested: &&RequestedQuota| {
+            let existing = plan.existing.quota(&requested.quota.role);
+            let before = existing.map_or(0, |quota| amount_of(&quota.guarantees, resource));
+            usage::parent(&requested.quota.role).is_none() && amount_of(&requested.quota.guarantees, resource) > before
         };
-        let Some(requested) = requested.iter().find(raises) else {
+        let Some(requested) = requested.iter().find(raises_guarantee) else {
             continue;
         };
-        let (sum, there) = (show(*sum), show(there));
+        let (sum, available) = (to_scalar(*sum), to_scalar(available));
         violations.push(Violation {
             role: requested.quota.role.clone(),
             resource: resource.clone(),
             field: requested.field("guarantees", resource),
             problem: format!(
-                "is {}, which brings all guarantees of {resource} to {sum}, but the cluster has {there}",
-                show(of(&requested.quota.guarantees, resource))
+                "is {}, which brings all guarantees of {resource} to {sum}, but the cluster has {available}",
+                to_scalar(amount_of(&requested.quota.guarantees, resource))
             ),
-            accepted: format!("{resource} guarantees of at most {there} in total"),
+            accepted: format!("{resource} guarantees of at most {available} in total"),
             forcible: true,
         });
     }
 }
 
 /// Checks that no limit is lowered below current usage.
-fn below_use(plan: &Plan<'_>, leader: &LeaderState, requested: &[RequestedQuota], violations: &mut Vec<Violation>) {
+fn check_usage(
+    plan: &QuotaPlan<'_>,
+    leader: &LeaderState,
+    requested: &[RequestedQuota],
+    violations: &mut Vec<Violation>,
+) {
     let mut lowered = Vec::new();
     for requested in requested {
-        let known = plan.known.quota(&requested.quota.role);
+        let existing = plan.existing.quota(&requested.quota.role);
         for (resource, limit) in &requested.quota.limits {
-            let before = known.and_then(|quota| quota.limits.get(resource));
+            let before = existing.and_then(|quota| quota.limits.get(resource));
             if before.is_none_or(|before| limit < before) {
                 lowered.push((requested, resource, *limit));
             }
@@ -259,8 +269,12 @@ fn below_use(plan: &Plan<'_>, leader: &LeaderState, requested: &[RequestedQuota]
             role: role.clone(),
             resource: resource.clone(),
             field: requested.field("limits", resource),
-            problem: format!("is {}, less than the {} in use or reserved", show(limit), show(in_use)),
-            accepted: format!("{} or more, until tasks of {role:?} have ended", show(in_use)),
+            problem: format!(
+                "is {}, less than the {} in use or reserved",
+                to_scalar(limit),
+                to_scalar(in_use)
+            ),
+            accepted: format!("{} or more, until tasks of {role:?} have ended", to_scalar(in_use)),
             forcible: true,
         });
     }

@@ -10,7 +10,7 @@ use super::{RoleUpdate, check_role_once};
 /// The largest weight. The smallest is 0.001.
 const WEIGHT_MAX: f64 = 1_000_000.0;
 
-pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<RoleUpdate, Rejection> {
+pub(crate) fn parse_weights(infos: &[WeightInfo]) -> Result<RoleUpdate, Rejection> {
     if infos.is_empty() {
         let rejection = Rejection::new("weight_infos", "is empty", "the weight of one role or more");
         return Err(rejection.within("update_weights"));
@@ -18,14 +18,14 @@ pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<RoleUpdate, Rejection> {
     let mut seen = BTreeSet::new();
     let mut weights = Vec::new();
     for (index, info) in infos.iter().enumerate() {
-        let weight = of_info(info, &mut seen);
+        let weight = parse_weight(info, &mut seen);
         let path = format!("update_weights.weight_infos[{index}]");
         weights.push(weight.map_err(|rejection| rejection.within(path))?);
     }
     Ok(RoleUpdate::Weights(weights))
 }
 
-fn of_info<'a>(info: &'a WeightInfo, seen: &mut BTreeSet<&'a str>) -> Result<wire::Weight, Rejection> {
+fn parse_weight<'a>(info: &'a WeightInfo, seen: &mut BTreeSet<&'a str>) -> Result<wire::Weight, Rejection> {
     let Some(role) = &info.role else {
         return Err(Rejection::missing("role"));
     };
