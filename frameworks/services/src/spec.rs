@@ -39,7 +39,7 @@ mod volumes;
 use document::Document;
 use fields::FieldReader;
 use problems::Problems;
-use values::{check_range, text};
+use values::{check_range, check_text};
 
 use crate::placeholders;
 
@@ -322,7 +322,7 @@ impl ServiceSpec {
     }
 
     fn problems(&self) -> Problems {
-        let mut problems = Problems::from(values::label("id", &self.id));
+        let mut problems = Problems::from(values::check_label("id", &self.id));
         if let Some(role) = &self.role {
             problems.push(roles::check(role, "role"));
         }
@@ -347,7 +347,7 @@ impl ServiceSpec {
         ));
         for (field, user) in [("user", &self.user), ("host_user", &self.host_user)] {
             if let Some(user) = user {
-                problems.push(text(field, user, 1, 256));
+                problems.push(check_text(field, user, 1, 256));
             }
         }
         problems.push(ports::validate(&self.ports));
@@ -358,8 +358,8 @@ impl ServiceSpec {
         ));
         problems.push(env::validate(&self.env, &self.ports));
         for (name, value) in &self.labels {
-            problems.push(text(&format!("labels.{name}"), name, 1, 1024));
-            problems.push(text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
+            problems.push(check_text(&format!("labels.{name}"), name, 1, 1024));
+            problems.push(check_text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
         }
         problems.push(artifacts::validate(&self.artifacts));
         problems.push(volumes::validate(&self.volumes, &self.files, self.image.is_some()));

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, sandbox_path, text};
+use super::values::{check_count, check_text, sandbox_path};
 
 /// The maximum number of artifacts of one service.
 pub const ARTIFACTS_MAX: usize = 64;
@@ -57,7 +57,7 @@ impl Artifact {
     }
 
     fn validate(&self) -> Result<(), Rejection> {
-        text("uri", &self.uri, 1, 8192)?;
+        check_text("uri", &self.uri, 1, 8192)?;
         let schemes = ["http://", "https://", "file:///", "/"];
         if !schemes.iter().any(|scheme| self.uri.starts_with(scheme)) {
             let accepted = "http://, https://, file:/// or an absolute path";
@@ -139,7 +139,7 @@ impl Artifact {
                     let accepted = "a URL without user name and password";
                     return Err(Rejection::new("uri", "has a user name or password", accepted));
                 }
-                path.rsplit('/').next().map(unescaped).unwrap_or_default()
+                path.rsplit('/').next().map(percent_decode).unwrap_or_default()
             }
         };
         let ending = base.to_ascii_lowercase();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::fields::FieldReader;
 use super::ports::{self, PortSpec};
 use super::problems::Problems;
-use super::values::{TEXT_BYTES_MAX, check_range, text};
+use super::values::{TEXT_BYTES_MAX, check_range, check_text};
 
 /// The test that a check performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -189,10 +189,10 @@ impl Probe {
 
     fn validate(&self, ports: &[PortSpec]) -> Result<(), Rejection> {
         match self {
-            Self::Command(command) => text("command", command, 1, TEXT_BYTES_MAX),
+            Self::Command(command) => check_text("command", command, 1, TEXT_BYTES_MAX),
             Self::Http { port, path } => {
-                ports::named("http.port", port, ports)?;
-                text("http.path", path, 1, 4096)?;
+                ports::check_port_exists("http.port", port, ports)?;
+                check_text("http.path", path, 1, 4096)?;
                 let plain = path.bytes().all(|byte| byte.is_ascii_graphic());
                 if path.starts_with('/') && plain {
                     return Ok(());
@@ -200,10 +200,10 @@ impl Probe {
                 let accepted = "a path that begins with / and has no spaces, such as /health";
                 Err(Rejection::new("http.path", format!("is {path:?}"), accepted))
             }
-            Self::Tcp { port } => ports::named("tcp.port", port, ports),
+            Self::Tcp { port } => ports::check_port_exists("tcp.port", port, ports),
             Self::Grpc { port, service } => {
-                ports::named("grpc.port", port, ports)?;
-                text("grpc.service", service, 0, 1024)
+                ports::check_port_exists("grpc.port", port, ports)?;
+                check_text("grpc.service", service, 0, 1024)
             }
         }
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::fields::describe_value;
 use super::problems::Problems;
-use super::values::{check_count, text};
+use super::values::{check_count, check_text};
 
 /// The maximum number of constraints of one service.
 pub const CONSTRAINTS_MAX: usize = 32;
@@ -77,7 +77,7 @@ impl Constraint {
             Operator::GroupBy(Some(0)) | Operator::MaxPer(0) => {
                 Err(Rejection::new("[2]", "is 0", "a positive integer"))
             }
-            Operator::Cluster(Some(value)) => text("[2]", value, 1, 1024),
+            Operator::Cluster(Some(value)) => check_text("[2]", value, 1, 1024),
             _ => Ok(()),
         }
     }
@@ -152,7 +152,7 @@ pub(super) fn validate(constraints: &[Constraint]) -> Problems {
 
 /// Checks the name of an attribute.
 pub(super) fn attribute(field: &str, name: &str) -> Result<(), Rejection> {
-    text(field, name, 1, 256)?;
+    check_text(field, name, 1, 256)?;
     if name.starts_with('@') && !matches!(name, "@agent" | "@hostname" | "@region" | "@zone") {
         let accepted = "the name of an attribute, or hostname, @agent, @region, @zone";
         return Err(Rejection::new(field, format!("is {name:?}"), accepted));
@@ -162,7 +162,7 @@ pub(super) fn attribute(field: &str, name: &str) -> Result<(), Rejection> {
 
 /// Compiles a regular expression that must match a whole value.
 pub(crate) fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
-    text(field, pattern, 1, 1024)?;
+    check_text(field, pattern, 1, 1024)?;
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     compiled.map_err(|_| {
         let accepted = "a regular expression in the syntax of the regex crate, without look-around and back-references";

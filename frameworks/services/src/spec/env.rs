@@ -6,7 +6,7 @@ use proffer_proto::{Rejection, secrets};
 
 use super::PortSpec;
 use super::problems::Problems;
-use super::values::{TEXT_BYTES_MAX, text};
+use super::values::{TEXT_BYTES_MAX, check_text};
 
 pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Problems {
     let mut problems = Problems::default();
@@ -29,7 +29,7 @@ pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Pr
                 ));
             }
         } else {
-            problems.push(text(&field, value, 0, TEXT_BYTES_MAX));
+            problems.push(check_text(&field, value, 0, TEXT_BYTES_MAX));
         }
     }
     problems

@@ -69,7 +69,7 @@ impl FieldReader {
     }
 
     /// Like [`Self::nullable`], for integers that may be written as `2.0`.
-    pub(super) fn whole<T: TryFrom<u64>>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
+    pub(super) fn integer<T: TryFrom<u64>>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         let value: Value = self.nullable(name, accepted)?;
         let parsed = whole_number(&value);
         if parsed.is_none() {

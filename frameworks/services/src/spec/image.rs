@@ -13,7 +13,7 @@ pub(super) fn validate(image: Option<&String>) -> Problems {
     let Some(image) = image else {
         return Problems::default();
     };
-    let mut problems = Problems::from(values::text("image", image, 1, NAME_BYTES_MAX));
+    let mut problems = Problems::from(values::check_text("image", image, 1, NAME_BYTES_MAX));
     if !is_name(image) {
         let accepted = "a name in lower case, such as `nginx:1.27` or `registry.example:5000/team/app`";
         let shown: String = image.chars().take(200).collect();

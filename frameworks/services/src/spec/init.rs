@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, label};
+use super::values::{check_count, check_label};
 use super::{Run, ServiceSpec};
 
 /// The maximum number of init steps.
@@ -38,7 +38,7 @@ pub(super) fn validate(steps: &[InitStep]) -> Problems {
     let mut names = Vec::new();
     for (index, step) in steps.iter().enumerate() {
         let mut step_problems = Problems::default();
-        step_problems.push(label("name", &step.name));
+        step_problems.push(check_label("name", &step.name));
         step_problems.push(step.run.validate());
         if names.contains(&step.name.as_str()) {
             let problem = format!("repeats {:?}", step.name);
@@ -109,7 +109,11 @@ mod tests {
             .output()
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        (text(output.stdout), text(output.stderr), output.status.code())
+        (
+            check_text(output.stdout),
+            check_text(output.stderr),
+            output.status.code(),
+        )
     }
 
     #[test]

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::fields::FieldReader;
-use super::ports::{PortSpec, named};
+use super::ports::{PortSpec, check_port_exists};
 use super::problems::Problems;
-use super::values::{check_count, text};
+use super::values::{check_count, check_text};
 use crate::agent_metadata::PortAssignment;
 
 /// The name of the host network.
-const HOST: &str = "host";
+const HOST_NETWORK: &str = "host";
 /// The bridge network that agents provide by default.
 pub const DEFAULT_NETWORK: &str = "default";
 /// The maximum number of port mappings of one service.
@@ -64,9 +64,9 @@ impl PortMapping {
 pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &[PortSpec]) -> Problems {
     let mut problems = Problems::default();
     if let Some(network) = network {
-        problems.push(text("network", network, 1, 128));
+        problems.push(check_text("network", network, 1, 128));
     }
-    if network == Some(HOST) && !mappings.is_empty() {
+    if network == Some(HOST_NETWORK) && !mappings.is_empty() {
         let accepted = "no port mappings, or another network";
         problems.push(Rejection::new(
             "port_mappings",
@@ -75,10 +75,10 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
         ));
     }
     problems.push(check_count("port_mappings", mappings.len(), PORT_MAPPINGS_MAX));
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (index, mapping) in mappings.iter().enumerate() {
         let field = |name: &str| format!("port_mappings[{index}].{name}");
-        problems.push(named(&field("port"), &mapping.port, ports));
+        problems.push(check_port_exists(&field("port"), &mapping.port, ports));
         if mapping.container_port == 0 {
             problems.push(Rejection::new(
                 field("container_port"),
@@ -86,7 +86,7 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
                 "a port from 1 to 65535",
             ));
         }
-        if !known.insert((&mapping.port, mapping.protocol)) {
+        if !seen.insert((&mapping.port, mapping.protocol)) {
             let problem = format!("maps `{}` a second time", mapping.port);
             problems.push(Rejection::new(
                 field("port"),
@@ -101,7 +101,7 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
 /// The network that an instance joins; `None` for the host's.
 pub(crate) fn name<'a>(network: Option<&'a str>, mappings: &[PortMapping]) -> Option<&'a str> {
     let implied = (!mappings.is_empty()).then_some(DEFAULT_NETWORK);
-    network.or(implied).filter(|name| *name != HOST)
+    network.or(implied).filter(|name| *name != HOST_NETWORK)
 }
 
 /// The `NetworkInfo`s of an instance; empty for the host network. In the default network, an unmapped port maps to its
@@ -111,14 +111,17 @@ pub(crate) fn infos(network: Option<&str>, mappings: &[PortMapping], ports: &[Po
         return Vec::new();
     };
     let mapped = ports.iter().flat_map(|port| {
-        let own = mappings.iter().filter(|mapping| mapping.port == port.name);
-        let mut own: Vec<_> = own.map(|mapping| (mapping.container_port, mapping.protocol)).collect();
-        if own.is_empty() && name == DEFAULT_NETWORK {
-            own = [Protocol::Tcp, Protocol::Udp]
+        let targets = mappings.iter().filter(|mapping| mapping.port == port.name);
+        let mut targets: Vec<_> = targets
+            .map(|mapping| (mapping.container_port, mapping.protocol))
+            .collect();
+        if targets.is_empty() && name == DEFAULT_NETWORK {
+            targets = [Protocol::Tcp, Protocol::Udp]
                 .map(|protocol| (port.port, protocol))
                 .into();
         }
-        own.into_iter()
+        targets
+            .into_iter()
             .map(|(container_port, protocol)| network_info::PortMapping {
                 host_port: port.port.into(),
                 container_port: container_port.into(),

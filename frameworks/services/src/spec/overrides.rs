@@ -19,9 +19,9 @@ impl ServiceSpec {
                 .split_once('=')
                 .filter(|(path, _)| !path.is_empty())
                 .ok_or_else(|| Rejection::new("", format!("is {change:?}"), ACCEPTED))?;
-            let steps = steps(path)?;
-            let is_text =
-                steps.len() == 2 && matches!(&steps[0], Step::Field(name) if name == "env" || name == "labels");
+            let segments = parse_path(path)?;
+            let is_text = segments.len() == 2
+                && matches!(&segments[0], Segment::Field(name) if name == "env" || name == "labels");
             let parsed = || serde_json::from_str(value).unwrap_or_else(|_| Value::from(value));
             let value = if is_text && value != "null" {
                 Value::from(value)
@@ -29,14 +29,14 @@ impl ServiceSpec {
                 parsed()
             };
             // The two fields exclude each other.
-            if let ([Step::Field(name)], Value::Object(fields)) = (&steps[..], &mut spec) {
+            if let ([Segment::Field(name)], Value::Object(fields)) = (&segments[..], &mut spec) {
                 match name.as_str() {
                     "command" => drop(fields.remove("argv")),
                     "argv" => drop(fields.remove("command")),
                     _ => {}
                 }
             }
-            set(&mut spec, path, &steps, value)?;
+            set_at_path(&mut spec, path, &segments, value)?;
         }
         let mut spec = Self::from_value(spec)?;
         marathon::update_resource_variables(self, &mut spec);
@@ -46,69 +46,69 @@ impl ServiceSpec {
 
 /// A segment of a field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum Segment {
     Field(String),
     Index(usize),
 }
 
-fn steps(path: &str) -> Result<Vec<Step>, Rejection> {
+fn parse_path(path: &str) -> Result<Vec<Segment>, Rejection> {
     // Names of variables and labels may have dots.
     for map in ["env", "labels"] {
         if let Some(name) = path.strip_prefix(map).and_then(|rest| rest.strip_prefix('.')) {
-            return Ok(vec![Step::Field(map.to_owned()), Step::Field(name.to_owned())]);
+            return Ok(vec![Segment::Field(map.to_owned()), Segment::Field(name.to_owned())]);
         }
     }
-    let wrong = || Rejection::new(path, "is not a valid field path", ACCEPTED);
-    let mut steps = Vec::new();
+    let invalid = || Rejection::new(path, "is not a valid field path", ACCEPTED);
+    let mut segments = Vec::new();
     for part in path.split('.') {
         let (name, indices) = part.split_at(part.find('[').unwrap_or(part.len()));
         if name.is_empty() {
-            return Err(wrong());
+            return Err(invalid());
         }
-        steps.push(Step::Field(name.to_owned()));
+        segments.push(Segment::Field(name.to_owned()));
         let mut rest = indices;
         while !rest.is_empty() {
             let (index, after) = rest
                 .strip_prefix('[')
                 .and_then(|rest| rest.split_once(']'))
-                .ok_or_else(wrong)?;
-            steps.push(Step::Index(index.parse().map_err(|_| wrong())?));
+                .ok_or_else(invalid)?;
+            segments.push(Segment::Index(index.parse().map_err(|_| invalid())?));
             rest = after;
         }
     }
-    Ok(steps)
+    Ok(segments)
 }
 
 /// Sets the value at a path, creating maps as needed. The index just past the end of a list appends.
-fn set(place: &mut Value, path: &str, steps: &[Step], value: Value) -> Result<(), Rejection> {
-    let Some((step, rest)) = steps.split_first() else {
-        *place = value;
+fn set_at_path(target: &mut Value, path: &str, segments: &[Segment], value: Value) -> Result<(), Rejection> {
+    let Some((segment, rest)) = segments.split_first() else {
+        *target = value;
         return Ok(());
     };
-    let takes_out = rest.is_empty() && value.is_null();
-    match step {
-        Step::Field(name) => {
-            if place.is_null() {
-                *place = Value::Object(Map::new());
+    let is_removal = rest.is_empty() && value.is_null();
+    match segment {
+        Segment::Field(name) => {
+            if target.is_null() {
+                *target = Value::Object(Map::new());
             }
-            let fields = place.as_object_mut().ok_or_else(|| {
+            let fields = target.as_object_mut().ok_or_else(|| {
                 Rejection::new(path, format!("selects `{name}` in a value that is not a map"), ACCEPTED)
             })?;
-            if takes_out {
+            if is_removal {
                 fields.remove(name);
                 return Ok(());
             }
-            set(fields.entry(name).or_insert(Value::Null), path, rest, value)
+            set_at_path(fields.entry(name).or_insert(Value::Null), path, rest, value)
         }
-        Step::Index(index) => {
-            if place.is_null() {
-                *place = Value::Array(Vec::new());
+        Segment::Index(index) => {
+            if target.is_null() {
+                *target = Value::Array(Vec::new());
             }
-            let Some(elements) = place.as_array_mut().filter(|elements| *index <= elements.len()) else {
+            let Some(elements) = target.as_array_mut().filter(|elements| *index <= elements.len()) else {
                 let problem = format!("selects [{index}], which is out of range or not in a list");
                 return Err(Rejection::new(path, problem, ACCEPTED));
             };
-            if takes_out {
+            if is_removal {
                 if *index < elements.len() {
                     elements.remove(*index);
                 }
@@ -117,7 +117,7 @@ fn set(place: &mut Value, path: &str, steps: &[Step], value: Value) -> Result<()
             if *index == elements.len() {
                 elements.push(Value::Null);
             }
-            set(&mut elements[*index], path, rest, value)
+            set_at_path(&mut elements[*index], path, rest, value)
         }
     }
 }

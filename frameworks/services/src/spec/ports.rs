@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, label};
+use super::values::{check_count, check_label};
 
 /// The maximum number of ports of one instance.
 pub const PORTS_MAX: usize = 32;
@@ -47,7 +47,7 @@ pub(super) fn validate(ports: &[PortSpec]) -> Problems {
     let (mut names, mut numbers) = (BTreeSet::new(), BTreeSet::new());
     for (index, port) in ports.iter().enumerate() {
         let field = format!("ports[{index}].name");
-        problems.push(label(&field, &port.name));
+        problems.push(check_label(&field, &port.name));
         if !names.insert(port.name.as_str()) {
             let problem = format!("repeats `{}`", port.name);
             let rejection = Rejection::new(field, problem, "unique port names");
@@ -63,7 +63,7 @@ pub(super) fn validate(ports: &[PortSpec]) -> Problems {
 }
 
 /// Checks that a port with this name exists.
-pub(super) fn named(field: &str, name: &str, ports: &[PortSpec]) -> Result<(), Rejection> {
+pub(super) fn check_port_exists(field: &str, name: &str, ports: &[PortSpec]) -> Result<(), Rejection> {
     if ports.iter().any(|port| port.name == name) {
         return Ok(());
     }

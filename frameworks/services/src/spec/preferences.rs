@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::constraints::{attribute, regex};
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, label};
+use super::values::{check_count, check_label};
 
 /// The maximum number of preferences of each kind.
 pub const PREFERENCES_MAX: usize = 16;
@@ -46,7 +46,7 @@ pub enum AffinityTo {
     Service { service: String },
 }
 
-const WEIGHT: u32 = 50;
+const DEFAULT_WEIGHT: u32 = 50;
 
 impl Spread {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
@@ -55,7 +55,7 @@ impl Spread {
             attribute: fields.required("attribute", "the name of an attribute"),
             weight: fields
                 .optional("weight", "a whole number from 1 to 100")
-                .unwrap_or(WEIGHT),
+                .unwrap_or(DEFAULT_WEIGHT),
         };
         fields.finish(spread)
     }
@@ -77,7 +77,7 @@ impl Affinity {
         let like = fields.optional("like", "a regular expression");
         let weight = fields
             .optional("weight", "a whole number from -100 to 100, not 0")
-            .unwrap_or(WEIGHT.cast_signed());
+            .unwrap_or(DEFAULT_WEIGHT.cast_signed());
         let (service, name, like) = fields.finish((service, name, like))?;
         let to = match (service, name, like) {
             (Some(service), None, None) => AffinityTo::Service { service },
@@ -96,7 +96,7 @@ impl Affinity {
                 attribute("attribute", name)?;
                 regex("like", like)?;
             }
-            AffinityTo::Service { service } => label("service", service)?,
+            AffinityTo::Service { service } => check_label("service", service)?,
         }
         if !(-100..=100).contains(&self.weight) || self.weight == 0 {
             let accepted = "-100 to 100, not 0";
@@ -110,12 +110,12 @@ pub(super) fn validate(spread: &[Spread], affinity: &[Affinity]) -> Problems {
     let mut problems = Problems::default();
     problems.push(check_count("spread", spread.len(), PREFERENCES_MAX));
     problems.push(check_count("affinity", affinity.len(), PREFERENCES_MAX));
-    for (index, wish) in spread.iter().enumerate() {
-        let validated = wish.validate();
+    for (index, preference) in spread.iter().enumerate() {
+        let validated = preference.validate();
         problems.push(validated.map_err(|rejection| rejection.at(index).within("spread")));
     }
-    for (index, wish) in affinity.iter().enumerate() {
-        let validated = wish.validate();
+    for (index, preference) in affinity.iter().enumerate() {
+        let validated = preference.validate();
         problems.push(validated.map_err(|rejection| rejection.at(index).within("affinity")));
     }
     problems

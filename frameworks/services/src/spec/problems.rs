@@ -17,7 +17,7 @@ impl Problems {
     /// Prefixes the paths with an enclosing field.
     #[must_use]
     pub(super) fn within(self, outer: impl Display) -> Self {
-        Self(self.0.into_iter().map(|one| one.within(&outer)).collect())
+        Self(self.0.into_iter().map(|problem| problem.within(&outer)).collect())
     }
 
     /// Prefixes the paths with a list index.

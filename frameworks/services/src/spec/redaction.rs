@@ -10,34 +10,39 @@ use super::{Artifact, Probe, Run, ServiceSpec};
 impl ServiceSpec {
     /// Redacts the specification for callers with only `list`.
     pub(crate) fn hide_contents(&mut self) {
-        task(&mut self.run, &mut self.env, &mut self.artifacts);
-        self.init.iter_mut().for_each(|step| run(&mut step.run));
+        redact_task(&mut self.run, &mut self.env, &mut self.artifacts);
+        self.init.iter_mut().for_each(|step| redact_command(&mut step.run));
         self.files.iter_mut().for_each(|file| hide(&mut file.content));
-        self.health.iter_mut().for_each(|check| probe(&mut check.probe));
-        self.readiness.iter_mut().for_each(|check| probe(&mut check.probe));
+        self.health.iter_mut().for_each(|check| redact_probe(&mut check.probe));
+        self.readiness
+            .iter_mut()
+            .for_each(|check| redact_probe(&mut check.probe));
         for sidecar in &mut self.sidecars {
-            task(&mut sidecar.run, &mut sidecar.env, &mut sidecar.artifacts);
-            sidecar.health.iter_mut().for_each(|check| probe(&mut check.probe));
+            redact_task(&mut sidecar.run, &mut sidecar.env, &mut sidecar.artifacts);
+            sidecar
+                .health
+                .iter_mut()
+                .for_each(|check| redact_probe(&mut check.probe));
         }
     }
 }
 
-fn task(command: &mut Run, env: &mut BTreeMap<String, String>, artifacts: &mut [Artifact]) {
-    run(command);
+fn redact_task(command: &mut Run, env: &mut BTreeMap<String, String>, artifacts: &mut [Artifact]) {
+    redact_command(command);
     env.values_mut().for_each(hide);
     for artifact in artifacts {
         artifact.uri = redact::uri(&artifact.uri);
     }
 }
 
-fn run(run: &mut Run) {
+fn redact_command(run: &mut Run) {
     match run {
         Run::Command(line) => hide(line),
         Run::Argv(words) | Run::Arguments(words) => words.iter_mut().for_each(hide),
     }
 }
 
-fn probe(probe: &mut Probe) {
+fn redact_probe(probe: &mut Probe) {
     match probe {
         Probe::Command(line) => hide(line),
         Probe::Http { path, .. } => *path = redact::uri(path),

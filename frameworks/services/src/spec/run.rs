@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{TEXT_BYTES_MAX, text};
+use super::values::{TEXT_BYTES_MAX, check_text};
 
 /// The command of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -55,7 +55,7 @@ impl Run {
 
     pub(super) fn validate(&self) -> Problems {
         match self {
-            Run::Command(command) => text("command", command, 1, TEXT_BYTES_MAX).into(),
+            Run::Command(command) => check_text("command", command, 1, TEXT_BYTES_MAX).into(),
             Run::Argv(argv) => {
                 if argv.first().is_none_or(String::is_empty) {
                     let accepted = "a list that begins with a program";
@@ -63,14 +63,14 @@ impl Run {
                 }
                 let mut problems = Problems::default();
                 for (index, argument) in argv.iter().enumerate() {
-                    problems.push(text(&format!("argv[{index}]"), argument, 0, TEXT_BYTES_MAX));
+                    problems.push(check_text(&format!("argv[{index}]"), argument, 0, TEXT_BYTES_MAX));
                 }
                 problems
             }
             Run::Arguments(arguments) => {
                 let mut problems = Problems::default();
                 for (index, argument) in arguments.iter().enumerate() {
-                    problems.push(text(&format!("arguments[{index}]"), argument, 0, TEXT_BYTES_MAX));
+                    problems.push(check_text(&format!("arguments[{index}]"), argument, 0, TEXT_BYTES_MAX));
                 }
                 problems
             }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_range, label};
+use super::values::{check_count, check_label, check_range};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 
 pub const SIDECARS_MAX: usize = 8;
@@ -79,7 +79,7 @@ impl Sidecar {
     }
 
     fn validate(&self, ports: &[PortSpec]) -> Problems {
-        let mut problems = Problems::from(label("name", &self.name));
+        let mut problems = Problems::from(check_label("name", &self.name));
         problems.push(self.run.validate());
         problems.push(image::validate(self.image.as_ref()));
         problems.push(check_range("cpus", self.cpus, 0.001, 1_000_000.0));
@@ -99,13 +99,15 @@ impl Sidecar {
 impl ServiceSpec {
     /// Sums the resources of the main task and its sidecars.
     pub fn total(&self) -> TotalResources {
-        let sum = |own: f64, of: fn(&Sidecar) -> f64| thousandths(own + self.sidecars.iter().map(of).sum::<f64>());
+        let sum = |main: f64, amount: fn(&Sidecar) -> f64| {
+            round_to_thousandths(main + self.sidecars.iter().map(amount).sum::<f64>())
+        };
         let disks = self.sidecars.iter().map(|sidecar| sidecar.disk);
         let disks: Vec<f64> = disks.chain([self.disk, self.shared_disk]).flatten().collect();
         TotalResources {
             cpus: sum(self.cpus, |sidecar| sidecar.cpus),
             mem: sum(self.mem, |sidecar| sidecar.mem),
-            disk: (!disks.is_empty()).then(|| thousandths(disks.iter().sum())),
+            disk: (!disks.is_empty()).then(|| round_to_thousandths(disks.iter().sum())),
         }
     }
 
@@ -113,13 +115,13 @@ impl ServiceSpec {
         let mut problems = Problems::from(check_count("sidecars", self.sidecars.len(), SIDECARS_MAX));
         let mut names = Vec::new();
         for (index, sidecar) in self.sidecars.iter().enumerate() {
-            let mut of_sidecar = sidecar.validate(&self.ports);
+            let mut sidecar_problems = sidecar.validate(&self.ports);
             if names.contains(&sidecar.name.as_str()) {
                 let problem = format!("repeats {:?}", sidecar.name);
-                of_sidecar.push(Rejection::new("name", problem, "unique names"));
+                sidecar_problems.push(Rejection::new("name", problem, "unique names"));
             }
             names.push(&sidecar.name);
-            problems.push(of_sidecar.at(index).within("sidecars"));
+            problems.push(sidecar_problems.at(index).within("sidecars"));
         }
         if let Some(disk) = self.shared_disk {
             problems.push(check_range("shared_disk", disk, 1.0, 1e15));
@@ -156,9 +158,9 @@ impl ServiceSpec {
             .artifacts
             .iter()
             .map(|artifact| ("artifacts", artifact.path.as_ref()));
-        let covered = |path: &String| path == SHARED || path.starts_with("shared/");
+        let is_under_shared = |path: &String| path == SHARED || path.starts_with("shared/");
         for (list, path) in volumes.chain(files).chain(artifacts) {
-            if let Some(path) = path.filter(|path| covered(path)) {
+            if let Some(path) = path.filter(|path| is_under_shared(path)) {
                 let accepted = "a path outside `shared`, which is reserved for the volume shared with sidecars";
                 return Err(Rejection::new("path", format!("is {path:?}"), accepted).within(list));
             }
@@ -168,6 +170,6 @@ impl ServiceSpec {
 }
 
 /// Rounds to the masters' precision.
-fn thousandths(amount: f64) -> f64 {
+fn round_to_thousandths(amount: f64) -> f64 {
     (amount * 1_000.0).round() / 1_000.0
 }

@@ -21,8 +21,8 @@ pub struct UpdatePolicy {
     /// The surge, as a fraction of the desired instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub over_capacity: Option<f64>,
-    /// How long the first new instance must stay ready before the update continues. It is serialized only if set, so
-    /// that older schedulers can read the specification.
+    /// The time that the first new instance must stay ready before the update continues. It is serialized only if set,
+    /// so that older schedulers can read the specification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_seconds: Option<f64>,
     /// The update fails if no further instance becomes ready within this time.
@@ -30,7 +30,7 @@ pub struct UpdatePolicy {
     /// The reaction to a failed update.
     pub on_failure: OnFailure,
     pub strategy: Strategy,
-    /// Blue-green only: how long the old instances keep running after the switch.
+    /// Blue-green only: the time for which the old instances keep running after the switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retire_after_seconds: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,17 +131,17 @@ impl UpdatePolicy {
         if let Some(seconds) = self.min_ready_seconds {
             problems.push(check_range("min_ready_seconds", seconds, 0.0, 86_400.0));
         }
-        let side_by_side = self.strategy == Strategy::BlueGreen;
+        let is_blue_green = self.strategy == Strategy::BlueGreen;
         if let Some(seconds) = self.retire_after_seconds {
             problems.push(check_range("retire_after_seconds", seconds, 0.0, 86_400.0));
-            if !side_by_side {
+            if !is_blue_green {
                 let accepted = "`retire_after_seconds` only with `strategy: blue-green`";
                 problems.push(Rejection::new("retire_after_seconds", "is set", accepted));
             }
         }
         if let Some(canary) = &self.canary {
             problems.push(canary.validate().within("canary"));
-            if side_by_side {
+            if is_blue_green {
                 let accepted = "`canary` only with `strategy: rolling`";
                 problems.push(Rejection::new("canary", "is set", accepted));
             }
@@ -214,8 +214,8 @@ impl ServiceSpec {
 
     /// The effective `update.over_capacity`: by default 0.25, or 0 if instances need exclusive resources.
     pub fn over_capacity(&self) -> f64 {
-        let usual = if self.is_exclusive() { 0.0 } else { 0.25 };
-        self.update.over_capacity.unwrap_or(usual)
+        let default = if self.is_exclusive() { 0.0 } else { 0.25 };
+        self.update.over_capacity.unwrap_or(default)
     }
 
     /// Rejects a surge for services with persistent volumes, because extra instances would leave volumes behind.
@@ -236,10 +236,13 @@ impl ServiceSpec {
 
     /// Returns true if an instance needs something exclusive: a fixed port, an agent or a writable directory.
     fn is_exclusive(&self) -> bool {
-        let counted = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
+        let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
         self.ports.iter().any(|port| port.port != 0)
             || self.is_stateful()
             || self.volumes.iter().any(|volume| volume.mode == Mode::Rw)
-            || self.constraints.iter().any(|constraint| counted(&constraint.operator))
+            || self
+                .constraints
+                .iter()
+                .any(|constraint| limits_count(&constraint.operator))
     }
 }

@@ -11,19 +11,19 @@ const LABEL_ACCEPTED: &str = "1 to 63 of a-z, 0-9 and -, neither beginning nor e
 pub(super) const TEXT_BYTES_MAX: usize = 128 * 1024;
 
 /// Checks that a service id or port name is a DNS label.
-pub(crate) fn label(field: &str, label: &str) -> Result<(), Rejection> {
-    let characters = label
+pub(crate) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
+    let has_valid_characters = label
         .bytes()
         .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    let ends = label.starts_with('-') || label.ends_with('-');
-    if label.is_empty() || label.len() > LABEL_BYTES_MAX || !characters || ends {
+    let has_outer_hyphen = label.starts_with('-') || label.ends_with('-');
+    if label.is_empty() || label.len() > LABEL_BYTES_MAX || !has_valid_characters || has_outer_hyphen {
         return Err(Rejection::new(field, format!("is {label:?}"), LABEL_ACCEPTED));
     }
     Ok(())
 }
 
 /// Checks the length of a string, and rejects NUL bytes.
-pub(super) fn text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -> Result<(), Rejection> {
+pub(super) fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -> Result<(), Rejection> {
     if text.contains('\0') {
         return Err(Rejection::new(
             field,
@@ -64,7 +64,7 @@ pub(super) fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rej
 
 /// Checks a path within the sandbox.
 pub(super) fn sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
-    text(field, path, 1, 4096)?;
+    check_text(field, path, 1, 4096)?;
     if is_normalized(path) {
         return Ok(());
     }
@@ -77,7 +77,7 @@ pub(super) fn file_path(field: &str, path: &str, has_image: bool) -> Result<(), 
     let Some(relative) = path.strip_prefix('/') else {
         return sandbox_path(field, path);
     };
-    text(field, path, 1, 4096)?;
+    check_text(field, path, 1, 4096)?;
     let accepted = if !has_image {
         "a relative path in the sandbox such as `conf/app.conf`; an absolute path needs `image`"
     } else if !is_normalized(relative) || matches!(relative.split('/').next(), Some("proc" | "sys" | "dev")) {

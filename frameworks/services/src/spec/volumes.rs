@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::FieldReader;
 use super::problems::Problems;
-use super::values::{check_count, check_range, file_path, sandbox_path, text};
+use super::values::{check_count, check_range, check_text, file_path, sandbox_path};
 
 /// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
@@ -63,7 +63,7 @@ impl VolumeSpec {
         let has_image = fields.has("image");
         if has_image {
             let accepted = "`host` or `persistent`; to run from an image, set `image` on the service";
-            fields.refuse("image", Rejection::new("image", "is not supported", accepted));
+            fields.reject_field("image", Rejection::new("image", "is not supported", accepted));
         }
         let missing = !fields.has("host") && !fields.has("persistent") && !has_image;
         let host = fields.optional("host", "an absolute path on the agent's host");
@@ -106,7 +106,7 @@ impl VolumeSpec {
     fn validate(&self) -> Result<(), Rejection> {
         match &self.source {
             VolumeSource::Host(host) => {
-                text("host", host, 1, 4096)?;
+                check_text("host", host, 1, 4096)?;
                 if !host.starts_with('/') {
                     let accepted = "an absolute path on the agent's host";
                     return Err(Rejection::new("host", format!("is {host:?}"), accepted));
@@ -117,7 +117,7 @@ impl VolumeSpec {
             }
         }
         match self.path.strip_prefix('/') {
-            Some(_) => text("path", &self.path, 2, 4096),
+            Some(_) => check_text("path", &self.path, 2, 4096),
             None => sandbox_path("path", &self.path),
         }
     }

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::fields::{FieldReader, describe_value};
 use super::super::problems::Problems;
-use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as ours, values};
+use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as native, values};
 use super::{artifacts, checks, container, ids, ports, update, variables};
 
 /// Fields that distinguish a Marathon application from a native specification.
@@ -92,7 +92,7 @@ impl Application {
                     .into_iter()
                     .filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str()))
                 {
-                    draft.note_unsupported(name, "is an unknown field", "the fields of a Marathon application");
+                    draft.add_unsupported(name, "is an unknown field", "the fields of a Marathon application");
                 }
                 draft.validate();
             }
@@ -120,7 +120,7 @@ pub(super) struct Draft {
 
 impl Draft {
     fn new() -> Self {
-        let same = [
+        let renamed = [
             ("command", "cmd"),
             ("argv", "args"),
             ("health.http.port", "healthChecks[0].portIndex"),
@@ -151,19 +151,21 @@ impl Draft {
             spec: ServiceSpec::command(String::new(), String::new()),
             unsupported: Problems::default(),
             invalid: Problems::default(),
-            source_paths: same.map(|(ours, theirs)| (ours.to_owned(), theirs.to_owned())).into(),
+            source_paths: renamed
+                .map(|(spec_path, source_path)| (spec_path.to_owned(), source_path.to_owned()))
+                .into(),
             numbered_ports: Vec::new(),
         }
     }
 
     /// Records an unsupported field.
-    pub(super) fn note_unsupported(&mut self, field: impl Into<String>, problem: &str, accepted: &str) {
+    pub(super) fn add_unsupported(&mut self, field: impl Into<String>, problem: &str, accepted: &str) {
         self.unsupported.push(Rejection::new(field, problem, accepted));
     }
 
     /// Records the source path of a specification field.
-    pub(super) fn map_path(&mut self, ours: String, theirs: String) {
-        self.source_paths.push((ours, theirs));
+    pub(super) fn map_path(&mut self, spec_path: String, source_path: String) {
+        self.source_paths.push((spec_path, source_path));
     }
 
     /// Starts reading the object at `path`.
@@ -179,21 +181,21 @@ impl Draft {
         let (rest, problems) = fields.rest();
         self.invalid.push(problems.within(path));
         for (name, _) in rest {
-            self.note_unsupported(format!("{path}.{name}"), "is not supported", "omitting the field");
+            self.add_unsupported(format!("{path}.{name}"), "is not supported", "omitting the field");
         }
     }
 
-    /// Records a field as unsupported unless it has the default value `nothing`.
+    /// Records a field as unsupported unless it has the default value `allowed`.
     pub(super) fn require_default(
         &mut self,
         fields: &mut FieldReader,
         path: &str,
         name: &'static str,
-        nothing: &Value,
+        allowed: &Value,
     ) {
         let value: Option<Value> = fields.nullable(name, "");
-        if value.is_some_and(|value| value != *nothing) {
-            self.note_unsupported(format!("{path}.{name}"), "is not supported", &nothing.to_string());
+        if value.is_some_and(|value| value != *allowed) {
+            self.add_unsupported(format!("{path}.{name}"), "is not supported", &allowed.to_string());
         }
     }
 
@@ -201,7 +203,7 @@ impl Draft {
     /// are skipped.
     fn validate(&mut self) {
         let mut problems = self.spec.problems();
-        problems.push(ours::check_fetchable(&self.spec.artifacts));
+        problems.push(native::check_fetchable(&self.spec.artifacts));
         for problem in problems.0 {
             let field = self.source_path(&problem.field);
             let mut reported = self.invalid.0.iter().chain(&self.unsupported.0);
@@ -214,37 +216,41 @@ impl Draft {
     /// Maps a specification path to the path in the file.
     fn source_path(&self, field: &str) -> String {
         let source_paths = self.source_paths.iter();
-        let found = source_paths.filter_map(|(ours, theirs)| Some((theirs, field.strip_prefix(ours.as_str())?)));
+        let found = source_paths
+            .filter_map(|(spec_path, source_path)| Some((source_path, field.strip_prefix(spec_path.as_str())?)));
         let found = found.filter(|(_, rest)| rest.is_empty() || rest.starts_with(['.', '[']));
         let closest = found.min_by_key(|(_, rest)| rest.len());
-        closest.map_or_else(|| field.to_owned(), |(theirs, rest)| format!("{theirs}{rest}"))
+        closest.map_or_else(
+            || field.to_owned(),
+            |(source_path, rest)| format!("{source_path}{rest}"),
+        )
     }
 }
 
 /// Escapes `{{`, which is literal in Marathon.
-pub(super) fn literal(text: &str) -> String {
+pub(super) fn escape_placeholders(text: &str) -> String {
     text.replace("{{", "{{{{")
 }
 
 fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
-    let written: String = fields.required("id", "a string");
-    if written.is_empty() {
-        return written;
+    let raw_id: String = fields.required("id", "a string");
+    if raw_id.is_empty() {
+        return raw_id;
     }
-    let id = ids::absolute(&written, group);
+    let id = ids::absolute(&raw_id, group);
     draft.spec.id = ids::service(&id);
-    if let Err(rejection) = values::label("id", &draft.spec.id) {
-        let problem = format!("is {written:?}, which would become the service `{}`", draft.spec.id);
+    if let Err(rejection) = values::check_label("id", &draft.spec.id) {
+        let problem = format!("is {raw_id:?}, which would become the service `{}`", draft.spec.id);
         draft.invalid.push(Rejection { problem, ..rejection });
     }
     id
 }
 
 fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
-    run(fields, draft);
-    scalars(fields, draft);
-    draft.spec.env = texts(fields, "env", draft);
-    draft.spec.labels = texts(fields, "labels", draft);
+    convert_command(fields, draft);
+    convert_scalars(fields, draft);
+    draft.spec.env = read_string_map(fields, "env", draft);
+    draft.spec.labels = read_string_map(fields, "labels", draft);
     ports::convert(fields, draft);
     ports::network(fields, draft);
     container::convert(fields, draft);
@@ -252,34 +258,37 @@ fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
     checks::convert(fields, draft);
     draft.spec.constraints = fields.list("constraints", constraint);
     update::convert(fields, draft);
-    neutral(fields, draft);
+    check_default_only_fields(fields, draft);
     // Last, because these variables describe the converted fields.
     let env = std::mem::take(&mut draft.spec.env);
-    draft.spec.env = env.into_iter().map(|(name, text)| (name, literal(&text))).collect();
+    draft.spec.env = env
+        .into_iter()
+        .map(|(name, text)| (name, escape_placeholders(&text)))
+        .collect();
     variables::add(id, draft);
 }
 
-fn run(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_command(fields: &mut FieldReader, draft: &mut Draft) {
     let has_image = container::image(fields).is_some();
     let accepted = "`cmd` or `args`, or an image in `container.docker`";
     let cmd: Option<String> = fields.nullable("cmd", "a shell command");
     let args: Option<Vec<String>> = fields.nullable("args", "a list of a program and its arguments");
     let cmd = cmd.filter(|cmd| !cmd.is_empty());
     draft.spec.run = match (cmd, args.filter(|args| !args.is_empty())) {
-        (Some(cmd), None) => Run::Command(literal(&cmd)),
+        (Some(cmd), None) => Run::Command(escape_placeholders(&cmd)),
         // With an image, `args` go to its entry point.
         (None, args) if has_image => {
             let args = args.unwrap_or_default();
-            Run::Arguments(args.iter().map(|word| literal(word)).collect())
+            Run::Arguments(args.iter().map(|word| escape_placeholders(word)).collect())
         }
-        (None, Some(args)) => Run::Argv(args.iter().map(|word| literal(word)).collect()),
+        (None, Some(args)) => Run::Argv(args.iter().map(|word| escape_placeholders(word)).collect()),
         (Some(cmd), Some(_)) => {
             fields.reject(Rejection::new(
                 "args",
                 "cannot be combined with `cmd`",
                 "either `cmd` or `args`",
             ));
-            Run::Command(literal(&cmd))
+            Run::Command(escape_placeholders(&cmd))
         }
         (None, None) => {
             if !fields.has_problem("cmd") && !fields.has_problem("args") {
@@ -290,9 +299,9 @@ fn run(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-fn scalars(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_scalars(fields: &mut FieldReader, draft: &mut Draft) {
     let spec = &mut draft.spec;
-    spec.instances = fields.whole("instances", "a non-negative integer").unwrap_or(1);
+    spec.instances = fields.integer("instances", "a non-negative integer").unwrap_or(1);
     spec.cpus = fields.nullable("cpus", "a number").unwrap_or(1.0);
     spec.mem = fields.nullable("mem", "a number of MiB").unwrap_or(128.0);
     let disk: Option<f64> = fields.nullable("disk", "a number of MiB");
@@ -304,7 +313,7 @@ fn scalars(fields: &mut FieldReader, draft: &mut Draft) {
 }
 
 /// Reads a map of strings. Other values, such as secrets, are unsupported.
-fn texts(
+fn read_string_map(
     fields: &mut FieldReader,
     name: &'static str,
     draft: &mut Draft,
@@ -315,7 +324,7 @@ fn texts(
         match value {
             Value::String(text) => drop(texts.insert(key, text)),
             Value::Number(number) if !number.is_f64() => drop(texts.insert(key, number.to_string())),
-            Value::Bool(truth) => drop(texts.insert(key, truth.to_string())),
+            Value::Bool(flag) => drop(texts.insert(key, flag.to_string())),
             Value::Number(number) => {
                 let rejection = Rejection::new(
                     format!("{name}.{key}"),
@@ -324,7 +333,7 @@ fn texts(
                 );
                 draft.invalid.push(rejection);
             }
-            _ => draft.note_unsupported(
+            _ => draft.add_unsupported(
                 format!("{name}.{key}"),
                 "is not a string",
                 "a string; Marathon secrets are not supported",
@@ -341,13 +350,13 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
         other => return Constraint::read(other),
     };
     words.truncate(words.len() - usize::from(words.len() > 2 && words[2] == ""));
-    let is = words.get(1).and_then(Value::as_str) == Some("IS");
-    if is {
+    let is_is_operator = words.get(1).and_then(Value::as_str) == Some("IS");
+    if is_is_operator {
         words[1] = "CLUSTER".into();
     }
     let read = Constraint::read(words.into())?;
     match read.operator {
-        Operator::Cluster(None) if is => Err(Rejection::new("[2]", "is missing", "a value after IS")),
+        Operator::Cluster(None) if is_is_operator => Err(Rejection::new("[2]", "is missing", "a value after IS")),
         _ => Ok(read),
     }
 }
@@ -361,26 +370,28 @@ fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
     let roles = roles.unwrap_or_default();
     if !roles.is_empty() && !roles.iter().any(|role| role == "*") {
         let problem = format!("is {}, which is not supported", describe_value(&json!(roles)));
-        draft.note_unsupported("acceptedResourceRoles", &problem, "a list that includes *");
+        draft.add_unsupported("acceptedResourceRoles", &problem, "a list that includes *");
     }
     let residency: Option<Value> = fields.nullable("residency", "a map");
-    let lost = residency.map(|residency| residency["taskLostBehavior"].clone());
-    if lost.is_some_and(|lost| !lost.is_null() && lost != "WAIT_FOREVER") {
+    let task_lost_behavior = residency.map(|residency| residency["taskLostBehavior"].clone());
+    if task_lost_behavior
+        .is_some_and(|task_lost_behavior| !task_lost_behavior.is_null() && task_lost_behavior != "WAIT_FOREVER")
+    {
         let accepted = "WAIT_FOREVER, or `persistence.replace_after_seconds` of the service";
-        draft.note_unsupported("residency.taskLostBehavior", "is not supported", accepted);
+        draft.add_unsupported("residency.taskLostBehavior", "is not supported", accepted);
     }
 }
 
 /// Checks the unsupported fields that are allowed with a default value.
-fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
-    let nothing = || vec![json!([]), json!({})];
+fn check_default_only_fields(fields: &mut FieldReader, draft: &mut Draft) {
+    let allowed = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
-    let neutral: [(&'static str, Vec<Value>); 13] = [
-        ("dependencies", nothing()),
-        ("storeUrls", nothing()),
-        ("secrets", nothing()),
-        ("volumes", nothing()),
-        ("checks", nothing()),
+    let default_only: [(&'static str, Vec<Value>); 13] = [
+        ("dependencies", allowed()),
+        ("storeUrls", allowed()),
+        ("secrets", allowed()),
+        ("volumes", allowed()),
+        ("checks", allowed()),
         ("gpus", vec![json!(0), json!(0.0)]),
         // The command executor, which Proffer uses for every command.
         ("executor", vec![json!(""), json!("//cmd")]),
@@ -392,17 +403,17 @@ fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
         ("resourceLimits", vec![json!({})]),
         ("taskRateLimit", Vec::new()),
     ];
-    for (name, nothing) in neutral {
+    for (name, allowed) in default_only {
         let value: Option<Value> = fields.nullable(name, "");
-        let Some(value) = value.filter(|value| !nothing.contains(value)) else {
+        let Some(value) = value.filter(|value| !allowed.contains(value)) else {
             continue;
         };
-        let accepted: Vec<_> = nothing.iter().map(ToString::to_string).collect();
+        let accepted: Vec<_> = allowed.iter().map(ToString::to_string).collect();
         let accepted = match accepted.is_empty() {
             true => "omitting the field".to_owned(),
             false => accepted.join(" or "),
         };
-        draft.note_unsupported(
+        draft.add_unsupported(
             name,
             &format!("is {}, which is not supported", describe_value(&value)),
             &accepted,

@@ -23,18 +23,18 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
             ..Artifact::new(fields.required::<String>("uri", "a URI"))
         };
         draft.close(&path, fields);
-        let ours = format!("artifacts[{}]", draft.spec.artifacts.len());
-        draft.map_path(format!("{ours}.path"), format!("{path}.destPath"));
-        draft.map_path(ours, path);
+        let spec_path = format!("artifacts[{}]", draft.spec.artifacts.len());
+        draft.map_path(format!("{spec_path}.path"), format!("{path}.destPath"));
+        draft.map_path(spec_path, path);
         draft.spec.artifacts.push(artifact);
     }
     for (index, uri) in uris.unwrap_or_default().into_iter().enumerate() {
         if draft.spec.artifacts.iter().any(|artifact| artifact.uri == uri) {
             continue;
         }
-        let ours = format!("artifacts[{}]", draft.spec.artifacts.len());
+        let spec_path = format!("artifacts[{}]", draft.spec.artifacts.len());
         for field in ["", ".uri", ".path"] {
-            draft.map_path(format!("{ours}{field}"), format!("uris[{index}]"));
+            draft.map_path(format!("{spec_path}{field}"), format!("uris[{index}]"));
         }
         draft.spec.artifacts.push(Artifact {
             extract: UNPACKED.iter().any(|ending| uri.ends_with(ending)),

@@ -4,8 +4,8 @@ use proffer_proto::Rejection;
 use serde_json::{Value, json};
 
 use super::super::fields::FieldReader;
-use super::super::{HealthCheck, PortSpec, Probe, ReadinessCheck, ports as ours};
-use super::application::{Draft, literal};
+use super::super::{HealthCheck, PortSpec, Probe, ReadinessCheck, ports as native};
+use super::application::{Draft, escape_placeholders};
 use super::ports;
 
 const SECONDS: &str = "a number of seconds";
@@ -14,44 +14,44 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     for (index, value) in fields.values("healthChecks").into_iter().enumerate() {
         let path = format!("healthChecks[{index}]");
         if index > 0 {
-            draft.note_unsupported(path, "is an additional check", "one health check");
+            draft.add_unsupported(path, "is an additional check", "one health check");
         } else if let Some(mut fields) = draft.open(&path, value) {
-            draft.spec.health = health(&mut fields, &path, draft);
+            draft.spec.health = convert_health_check(&mut fields, &path, draft);
             draft.close(&path, fields);
         }
     }
     for (index, value) in fields.values("readinessChecks").into_iter().enumerate() {
         let path = format!("readinessChecks[{index}]");
         if index > 0 {
-            draft.note_unsupported(path, "is an additional check", "one readiness check");
+            draft.add_unsupported(path, "is an additional check", "one readiness check");
         } else if let Some(mut fields) = draft.open(&path, value) {
-            draft.spec.readiness = readiness(&mut fields, &path, draft);
+            draft.spec.readiness = convert_readiness_check(&mut fields, &path, draft);
             draft.close(&path, fields);
         }
     }
 }
 
-fn health(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<HealthCheck> {
+fn convert_health_check(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<HealthCheck> {
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
     let command: Option<Value> = fields.nullable("command", "a map with `value`");
-    let times = HealthCheck {
+    let timings = HealthCheck {
         delay_seconds: fields.nullable("delaySeconds", SECONDS).unwrap_or(15.0),
         interval_seconds: fields.nullable("intervalSeconds", SECONDS).unwrap_or(60.0),
         timeout_seconds: fields.nullable("timeoutSeconds", SECONDS).unwrap_or(20.0),
         grace_seconds: fields.nullable("gracePeriodSeconds", SECONDS).unwrap_or(300.0),
-        failures: fields.whole("maxConsecutiveFailures", "a whole number").unwrap_or(3),
+        failures: fields.integer("maxConsecutiveFailures", "a whole number").unwrap_or(3),
         ..HealthCheck::new(Probe::Command(String::new()))
     };
     draft.require_default(fields, path, "ignoreHttp1xx", &json!(false));
     draft.require_default(fields, path, "ipProtocol", &json!("IPv4"));
-    let index: Option<usize> = fields.whole("portIndex", "the index of a port");
-    let number: Option<u16> = fields.whole("port", "a port");
-    let mut port = || port(fields, index, number, draft);
+    let index: Option<usize> = fields.integer("portIndex", "the index of a port");
+    let number: Option<u16> = fields.integer("port", "a port");
+    let mut port = || probed_port(fields, index, number, draft);
     let probe = match protocol.as_deref().unwrap_or("HTTP") {
         "HTTP" | "MESOS_HTTP" => Probe::Http {
             port: port(),
-            path: absolute(url),
+            path: absolute_path(url),
         },
         "TCP" | "MESOS_TCP" => Probe::Tcp { port: port() },
         "COMMAND" => {
@@ -59,24 +59,24 @@ fn health(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<Hea
             if line.is_none() {
                 fields.reject(Rejection::new("command.value", "is missing", "a shell command"));
             }
-            Probe::Command(literal(line.unwrap_or_default()))
+            Probe::Command(escape_placeholders(line.unwrap_or_default()))
         }
         _ => {
             let accepted = "HTTP, MESOS_HTTP, TCP, MESOS_TCP or COMMAND";
-            draft.note_unsupported(format!("{path}.protocol"), "is not supported", accepted);
+            draft.add_unsupported(format!("{path}.protocol"), "is not supported", accepted);
             return None;
         }
     };
-    if times.failures == 0 {
+    if timings.failures == 0 {
         let accepted = "1 to 1000, or `readinessChecks`";
         let field = format!("{path}.maxConsecutiveFailures");
-        draft.note_unsupported(field, "is 0, so the check would have no effect", accepted);
+        draft.add_unsupported(field, "is 0, so the check would have no effect", accepted);
         return None;
     }
-    Some(HealthCheck { probe, ..times })
+    Some(HealthCheck { probe, ..timings })
 }
 
-fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<ReadinessCheck> {
+fn convert_readiness_check(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<ReadinessCheck> {
     let _: Option<String> = fields.nullable("name", "text");
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
@@ -87,10 +87,10 @@ fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<
     draft.require_default(fields, path, "preserveLastResponse", &json!(false));
     draft.require_default(fields, path, "httpStatusCodesForReady", &json!([200]));
     if protocol.is_some_and(|protocol| protocol != "HTTP") {
-        draft.note_unsupported(format!("{path}.protocol"), "is not supported", "HTTP");
+        draft.add_unsupported(format!("{path}.protocol"), "is not supported", "HTTP");
         return None;
     }
-    if let Err(rejection) = ours::named("portName", &port, &draft.spec.ports) {
+    if let Err(rejection) = native::check_port_exists("portName", &port, &draft.spec.ports) {
         fields.reject(rejection);
     }
     Some(ReadinessCheck {
@@ -98,13 +98,13 @@ fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<
         timeout_seconds,
         ..ReadinessCheck::new(Probe::Http {
             port,
-            path: absolute(url),
+            path: absolute_path(url),
         })
     })
 }
 
 /// Adds a leading slash, as Marathon does.
-fn absolute(path: Option<String>) -> String {
+fn absolute_path(path: Option<String>) -> String {
     let path = path.unwrap_or_default();
     if path.starts_with('/') {
         path
@@ -115,7 +115,7 @@ fn absolute(path: Option<String>) -> String {
 
 /// The name of the probed port: the first, unless an index or a number is given. If there is none, records the problem
 /// and returns an empty name.
-fn port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
+fn probed_port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
     if let Some(number) = number.filter(|number| *number != 0) {
         return ports::fixed(draft, number);
     }

@@ -22,7 +22,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         read_image(docker, draft);
     }
     for (index, value) in container.values("volumes").into_iter().enumerate() {
-        volume(&format!("container.volumes[{index}]"), value, draft);
+        convert_volume(&format!("container.volumes[{index}]"), value, draft);
     }
     let (rest, problems) = container.rest();
     draft.invalid.push(problems.within("container"));
@@ -31,7 +31,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         if !empty {
             let accepted = "`docker` with an `image`, and `volumes`";
-            draft.note_unsupported(format!("container.{name}"), "is not supported", accepted);
+            draft.add_unsupported(format!("container.{name}"), "is not supported", accepted);
         }
     }
 }
@@ -53,34 +53,34 @@ fn read_image(value: Value, draft: &mut Draft) {
     let _: Option<Value> = docker.nullable("portMappings", "a list");
     // Converted with the networks.
     let _: Option<Value> = docker.nullable("network", "HOST or BRIDGE");
-    for (name, nothing) in [
+    for (name, default) in [
         ("privileged", json!(false)),
         ("forcePullImage", json!(false)),
         ("parameters", json!([])),
         ("pullConfig", json!(null)),
     ] {
-        draft.require_default(&mut docker, PATH, name, &nothing);
+        draft.require_default(&mut docker, PATH, name, &default);
     }
     draft.close(PATH, docker);
 }
 
-fn volume(path: &str, value: Value, draft: &mut Draft) {
+fn convert_volume(path: &str, value: Value, draft: &mut Draft) {
     let Some(mut volume) = draft.open(path, value) else {
         return;
     };
     let host: Option<String> = volume.nullable("hostPath", "a path on the host");
     let persistent: Option<Value> = volume.nullable("persistent", "a map with `size`");
-    let inside: Option<String> = volume.nullable("containerPath", "a path");
+    let container_path: Option<String> = volume.nullable("containerPath", "a path");
     let mode: Option<String> = volume.nullable("mode", "RO or RW");
     let source = match (host, persistent) {
         (Some(host), None) => Some(VolumeSource::Host(host)),
         (None, Some(value)) => persistent_volume(&format!("{path}.persistent"), value, draft),
         _ => None,
     };
-    let (Some(source), Some(inside)) = (source, inside) else {
+    let (Some(source), Some(container_path)) = (source, container_path) else {
         draft.invalid.push(volume.rest().1.within(path));
         let accepted = "`containerPath` with `hostPath` or `persistent`";
-        return draft.note_unsupported(path, "is neither a host path nor a persistent volume", accepted);
+        return draft.add_unsupported(path, "is neither a host path nor a persistent volume", accepted);
     };
     let mode = match mode.as_deref() {
         Some("RO") => Mode::Ro,
@@ -91,13 +91,13 @@ fn volume(path: &str, value: Value, draft: &mut Draft) {
         }
     };
     draft.close(path, volume);
-    let ours = format!("volumes[{}]", draft.spec.volumes.len());
-    draft.map_path(format!("{ours}.host"), format!("{path}.hostPath"));
-    draft.map_path(format!("{ours}.path"), format!("{path}.containerPath"));
-    draft.map_path(ours, path.to_owned());
+    let spec_path = format!("volumes[{}]", draft.spec.volumes.len());
+    draft.map_path(format!("{spec_path}.host"), format!("{path}.hostPath"));
+    draft.map_path(format!("{spec_path}.path"), format!("{path}.containerPath"));
+    draft.map_path(spec_path, path.to_owned());
     draft.spec.volumes.push(VolumeSpec {
         source,
-        path: inside,
+        path: container_path,
         mode,
     });
 }

@@ -25,12 +25,12 @@ pub struct Applications {
 /// Returns true if the document has one or more Marathon applications.
 pub(crate) fn is_document(value: &Value) -> bool {
     match value {
-        Value::Array(elements) => !elements.is_empty() && elements.iter().all(is_application),
+        Value::Array(elements) => !elements.is_empty() && elements.iter().result(is_application),
         Value::Object(fields) => {
             let is_list = |name: &str| fields.get(name).is_some_and(Value::is_array);
-            let is_ours = fields.contains_key("command") || fields.contains_key("argv");
-            let is_answer = fields.get("app").is_some_and(Value::is_object);
-            !is_ours && (is_answer || is_list("apps") || is_list("groups") || is_application(value))
+            let is_native = fields.contains_key("command") || fields.contains_key("argv");
+            let is_api_response = fields.get("app").is_some_and(Value::is_object);
+            !is_native && (is_api_response || is_list("apps") || is_list("groups") || is_application(value))
         }
         _ => false,
     }
@@ -42,30 +42,30 @@ impl Applications {
             let accepted = "an application, a group or a list of applications in the format of Marathon's API";
             return Err(Rejection::new("", "is not a Marathon document", accepted));
         }
-        let mut all = Self {
+        let mut result = Self {
             applications: Vec::new(),
             unsupported: Vec::new(),
             kind: "a list of Marathon applications",
         };
         match value {
-            Value::Array(elements) => all.list("", elements, "/"),
+            Value::Array(elements) => result.add_applications("", elements, "/"),
             mut value if value.get("app").is_some_and(Value::is_object) => {
-                all.kind = "a Marathon application";
-                all.one("app", value["app"].take(), "/");
+                result.kind = "a Marathon application";
+                result.add_application("app", value["app"].take(), "/");
             }
             value if is_application(&value) => {
-                all.kind = "a Marathon application";
-                all.one("", value, "/");
+                result.kind = "a Marathon application";
+                result.add_application("", value, "/");
             }
             value => {
                 if value.get("id").is_some() {
-                    all.kind = "a Marathon group";
+                    result.kind = "a Marathon group";
                 }
-                all.group("", value, "/");
+                result.add_group("", value, "/");
             }
         }
-        all.refuse_same_names();
-        Ok(all)
+        result.reject_duplicate_ids();
+        Ok(result)
     }
 
     /// Returns the specification if the document has exactly one, fully supported application.
@@ -75,7 +75,11 @@ impl Applications {
     pub fn into_single(mut self) -> Result<ServiceSpec, Rejection> {
         let mut problems = Problems::default();
         if self.applications.len() != 1 {
-            let mut ids: Vec<_> = self.applications.iter().map(|one| one.id.as_str()).collect();
+            let mut ids: Vec<_> = self
+                .applications
+                .iter()
+                .map(|application| application.id.as_str())
+                .collect();
             let count = ids.len();
             if count > SHOWN_MAX {
                 ids.truncate(SHOWN_MAX);
@@ -92,29 +96,29 @@ impl Applications {
                 .extend(application.invalid.iter().chain(&application.unsupported).cloned());
         }
         problems.into_result()?;
-        let one = self.applications.pop().map(|application| application.draft);
-        one.ok_or_else(|| Rejection::new("", "has no application", "one application"))
+        let application = self.applications.pop().map(|application| application.draft);
+        application.ok_or_else(|| Rejection::new("", "has no application", "one application"))
     }
 
-    fn one(&mut self, path: &str, value: Value, group: &str) {
+    fn add_application(&mut self, path: &str, value: Value, group: &str) {
         let mut application = Application::read(value, group);
         if !path.is_empty() {
-            let within = |all: Vec<Rejection>| Problems(all).within(path).0;
-            application.unsupported = check_range(application.unsupported);
-            application.invalid = check_range(application.invalid);
+            let with_prefix = |result: Vec<Rejection>| Problems(result).within(path).0;
+            application.unsupported = with_prefix(application.unsupported);
+            application.invalid = with_prefix(application.invalid);
             application.path = format!("{path}.");
         }
         self.applications.push(application);
     }
 
-    fn list(&mut self, path: &str, values: Vec<Value>, group: &str) {
+    fn add_applications(&mut self, path: &str, values: Vec<Value>, group: &str) {
         for (index, value) in values.into_iter().enumerate() {
-            self.one(&format!("{path}[{index}]"), value, group);
+            self.add_application(&format!("{path}[{index}]"), value, group);
         }
     }
 
-    fn group(&mut self, path: &str, value: Value, outer: &str) {
-        let within = |name: &str| match path {
+    fn add_group(&mut self, path: &str, value: Value, parent: &str) {
+        let with_prefix = |name: &str| match path {
             "" => name.to_owned(),
             path => format!("{path}.{name}"),
         };
@@ -123,19 +127,22 @@ impl Applications {
             Err(rejection) => return self.unsupported.push(rejection.within(path)),
         };
         let id: Option<String> = fields.nullable("id", "a string");
-        let id = ids::absolute(&id.unwrap_or_default(), outer);
+        let id = ids::absolute(&id.unwrap_or_default(), parent);
         let apps: Option<Vec<Value>> = fields.nullable("apps", "a list of applications");
         let groups: Option<Vec<Value>> = fields.nullable("groups", "a list of groups");
         // Ignore a status field, and Marathon's own role enforcement.
-        for told in ["version", "enforceRole"] {
-            let _: Option<Value> = fields.nullable(told, "");
+        for ignored in ["version", "enforceRole"] {
+            let _: Option<Value> = fields.nullable(ignored, "");
         }
         let (rest, problems) = fields.rest();
-        let mut note = |one: Rejection| {
-            self.unsupported
-                .push(if path.is_empty() { one } else { one.within(path) })
+        let mut report = |rejection: Rejection| {
+            self.unsupported.push(if path.is_empty() {
+                rejection
+            } else {
+                rejection.within(path)
+            })
         };
-        problems.0.into_iter().for_each(&mut note);
+        problems.0.into_iter().for_each(&mut report);
         for (name, value) in rest {
             let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
             let accepted = match name.as_str() {
@@ -144,31 +151,32 @@ impl Applications {
                 _ => "omitting the field",
             };
             if !empty {
-                note(Rejection::new(name, "is not supported", accepted));
+                report(Rejection::new(name, "is not supported", accepted));
             }
         }
-        self.list(&check_range("apps"), apps.unwrap_or_default(), &id);
+        self.add_applications(&with_prefix("apps"), apps.unwrap_or_default(), &id);
         for (index, group) in groups.unwrap_or_default().into_iter().enumerate() {
-            self.group(&check_range(&format!("groups[{index}]")), group, &id);
+            self.add_group(&with_prefix(&format!("groups[{index}]")), group, &id);
         }
     }
 
     /// Rejects applications whose ids map to the same service id.
-    fn refuse_same_names(&mut self) {
+    fn reject_duplicate_ids(&mut self) {
         for index in 1..self.applications.len() {
             let (before, rest) = self.applications.split_at_mut(index);
-            let Some(one) = rest.first_mut() else { return };
+            let Some(application) = rest.first_mut() else { return };
             let same = before
                 .iter()
-                .find(|other| !one.draft.id.is_empty() && other.draft.id == one.draft.id);
+                .find(|other| !application.draft.id.is_empty() && other.draft.id == application.draft.id);
             if let Some(other) = same {
                 let problem = format!(
                     "is {}, which maps to the same service `{}` as {}",
-                    one.id, one.draft.id, other.id
+                    application.id, application.draft.id, other.id
                 );
                 let accepted = "an id that is still unique after / and . are replaced by -";
-                one.invalid
-                    .push(Rejection::new(format!("{}id", one.path), problem, accepted));
+                application
+                    .invalid
+                    .push(Rejection::new(format!("{}id", application.path), problem, accepted));
             }
         }
     }

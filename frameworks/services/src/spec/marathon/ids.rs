@@ -5,17 +5,17 @@ use proffer_proto::Rejection;
 use super::super::ServiceSpec;
 
 /// The variable with the Marathon id. It also records which application a service came from.
-pub(super) const VARIABLE: &str = "MARATHON_APP_ID";
+pub(super) const APP_ID_VARIABLE: &str = "MARATHON_APP_ID";
 
 /// Resolves an id relative to its group.
 pub(super) fn absolute(id: &str, group: &str) -> String {
-    let whole = if id.starts_with('/') {
+    let path = if id.starts_with('/') {
         id.to_owned()
     } else {
         format!("{group}/{id}")
     };
     let mut parts: Vec<&str> = Vec::new();
-    for part in whole.split('/') {
+    for part in path.split('/') {
         match part {
             "" | "." => {}
             ".." => drop(parts.pop()),
@@ -31,16 +31,16 @@ pub(super) fn service(id: &str) -> String {
 }
 
 /// Rejects an application whose service id belongs to another one: `/a/b-c` and `/a-b/c` map to the same id.
-pub(crate) fn same_application(known: &ServiceSpec, wanted: &ServiceSpec) -> Result<(), Rejection> {
-    match (known.env.get(VARIABLE), wanted.env.get(VARIABLE)) {
-        (Some(known), Some(wanted_id)) if known != wanted_id => {
+pub(crate) fn same_application(existing: &ServiceSpec, requested: &ServiceSpec) -> Result<(), Rejection> {
+    match (existing.env.get(APP_ID_VARIABLE), requested.env.get(APP_ID_VARIABLE)) {
+        (Some(existing), Some(requested_id)) if existing != requested_id => {
             let problem = format!(
-                "is `{}`, which already belongs to the application {known}, not {wanted_id}",
-                wanted.id
+                "is `{}`, which already belongs to the application {existing}, not {requested_id}",
+                requested.id
             );
             let accepted = format!(
-                "an `id` that maps to another name, or `{}` after stopping {known}",
-                wanted.id
+                "an `id` that maps to another name, or `{}` after stopping {existing}",
+                requested.id
             );
             Err(Rejection::new("id", problem, accepted))
         }

@@ -8,25 +8,25 @@ use super::super::{Backoff, Operator, Partition, ServiceSpec, UpdatePolicy};
 use super::application::Draft;
 
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
-    backoff(fields, draft);
-    partition(fields, draft);
-    update(fields, draft);
+    convert_backoff(fields, draft);
+    convert_unreachable_strategy(fields, draft);
+    convert_upgrade_strategy(fields, draft);
 }
 
-fn backoff(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_backoff(fields: &mut FieldReader, draft: &mut Draft) {
     let seconds = "a number of seconds from 0 to 86400";
-    let mut limited = |name: &'static str, usual: f64| {
-        let value = fields.nullable(name, seconds).unwrap_or(usual);
+    let mut read_seconds = |name: &'static str, default: f64| {
+        let value = fields.nullable(name, seconds).unwrap_or(default);
         if !(0.0..=86_400.0).contains(&value) {
             fields.reject(Rejection::new(name, format!("is {value}"), seconds));
-            return usual;
+            return default;
         }
         value
     };
-    let first = limited("backoffSeconds", 1.0);
-    let max = limited("maxLaunchDelaySeconds", 300.0);
+    let initial = read_seconds("backoffSeconds", 1.0);
+    let max = read_seconds("maxLaunchDelaySeconds", 300.0);
     draft.spec.backoff = Backoff {
-        initial_ms: (first.min(max) * 1_000.0) as u64,
+        initial_ms: (initial.min(max) * 1_000.0) as u64,
         max_ms: (max * 1_000.0) as u64,
         factor: fields
             .nullable("backoffFactor", "a number of at least 1")
@@ -35,7 +35,7 @@ fn backoff(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-fn partition(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_unreachable_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     let accepted = "\"disabled\", or a map with `inactiveAfterSeconds`";
     match fields.nullable::<Value>("unreachableStrategy", accepted) {
         // An instance with persistent volumes waits for its agent.
@@ -64,10 +64,10 @@ fn partition(fields: &mut FieldReader, draft: &mut Draft) {
 
 /// Marathon's default is 1 and 1, even for an application that can never place an additional instance. For those the
 /// surge is dropped, and instances are replaced one at a time.
-fn update(fields: &mut FieldReader, draft: &mut Draft) {
+fn convert_upgrade_strategy(fields: &mut FieldReader, draft: &mut Draft) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
-    let (mut minimum, mut over) = if draft.spec.is_stateful() {
+    let (mut minimum, mut over_capacity) = if draft.spec.is_stateful() {
         (0.5, 0.0)
     } else {
         (1.0, 1.0)
@@ -75,23 +75,26 @@ fn update(fields: &mut FieldReader, draft: &mut Draft) {
     if let Some(mut fields) = value.and_then(|value| draft.open(path, value)) {
         let share = "a fraction from 0 to 1";
         minimum = fields.nullable("minimumHealthCapacity", share).unwrap_or(minimum);
-        over = fields.nullable("maximumOverCapacity", share).unwrap_or(over);
+        over_capacity = fields.nullable("maximumOverCapacity", share).unwrap_or(over_capacity);
         draft.close(path, fields);
     }
-    let alone = cannot_surge(&draft.spec);
+    let no_surge = cannot_surge(&draft.spec);
     // In this case Marathon runs one extra instance. An unset `over_capacity` has that effect here.
-    let stuck = minimum == 1.0 && over == 0.0;
+    let cannot_progress = minimum == 1.0 && over_capacity == 0.0;
     draft.spec.update = UpdatePolicy {
-        minimum_healthy: (!alone || minimum != 1.0).then_some(minimum),
-        over_capacity: (!alone && !stuck).then_some(over),
+        minimum_healthy: (!no_surge || minimum != 1.0).then_some(minimum),
+        over_capacity: (!no_surge && !cannot_progress).then_some(over_capacity),
         ..UpdatePolicy::default()
     };
 }
 
 /// Returns true if instances need something exclusive, so that no surge instance can be placed.
 fn cannot_surge(spec: &ServiceSpec) -> bool {
-    let counted = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
+    let limits_count = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
     spec.is_stateful()
         || spec.ports.iter().any(|port| port.port != 0)
-        || spec.constraints.iter().any(|constraint| counted(&constraint.operator))
+        || spec
+            .constraints
+            .iter()
+            .any(|constraint| limits_count(&constraint.operator))
 }

@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 
 use super::super::ServiceSpec;
-use super::application::{Draft, literal};
+use super::application::{Draft, escape_placeholders};
 use super::ids;
 
 /// Labels whose name or value is this long get no variable.
 const TEXT_BYTES_MAX: usize = 512;
 
-const LABEL: &str = "MARATHON_APP_LABEL_";
+const LABEL_PREFIX: &str = "MARATHON_APP_LABEL_";
 
 /// Adds the variables, unless the application sets them itself.
 pub(super) fn add(id: &str, draft: &mut Draft) {
     let spec = &draft.spec;
     let mut variables = BTreeMap::from([
-        (ids::VARIABLE.to_owned(), id.to_owned()),
+        (ids::APP_ID_VARIABLE.to_owned(), id.to_owned()),
         ("MARATHON_APP_VERSION".to_owned(), "{{version}}".to_owned()),
         ("MARATHON_APP_RESOURCE_GPUS".to_owned(), "0".to_owned()),
     ]);
-    variables.extend(amounts(spec).map(|(name, amount)| (name.to_owned(), amount)));
+    variables.extend(resource_variables(spec).map(|(name, amount)| (name.to_owned(), amount)));
     for (number, name) in &draft.numbered_ports {
         // A port whose name is this number has the variable anyway.
         if spec.ports.iter().all(|port| port.name != number.to_string()) {
@@ -27,25 +27,25 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
         }
     }
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
-    let mut same = Vec::new();
+    let mut collisions = Vec::new();
     for (name, text) in &spec.labels {
-        if name.len() >= TEXT_BYTES_MAX - LABEL.len() || text.len() >= TEXT_BYTES_MAX {
+        if name.len() >= TEXT_BYTES_MAX - LABEL_PREFIX.len() || text.len() >= TEXT_BYTES_MAX {
             continue;
         }
         let variable = variable_name(name);
         match names.get(&variable) {
-            Some(other) => same.push((name.clone(), variable, (*other).to_owned())),
+            Some(other) => collisions.push((name.clone(), variable, (*other).to_owned())),
             None => {
-                variables.insert(format!("{LABEL}{variable}"), literal(text));
+                variables.insert(format!("{LABEL_PREFIX}{variable}"), escape_placeholders(text));
                 names.insert(variable, name);
             }
         }
     }
     let all: Vec<_> = names.into_keys().collect();
     variables.insert("MARATHON_APP_LABELS".to_owned(), all.join(" "));
-    for (name, variable, other) in same {
-        let problem = format!("maps to {LABEL}{variable}, as `{other}` does");
-        draft.note_unsupported(
+    for (name, variable, other) in collisions {
+        let problem = format!("maps to {LABEL_PREFIX}{variable}, as `{other}` does");
+        draft.add_unsupported(
             format!("labels.{name}"),
             &problem,
             "names that differ in letters and digits",
@@ -57,7 +57,7 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
 }
 
 /// The resource variables. Whole numbers get a decimal point, as in Marathon.
-fn amounts(spec: &ServiceSpec) -> [(&'static str, String); 3] {
+fn resource_variables(spec: &ServiceSpec) -> [(&'static str, String); 3] {
     [
         ("MARATHON_APP_RESOURCE_CPUS", format!("{:?}", spec.cpus)),
         ("MARATHON_APP_RESOURCE_MEM", format!("{:?}", spec.mem)),
@@ -67,10 +67,10 @@ fn amounts(spec: &ServiceSpec) -> [(&'static str, String); 3] {
 
 /// Updates the resource variables after a change, unless the user has overridden them.
 pub(in super::super) fn update_resource_variables(before: &ServiceSpec, after: &mut ServiceSpec) {
-    let new = amounts(after);
-    for ((name, old), (_, new)) in amounts(before).into_iter().zip(new) {
-        let said = before.env.get(name) == Some(&old);
-        if let Some(value) = after.env.get_mut(name).filter(|value| said && **value == old) {
+    let new = resource_variables(after);
+    for ((name, old), (_, new)) in resource_variables(before).into_iter().zip(new) {
+        let was_generated = before.env.get(name) == Some(&old);
+        if let Some(value) = after.env.get_mut(name).filter(|value| was_generated && **value == old) {
             *value = new;
         }
     }
@@ -81,13 +81,13 @@ fn variable_name(label: &str) -> String {
     let mut name = String::with_capacity(label.len());
     let mut replaced = false;
     for character in label.chars() {
-        let plain = character.is_ascii_alphanumeric() || character == '_';
-        if plain {
+        let is_allowed = character.is_ascii_alphanumeric() || character == '_';
+        if is_allowed {
             name.push(character.to_ascii_uppercase());
         } else if !replaced {
             name.push('_');
         }
-        replaced = !plain;
+        replaced = !is_allowed;
     }
     name
 }
