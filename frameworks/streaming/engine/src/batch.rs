@@ -62,13 +62,13 @@ pub(crate) fn row_text(batch: &RecordBatch, columns: std::ops::Range<usize>, row
         let _ = write!(text, "{separator}{}:", quoted(schema.field(column).name()));
         let formatter = ArrayFormatter::try_new(array, &FormatOptions::default().with_null("null"));
         let value = formatter.map_or_else(|_| "null".to_owned(), |formatter| formatter.value(row).to_string());
-        let plain = match array.data_type() {
+        let is_unquoted = match array.data_type() {
             DataType::Utf8 | DataType::Binary | DataType::Timestamp(..) | DataType::Date32 | &TIME => {
                 array.is_null(row)
             }
             _ => true,
         };
-        text.push_str(&if plain { value } else { quoted(&value) });
+        text.push_str(&if is_unquoted { value } else { quoted(&value) });
     }
     text.push('}');
     let mut end = text.len().min(ROW_TEXT_BYTES_MAX);

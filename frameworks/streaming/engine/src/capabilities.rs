@@ -33,22 +33,22 @@ pub enum Accepts {
 
 /// Returns true if a source with these validated options is bounded.
 pub fn has_end(options: &BTreeMap<String, String>) -> bool {
-    let is = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
+    let has_option = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
     match options.get("connector").map(String::as_str) {
-        Some("files" | "socket") => is("bounded", "true"),
+        Some("files" | "socket") => has_option("bounded", "true"),
         Some("generator") => options.contains_key("rows"),
-        Some("kafka") => is("end", "latest"),
+        Some("kafka") => has_option("end", "latest"),
         _ => false,
     }
 }
 
 /// Returns the kinds of change that a sink with these validated options accepts.
 pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accepts {
-    let place = |name: &str| schema.index_of(name.trim()).ok();
+    let column_index = |name: &str| schema.index_of(name.trim()).ok();
     match (options.get("connector").map(String::as_str), options.get("key")) {
         (Some("blackhole" | "print"), _) => Accepts::Changes,
         _ if asks_for_changes(options) => Accepts::Changes,
-        (Some("kafka"), Some(names)) => Accepts::Keys(names.split(',').filter_map(place).collect()),
+        (Some("kafka"), Some(names)) => Accepts::Keys(names.split(',').filter_map(column_index).collect()),
         _ => Accepts::Rows,
     }
 }

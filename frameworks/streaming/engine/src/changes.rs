@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happened_to_rows_is_put_to_them_and_taken_away() {
+    fn operation_column_is_appended_and_split_off() {
         let plain: SchemaRef = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, true)]));
         let schema = with(&plain);
         assert!(are_in(&schema) && !are_in(&plain));

@@ -9,28 +9,28 @@ use arrow_buffer::{ArrowNativeType, BooleanBuffer, Buffer, NullBuffer};
 use arrow_ord::cmp;
 use arrow_schema::{ArrowError, DataType};
 
-type Compared = Result<BooleanArray, ArrowError>;
+type CompareResult = Result<BooleanArray, ArrowError>;
 
 /// The result is NULL where either value is.
-pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> Compared {
-    match Pair::of(left, right).and_then(|pair| pair.known(Test::Equal)) {
-        Some(found) => Ok(found),
+pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
+    match Pair::of(left, right).and_then(|pair| pair.compare_with_nulls(Operator::Equal)) {
+        Some(result) => Ok(result),
         None => cmp::eq(left, right),
     }
 }
 
 /// The result is NULL where either value is.
-pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> Compared {
-    match Pair::of(left, right).and_then(|pair| pair.known(Test::Less)) {
-        Some(found) => Ok(found),
+pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
+    match Pair::of(left, right).and_then(|pair| pair.compare_with_nulls(Operator::Less)) {
+        Some(result) => Ok(result),
         None => cmp::lt(left, right),
     }
 }
 
 /// The result is never NULL: two NULLs are equal, and differ from every value.
-pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> Compared {
-    let found = Pair::of(left, right).and_then(|pair| {
-        let differ = !&pair.test(Test::Equal).or_else(|| pair.nested_equal())?;
+pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
+    let result = Pair::of(left, right).and_then(|pair| {
+        let differ = !&pair.test(Operator::Equal).or_else(|| pair.nested_equal())?;
         let (left, right) = (pair.left.nulls(pair.rows), pair.right.nulls(pair.rows));
         if left.is_none() && right.is_none() {
             return Some(differ);
@@ -40,11 +40,11 @@ pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> Compared {
         let (left, right) = (valid(left), valid(right));
         Some(&(&left ^ &right) | &(&differ & &left))
     });
-    found.map_or_else(|| cmp::distinct(left, right), |found| Ok(found.into()))
+    result.map_or_else(|| cmp::distinct(left, right), |result| Ok(result.into()))
 }
 
 #[derive(Clone, Copy)]
-enum Test {
+enum Operator {
     Equal,
     Less,
 }
@@ -53,19 +53,19 @@ enum Test {
 struct Side<'a> {
     array: &'a dyn Array,
     /// True for a scalar.
-    is_one: bool,
+    is_scalar: bool,
 }
 
 impl Side<'_> {
     fn nulls(self, rows: usize) -> Option<NullBuffer> {
-        match self.is_one {
+        match self.is_scalar {
             true => self.array.is_null(0).then(|| NullBuffer::new_null(rows)),
             false => self.array.nulls().cloned(),
         }
     }
 
-    fn place(self, row: usize) -> usize {
-        if self.is_one { 0 } else { row }
+    fn index(self, row: usize) -> usize {
+        if self.is_scalar { 0 } else { row }
     }
 }
 
@@ -78,13 +78,14 @@ struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     fn of(left: &'a dyn Datum, right: &'a dyn Datum) -> Option<Self> {
-        let [left, right] = [left.get(), right.get()].map(|(array, is_one)| Side { array, is_one });
-        let rows = if left.is_one { right } else { left }.array.len();
-        let fit = left.array.data_type() == right.array.data_type() && (right.is_one || right.array.len() == rows);
-        fit.then_some(Pair { left, right, rows })
+        let [left, right] = [left.get(), right.get()].map(|(array, is_scalar)| Side { array, is_scalar });
+        let rows = if left.is_scalar { right } else { left }.array.len();
+        let is_compatible =
+            left.array.data_type() == right.array.data_type() && (right.is_scalar || right.array.len() == rows);
+        is_compatible.then_some(Pair { left, right, rows })
     }
 
-    fn known(&self, test: Test) -> Option<BooleanArray> {
+    fn compare_with_nulls(&self, test: Operator) -> Option<BooleanArray> {
         let (left, right) = (self.left.nulls(self.rows), self.right.nulls(self.rows));
         Some(BooleanArray::new(
             self.test(test)?,
@@ -93,7 +94,7 @@ impl<'a> Pair<'a> {
     }
 
     /// The result is arbitrary for NULL rows. Returns `None` for a type that is not compared here.
-    fn test(&self, test: Test) -> Option<BooleanBuffer> {
+    fn test(&self, test: Operator) -> Option<BooleanBuffer> {
         let (left, right) = (self.left.array, self.right.array);
         Some(match (left.data_type(), test) {
             (DataType::Int32 | DataType::Date32, _) => self.numbers::<i32>(test),
@@ -101,19 +102,19 @@ impl<'a> Pair<'a> {
                 self.numbers::<i64>(test)
             }
             // Arrow compares floats for equality by their bits.
-            (DataType::Float64, Test::Equal) => self.numbers::<i64>(test),
+            (DataType::Float64, Operator::Equal) => self.numbers::<i64>(test),
             (DataType::Decimal128(..), _) => self.numbers::<i128>(test),
             (DataType::Boolean, _) => {
                 let (left, right) = (left.as_boolean(), right.as_boolean());
-                self.each(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
             }
             (DataType::Utf8, _) => {
                 let (left, right) = (left.as_string::<i32>(), right.as_string::<i32>());
-                self.each(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
             }
             (DataType::Binary, _) => {
                 let (left, right) = (left.as_binary::<i32>(), right.as_binary::<i32>());
-                self.each(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
             }
             _ => return None,
         })
@@ -121,50 +122,55 @@ impl<'a> Pair<'a> {
 
     /// Compares arrays and rows. Two NULLs within them are equal.
     fn nested_equal(&self) -> Option<BooleanBuffer> {
-        let value = |side: Side<'_>, row: usize| side.array.slice(side.place(row), 1).to_data();
+        let value = |side: Side<'_>, row: usize| side.array.slice(side.index(row), 1).to_data();
         let is_equal = |row: usize| value(self.left, row) == value(self.right, row);
         let is_nested = self.left.array.data_type().is_nested();
         is_nested.then(|| BooleanBuffer::collect_bool(self.rows, is_equal))
     }
 
-    fn each<T: Ord>(&self, test: Test, left: impl Fn(usize) -> T, right: impl Fn(usize) -> T) -> BooleanBuffer {
-        let values = |row| (left(self.left.place(row)), right(self.right.place(row)));
+    fn compare_rows<T: Ord>(
+        &self,
+        test: Operator,
+        left: impl Fn(usize) -> T,
+        right: impl Fn(usize) -> T,
+    ) -> BooleanBuffer {
+        let values = |row| (left(self.left.index(row)), right(self.right.index(row)));
         match test {
-            Test::Equal => {
+            Operator::Equal => {
                 BooleanBuffer::collect_bool(self.rows, |row| matches!(values(row), (left, right) if left == right))
             }
-            Test::Less => {
+            Operator::Less => {
                 BooleanBuffer::collect_bool(self.rows, |row| matches!(values(row), (left, right) if left < right))
             }
         }
     }
 
-    fn numbers<T: ArrowNativeType + Ord>(&self, test: Test) -> BooleanBuffer {
+    fn numbers<T: ArrowNativeType + Ord>(&self, test: Operator) -> BooleanBuffer {
         match test {
-            Test::Equal => self.words(|left: T, right| left == right),
-            Test::Less => self.words(|left: T, right| left < right),
+            Operator::Equal => self.compare_chunks(|left: T, right| left == right),
+            Operator::Less => self.compare_chunks(|left: T, right| left < right),
         }
     }
 
     /// Tests 64 rows at a time, in a loop without branches.
-    fn words<T: ArrowNativeType>(&self, test: impl Fn(T, T) -> bool) -> BooleanBuffer {
+    fn compare_chunks<T: ArrowNativeType>(&self, test: impl Fn(T, T) -> bool) -> BooleanBuffer {
         let (left, right) = (self.left.array.to_data(), self.right.array.to_data());
         let (left, right) = (left.buffer::<T>(0), right.buffer::<T>(0));
-        let repeated = |side: Side<'_>, values: &[T]| side.is_one.then(|| [values[0]; 64]);
-        let (all_left, all_right) = (repeated(self.left, left), repeated(self.right, right));
-        let word = |begin: usize| {
-            let rows = begin..self.rows.min(begin + 64);
-            let left = all_left
+        let repeated = |side: Side<'_>, values: &[T]| side.is_scalar.then(|| [values[0]; 64]);
+        let (left_scalar, right_scalar) = (repeated(self.left, left), repeated(self.right, right));
+        let word = |start: usize| {
+            let rows = start..self.rows.min(start + 64);
+            let left = left_scalar
                 .as_ref()
                 .map_or_else(|| &left[rows.clone()], |all| &all[..rows.len()]);
-            let right = all_right
+            let right = right_scalar
                 .as_ref()
                 .map_or_else(|| &right[rows.clone()], |all| &all[..rows.len()]);
             let bit = |word: u64, (left, right): (&T, &T)| word << 1 | u64::from(test(*left, *right));
             left.iter().zip(right).rev().fold(0, bit).to_le()
         };
-        let words: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();
-        BooleanBuffer::new(Buffer::from_vec(words), 0, self.rows)
+        let compare_chunks: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();
+        BooleanBuffer::new(Buffer::from_vec(compare_chunks), 0, self.rows)
     }
 }
 
@@ -193,10 +199,10 @@ mod tests {
     ];
 
     /// Returns the values after the first as a column, or the first as a scalar.
-    fn side(values: &[Option<i32>], data_type: &DataType, is_one: bool) -> Box<dyn Datum> {
+    fn side(values: &[Option<i32>], data_type: &DataType, is_scalar: bool) -> Box<dyn Datum> {
         let wide = arrow_cast::cast(&Int32Array::from(values.to_vec()), &DataType::Int64).unwrap();
         let array = arrow_cast::cast(&wide, data_type).unwrap();
-        match is_one {
+        match is_scalar {
             true => Box::new(Scalar::new(array.slice(0, 1))),
             false => Box::new(array.slice(1, values.len() - 1)),
         }

@@ -81,8 +81,8 @@ pub(crate) fn hashes_of(columns: &[ArrayRef], rows: usize, hashes: &mut Vec<u64>
 fn hash_columns<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize, hashes: &mut Vec<u64>) {
     hashes.clear();
     hashes.resize(rows, 0);
-    for (place, column) in columns.enumerate() {
-        hash_column(column, place > 0, hashes);
+    for (index, column) in columns.enumerate() {
+        hash_column(column, index > 0, hashes);
     }
 }
 
@@ -102,25 +102,29 @@ pub(crate) fn can_be_key(data_type: &DataType) -> bool {
 }
 
 #[inline]
-fn fold(hash: &mut u64, value: u64, further: bool) {
-    *hash = if further {
+fn accumulate(hash: &mut u64, value: u64, combine: bool) {
+    *hash = if combine {
         mix(hash.rotate_left(21) ^ value)
     } else {
         value
     };
 }
 
-fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
+fn hash_column(array: &dyn Array, combine: bool, hashes: &mut [u64]) {
     match array.data_type() {
-        DataType::Int64 => numbers::<Int64Type>(array.as_primitive(), further, hashes, |value| value as u64),
+        DataType::Int64 => hash_primitives::<Int64Type>(array.as_primitive(), combine, hashes, |value| value as u64),
         DataType::Timestamp(TimeUnit::Millisecond, _) => {
-            numbers::<TimestampMillisecondType>(array.as_primitive(), further, hashes, |value| value as u64);
+            hash_primitives::<TimestampMillisecondType>(array.as_primitive(), combine, hashes, |value| value as u64);
         }
-        &TIME => numbers::<Time64MicrosecondType>(array.as_primitive(), further, hashes, |value| value as u64),
-        DataType::Date32 => numbers::<Date32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
-        DataType::Int32 => numbers::<Int32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
+        &TIME => hash_primitives::<Time64MicrosecondType>(array.as_primitive(), combine, hashes, |value| value as u64),
+        DataType::Date32 => {
+            hash_primitives::<Date32Type>(array.as_primitive(), combine, hashes, |value| value as i64 as u64)
+        }
+        DataType::Int32 => {
+            hash_primitives::<Int32Type>(array.as_primitive(), combine, hashes, |value| value as i64 as u64)
+        }
         // Both zeros hash alike, and so do all NaNs.
-        DataType::Float64 => numbers::<Float64Type>(array.as_primitive(), further, hashes, |value| {
+        DataType::Float64 => hash_primitives::<Float64Type>(array.as_primitive(), combine, hashes, |value| {
             if value == 0.0 {
                 0
             } else if value.is_nan() {
@@ -129,7 +133,7 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
                 value.to_bits()
             }
         }),
-        DataType::Decimal128(..) => numbers::<Decimal128Type>(array.as_primitive(), further, hashes, |value| {
+        DataType::Decimal128(..) => hash_primitives::<Decimal128Type>(array.as_primitive(), combine, hashes, |value| {
             value as u64 ^ ((value >> 64) as u64).rotate_left(32)
         }),
         DataType::Boolean => {
@@ -140,7 +144,7 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
                 } else {
                     hash_number(u64::from(array.value(row)))
                 };
-                fold(hash, value, further);
+                accumulate(hash, value, combine);
             }
         }
         DataType::Utf8 => {
@@ -151,25 +155,25 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
                 } else {
                     hash_bytes(array.value(row).as_bytes())
                 };
-                fold(hash, value, further);
+                accumulate(hash, value, combine);
             }
         }
         DataType::Binary => {
             for (value, hash) in array.as_binary::<i32>().iter().zip(hashes) {
-                fold(hash, value.map_or(NULL, hash_bytes), further);
+                accumulate(hash, value.map_or(NULL, hash_bytes), combine);
             }
         }
         other => panic!("{other} is not a supported key type"),
     }
 }
 
-fn numbers<T: ArrowPrimitiveType>(
+fn hash_primitives<T: ArrowPrimitiveType>(
     array: &PrimitiveArray<T>,
-    further: bool,
+    combine: bool,
     hashes: &mut [u64],
     bits: impl Fn(T::Native) -> u64,
 ) {
-    if array.null_count() == 0 && !further {
+    if array.null_count() == 0 && !combine {
         for (hash, &value) in hashes.iter_mut().zip(array.values()) {
             *hash = hash_number(bits(value));
         }
@@ -181,7 +185,7 @@ fn numbers<T: ArrowPrimitiveType>(
         } else {
             hash_number(bits(array.value(row)))
         };
-        fold(hash, value, further);
+        accumulate(hash, value, combine);
     }
 }
 

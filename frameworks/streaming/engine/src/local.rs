@@ -79,7 +79,7 @@ struct JobStatus {
     losses: Vec<Vec<Loss>>,
     committed: u64,
     troubles: Vec<(String, Option<String>)>,
-    lasting: Option<(String, String)>,
+    permanent_problem: Option<(String, String)>,
 }
 
 impl Handle {
@@ -96,30 +96,30 @@ impl Handle {
 
     /// Stops the job immediately. The transactions of its latest snapshot are committed, and the others are aborted.
     pub fn stop(&self) {
-        let mut seen = self.lock();
-        seen.stop = true;
-        seen.order(Order::Stop);
+        let mut status = self.lock();
+        status.stop = true;
+        status.broadcast(Order::Stop);
     }
 
     /// Takes a savepoint of everything read so far, and stops the job.
     pub fn stop_with_savepoint(&self) {
-        let seen = self.lock();
+        let status = self.lock();
         // No worker is past this epoch, and none learns of a later commit before it gets this command.
-        let last = seen.committed.saturating_add(seen.epochs_in_flight_max + 1);
-        seen.order(Order::StopBehind(last));
+        let last = status.committed.saturating_add(status.epochs_in_flight_max + 1);
+        status.broadcast(Order::StopBehind(last));
     }
 
     /// Drains the job: it finishes with the data that its sources have now.
     pub fn drain(&self) {
-        self.lock().order(Order::Drain);
+        self.lock().broadcast(Order::Drain);
     }
 
     /// The metrics of each vertex, summed over the workers.
     pub fn measures(&self) -> Vec<(String, Measures)> {
-        let seen = self.lock();
+        let status = self.lock();
         let mut sums: Vec<(String, Measures)> = Vec::new();
-        for (name, measures) in seen.measures.iter().flatten() {
-            match sums.iter_mut().find(|(known, _)| known == name) {
+        for (name, measures) in status.measures.iter().flatten() {
+            match sums.iter_mut().find(|(existing, _)| existing == name) {
                 Some((_, sum)) => sum.add(measures),
                 None => sums.push((name.clone(), *measures)),
             }
@@ -129,9 +129,9 @@ impl Handle {
 
     /// The dropped rows of each vertex by reason, summed over the workers.
     pub fn losses(&self) -> Vec<Loss> {
-        let seen = self.lock();
+        let status = self.lock();
         let mut sums = Losses::default();
-        for loss in seen.losses.iter().flatten() {
+        for loss in status.losses.iter().flatten() {
             sums.add(&loss.vertex, &loss.reason, loss.rows, || loss.first.clone());
         }
         sums.take_changed().unwrap_or_default()
@@ -149,12 +149,12 @@ impl Handle {
 
     /// The first permanent problem, with its vertex.
     pub fn lasting_trouble(&self) -> Option<(String, String)> {
-        self.lock().lasting.clone()
+        self.lock().permanent_problem.clone()
     }
 }
 
 impl JobStatus {
-    fn order(&self, order: Order) {
+    fn broadcast(&self, order: Order) {
         for (orders, thread) in &self.workers {
             let _ = orders.send(order);
             thread.iter().for_each(Thread::unpark);
@@ -199,24 +199,24 @@ impl Local {
     ) -> Result<Outcome, LocalError> {
         let store = self.open_store()?;
         store.iter().try_for_each(|store| store.protect(&self.job))?;
-        let (begun, version) = match (&store, self.current()?) {
+        let (snapshot, version) = match (&store, self.current_snapshot()?) {
             (Some(store), Some(path)) => Some(store.read_snapshot(&path)?),
             _ => None,
         }
         .unzip();
         let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
-        let watched = {
+        let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
             move || sql::for_state(version, || sinks.watch(graph()))
         };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
-        let restores = self.restores(store.as_ref(), begun.as_ref())?;
-        let restored = begun.as_ref().map_or(0, |manifest| manifest.epoch);
+        let restores = self.restores(store.as_ref(), snapshot.as_ref())?;
+        let restored = snapshot.as_ref().map_or(0, |manifest| manifest.epoch);
         let (sender, receiver) = mpsc::channel();
-        let running = self.start(watched, &settings, restores, handle, &sender);
-        let gathering = SnapshotCollector::new(&*self.job, settings.attempt, self.workers, restored);
-        let outcome = self.coordinate(handle, gathering, &receiver, &sender, &settings);
+        let running = self.start(build_graph, &settings, restores, handle, &sender);
+        let collector = SnapshotCollector::new(&*self.job, settings.attempt, self.workers, restored);
+        let outcome = self.coordinate(handle, collector, &receiver, &sender, &settings);
         handle.stop();
         running
             .join()
@@ -229,8 +229,8 @@ impl Local {
                         "failed to close transactions, which stay open until they time out: {}",
                         with_causes(&*error)
                     );
-                    let mut seen = handle.lock();
-                    seen.troubles.push((name, Some(trouble)));
+                    let mut status = handle.lock();
+                    status.troubles.push((name, Some(trouble)));
                 }
             }
         }
@@ -239,10 +239,10 @@ impl Local {
 
     /// Commits or aborts the transactions that the workers of `attempt` have left open.
     fn clean_up(&self, sinks: Graph, store: Option<&Store>, attempt: u64) -> Result<(), Box<dyn std::error::Error>> {
-        let newest = store
-            .zip(self.current()?)
+        let latest = store
+            .zip(self.current_snapshot()?)
             .map(|(store, path)| store.read_manifest(&path));
-        let manifest = newest.transpose()?;
+        let manifest = latest.transpose()?;
         Ok(dataflow::clean_up(
             sinks,
             &self.job,
@@ -272,22 +272,22 @@ impl Local {
         handle: &Handle,
         sender: &mpsc::Sender<Message>,
     ) -> thread::JoinHandle<()> {
-        let mut ends = Vec::new();
-        let mut seen = handle.lock();
-        seen.workers.clear();
-        seen.epochs_in_flight_max = settings.epochs_in_flight_max;
-        seen.committed = restores.first().map_or(0, Restore::epoch);
-        seen.measures = vec![Vec::new(); self.workers];
-        seen.losses = vec![Vec::new(); self.workers];
+        let mut worker_inputs = Vec::new();
+        let mut status = handle.lock();
+        status.workers.clear();
+        status.epochs_in_flight_max = settings.epochs_in_flight_max;
+        status.committed = restores.first().map_or(0, Restore::epoch);
+        status.measures = vec![Vec::new(); self.workers];
+        status.losses = vec![Vec::new(); self.workers];
         for restore in restores {
             let (order, orders) = mpsc::channel();
-            if seen.stop {
+            if status.stop {
                 let _ = order.send(Order::Stop);
             }
-            seen.workers.push((order, None));
-            ends.push(Some((orders, restore)));
+            status.workers.push((order, None));
+            worker_inputs.push(Some((orders, restore)));
         }
-        drop(seen);
+        drop(status);
         let communication = match self.through_bytes {
             true => CommunicationConfig::ProcessBinary(self.workers),
             false => CommunicationConfig::Process(self.workers),
@@ -297,13 +297,13 @@ impl Local {
             worker: timely::WorkerConfig::default(),
         };
         let (settings, handle, sender) = (settings.clone(), handle.clone(), sender.clone());
-        let ends = Mutex::new(ends);
+        let worker_inputs = Mutex::new(worker_inputs);
         let sender = Mutex::new(sender);
         thread::spawn(move || {
             let workers = timely::execute(config, move |worker| {
                 let index = worker.index();
-                let taken = ends.lock().unwrap_or_else(PoisonError::into_inner)[index].take();
-                let Some((orders, restore)) = taken else { return };
+                let input = worker_inputs.lock().unwrap_or_else(PoisonError::into_inner)[index].take();
+                let Some((orders, restore)) = input else { return };
                 let sender = sender.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 handle.lock().workers[index].1 = Some(thread::current());
                 let events = sender.clone();
@@ -315,10 +315,10 @@ impl Local {
                     }
                     Err(mismatch) => End::Fault(mismatch.to_string()),
                 };
-                let ended = panic::catch_unwind(AssertUnwindSafe(run));
-                let end = ended.as_ref().map_or_else(|_| panicked(), Clone::clone);
+                let result = panic::catch_unwind(AssertUnwindSafe(run));
+                let end = result.as_ref().map_or_else(|_| panicked(), Clone::clone);
                 let _ = sender.send(Message::Ended(end));
-                ended.map_or_else(|payload| panic::resume_unwind(payload), drop);
+                result.map_or_else(|payload| panic::resume_unwind(payload), drop);
             });
             drop(workers.map(timely::communication::WorkerGuards::join));
         })
@@ -328,24 +328,24 @@ impl Local {
     fn coordinate(
         &self,
         handle: &Handle,
-        mut gathering: SnapshotCollector,
+        mut collector: SnapshotCollector,
         receiver: &mpsc::Receiver<Message>,
         sender: &mpsc::Sender<Message>,
         settings: &Settings,
     ) -> Result<Outcome, LocalError> {
         let store = self.open_store()?;
-        let (write, writing) = mpsc::channel::<(usize, WrittenEpoch)>();
-        let writer = self.writer(writing, sender.clone(), settings)?;
+        let (snapshot_sender, snapshots) = mpsc::channel::<(usize, WrittenEpoch)>();
+        let writer = self.spawn_writer(snapshots, sender.clone(), settings)?;
         let mut running = self.workers;
         let mut outcome = Outcome::Finished;
         let mut version = PlannerVersion::CURRENT;
-        let ended = loop {
+        let result = loop {
             if running == 0 {
                 break Ok(outcome);
             }
             match receiver.recv_timeout(Duration::from_secs(3_600)) {
                 Ok(Message::Planned(planned)) => version = planned,
-                Ok(Message::Event(worker, Event::Snapshot(written))) => drop(write.send((worker, written))),
+                Ok(Message::Event(worker, Event::Snapshot(written))) => drop(snapshot_sender.send((worker, written))),
                 Ok(Message::Event(worker, Event::Measures { measures, .. })) => {
                     handle.lock().measures[worker] = measures;
                 }
@@ -360,14 +360,14 @@ impl Local {
                         lasting,
                     },
                 )) => {
-                    let mut seen = handle.lock();
-                    if let (true, None, Some(trouble)) = (lasting, &seen.lasting, &trouble) {
-                        seen.lasting = Some((vertex.clone(), trouble.clone()));
+                    let mut status = handle.lock();
+                    if let (true, None, Some(trouble)) = (lasting, &status.permanent_problem, &trouble) {
+                        status.permanent_problem = Some((vertex.clone(), trouble.clone()));
                     }
-                    seen.troubles.push((vertex, trouble));
+                    status.troubles.push((vertex, trouble));
                 }
                 Ok(Message::Report(report)) => {
-                    if let Some(manifest) = gathering.report(report?) {
+                    if let Some(manifest) = collector.report(report?) {
                         self.commit(handle, &manifest, version, store.as_ref())?;
                     }
                 }
@@ -381,22 +381,22 @@ impl Local {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
             }
         };
-        drop(write);
+        drop(snapshot_sender);
         let _ = writer.join();
-        ended
+        result
     }
 
     /// Starts a thread that writes snapshots, so that no worker waits for the disk.
-    fn writer(
+    fn spawn_writer(
         &self,
-        writing: mpsc::Receiver<(usize, WrittenEpoch)>,
+        snapshots: mpsc::Receiver<(usize, WrittenEpoch)>,
         sender: mpsc::Sender<Message>,
         settings: &Settings,
     ) -> Result<thread::JoinHandle<()>, LocalError> {
         let store = self.open_store()?;
         let (job, attempt) = (self.job.clone(), settings.attempt);
         Ok(thread::spawn(move || {
-            for (worker, written) in writing {
+            for (worker, written) in snapshots {
                 let report = match &store {
                     Some(store) => store.write(&job, attempt, worker, &written),
                     None => Ok(Report {
@@ -419,36 +419,39 @@ impl Local {
     ) -> Result<(), LocalError> {
         if let Some(store) = store {
             let path = store.write_snapshot(manifest, version)?;
-            self.set_current(&path)?;
+            self.set_current_snapshot(&path)?;
             store.sweep(manifest, &[])?;
         }
-        let mut seen = handle.lock();
-        seen.committed = manifest.epoch;
-        seen.order(Order::Committed(manifest.epoch));
+        let mut status = handle.lock();
+        status.committed = manifest.epoch;
+        status.broadcast(Order::Committed(manifest.epoch));
         Ok(())
     }
 
-    fn current(&self) -> Result<Option<String>, LocalError> {
-        self.note("current")
+    fn current_snapshot(&self) -> Result<Option<String>, LocalError> {
+        self.read_marker("current")
     }
 
-    fn set_current(&self, manifest: &str) -> Result<(), LocalError> {
-        self.set_note("current", manifest)
+    fn set_current_snapshot(&self, manifest: &str) -> Result<(), LocalError> {
+        self.write_marker("current", manifest)
     }
 
     fn next_attempt(&self) -> Result<u64, LocalError> {
-        let last: u64 = self.note("attempt")?.and_then(|last| last.parse().ok()).unwrap_or(0);
-        self.set_note("attempt", &(last + 1).to_string())?;
+        let last: u64 = self
+            .read_marker("attempt")?
+            .and_then(|last| last.parse().ok())
+            .unwrap_or(0);
+        self.write_marker("attempt", &(last + 1).to_string())?;
         Ok(last + 1)
     }
 
-    fn note_path(&self, name: &str) -> Option<PathBuf> {
+    fn marker_path(&self, name: &str) -> Option<PathBuf> {
         let store = self.store.as_ref()?;
         Some(store.join(format!("{}.{name}", self.job)))
     }
 
-    fn note(&self, name: &str) -> Result<Option<String>, LocalError> {
-        let Some(path) = self.note_path(name) else {
+    fn read_marker(&self, name: &str) -> Result<Option<String>, LocalError> {
+        let Some(path) = self.marker_path(name) else {
             return Ok(None);
         };
         match fs::read_to_string(&path) {
@@ -458,15 +461,15 @@ impl Local {
         }
     }
 
-    fn set_note(&self, name: &str, text: &str) -> Result<(), LocalError> {
-        let Some(path) = self.note_path(name) else {
+    fn write_marker(&self, name: &str, text: &str) -> Result<(), LocalError> {
+        let Some(path) = self.marker_path(name) else {
             return Ok(());
         };
-        let new = path.with_extension("new");
+        let temporary = path.with_extension("new");
         let written = PRIVATE
-            .open(fs::File::options().create(true).truncate(true), &new)
+            .open(fs::File::options().create(true).truncate(true), &temporary)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&new, &path));
+            .and_then(|()| fs::rename(&temporary, &path));
         written.map_err(|source| LocalError::Current { path, source })
     }
 }

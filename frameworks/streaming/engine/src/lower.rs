@@ -29,10 +29,10 @@ use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window, any_join};
 
 /// The output port of a source for records that could not be decoded.
-const REJECTED: usize = 1;
+const REJECTED_PORT: usize = 1;
 
 /// The source option for the idle timeout. The dataflow handles it, not the connector.
-const IDLE: &str = "idle_ms";
+const IDLE_OPTION: &str = "idle_ms";
 
 impl Plan {
     /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
@@ -46,11 +46,11 @@ impl Plan {
         let mut lowering = Lowering {
             plan: self,
             vertices: Vec::new(),
-            places: HashMap::new(),
+            outputs_by_node: HashMap::new(),
             tables: HashMap::new(),
         };
-        for place in 0..self.nodes.len() {
-            lowering.node(place)?;
+        for index in 0..self.nodes.len() {
+            lowering.node(index)?;
         }
         let mut graph = Graph::new();
         graph.triggers = self.triggers();
@@ -82,30 +82,30 @@ struct OutputPort {
 struct Lowering<'a> {
     plan: &'a Plan,
     vertices: Vec<Vertex>,
-    places: HashMap<usize, OutputPort>,
+    outputs_by_node: HashMap<usize, OutputPort>,
     /// For each table with deletes: its vertex, and the column that marks a delete.
     tables: HashMap<usize, (usize, usize)>,
 }
 
 impl Lowering<'_> {
-    fn node(&mut self, place: usize) -> Result<(), LowerError> {
-        let node = &self.plan.nodes[place];
-        let unsupported = |what| {
+    fn node(&mut self, index: usize) -> Result<(), LowerError> {
+        let node = &self.plan.nodes[index];
+        let unsupported = |feature| {
             Err(LowerError::NotYet {
                 node: node.name.clone(),
-                what,
+                what: feature,
             })
         };
         match &node.kind {
-            Kind::Source(spec) => self.source(place, node, spec)?,
+            Kind::Source(spec) => self.source(index, node, spec)?,
             Kind::Sink(spec) => self.sink(node, spec)?,
-            Kind::Filter(expr) => self.stateless(place, node, Box::new(Filter(expr.clone()))),
+            Kind::Filter(expr) => self.stateless(index, node, Box::new(Filter(expr.clone()))),
             Kind::Project(exprs) => {
                 let project = Project::new(exprs.clone(), Arc::clone(&node.schema));
-                self.stateless(place, node, Box::new(project));
+                self.stateless(index, node, Box::new(project));
             }
             Kind::Assign(window) => match assign(window, &node.schema) {
-                Some(assign) => self.stateless(place, node, Box::new(assign)),
+                Some(assign) => self.stateless(index, node, Box::new(assign)),
                 None => return unsupported("window assignment other than TUMBLE and HOP"),
             },
             Kind::Over {
@@ -117,7 +117,7 @@ impl Lowering<'_> {
                 let input = &self.plan.nodes[node.inputs[0]].schema;
                 let over = Over::new(input, Arc::clone(&node.schema), partition, order, *due, calls);
                 let routes = vec![Route::ByKey(partition.clone())];
-                self.vertex(place, node, routes, Box::new(over), &[]);
+                self.vertex(index, node, routes, Box::new(over), &[]);
             }
             Kind::Unnest {
                 column,
@@ -126,17 +126,17 @@ impl Lowering<'_> {
                 number,
             } => {
                 let unnest = Unnest::new(*column, kept, *outer, *number, Arc::clone(&node.schema));
-                self.stateless(place, node, Box::new(unnest));
+                self.stateless(index, node, Box::new(unnest));
             }
             Kind::Union => {
                 let union = Box::new(Union(Arc::clone(&node.schema)));
-                self.vertex(place, node, vec![Route::Here; node.inputs.len()], union, &[]);
+                self.vertex(index, node, vec![Route::Here; node.inputs.len()], union, &[]);
             }
             Kind::Aggregate { keys, .. } => {
                 let input = &self.plan.nodes[node.inputs[0]].schema;
                 let aggregate = aggregate(node, input);
                 self.vertex(
-                    place,
+                    index,
                     node,
                     vec![Route::ByKey(keys.clone())],
                     aggregate,
@@ -144,20 +144,26 @@ impl Lowering<'_> {
                 );
             }
             Kind::Late => {
-                let OutputPort { vertex, .. } = self.places[&node.inputs[0]];
-                self.places.insert(place, OutputPort { vertex, port: LATE });
+                let OutputPort { vertex, .. } = self.outputs_by_node[&node.inputs[0]];
+                self.outputs_by_node.insert(index, OutputPort { vertex, port: LATE });
             }
             Kind::Rejected => {
                 let input = node.inputs[0];
                 let vertex = match self.tables.get(&input) {
                     Some((vertex, _)) => *vertex,
-                    None => self.places[&input].vertex,
+                    None => self.outputs_by_node[&input].vertex,
                 };
-                self.places.insert(place, OutputPort { vertex, port: REJECTED });
+                self.outputs_by_node.insert(
+                    index,
+                    OutputPort {
+                        vertex,
+                        port: REJECTED_PORT,
+                    },
+                );
             }
             any_join!(_, _, _, _) => {
                 let (join, routes) = self.join(node);
-                self.vertex(place, node, routes.map(Route::ByKey).into(), join, &[]);
+                self.vertex(index, node, routes.map(Route::ByKey).into(), join, &[]);
             }
             Kind::TopN {
                 partition,
@@ -170,26 +176,31 @@ impl Lowering<'_> {
                 let schema = Arc::clone(&node.schema);
                 let top = TopN::new(input, schema, partition, order, *n, *window, *number);
                 let routes = vec![Route::ByKey(partition.clone())];
-                self.vertex(place, node, routes, Box::new(top), &[]);
+                self.vertex(index, node, routes, Box::new(top), &[]);
             }
-            Kind::Changing(changing) => self.changing(place, node, changing),
+            Kind::Changing(changing) => self.changing(index, node, changing),
             Kind::Latest { keys } => {
                 let latest = Box::new(UpsertMaterializer::new(Arc::clone(&node.schema), keys));
-                self.vertex(place, node, vec![Route::ByKey(keys.clone())], latest, &[]);
+                self.vertex(index, node, vec![Route::ByKey(keys.clone())], latest, &[]);
             }
         }
         Ok(())
     }
 
     /// Counts the consumers of a node's main output.
-    fn users(&self, place: usize) -> usize {
-        let aside = |node: &&Node| !matches!(node.kind, Kind::Late | Kind::Rejected);
-        let inputs = self.plan.nodes.iter().filter(aside).flat_map(|node| &node.inputs);
-        inputs.filter(|input| **input == place).count()
+    fn consumer_count(&self, index: usize) -> usize {
+        let reads_main_output = |node: &&Node| !matches!(node.kind, Kind::Late | Kind::Rejected);
+        let inputs = self
+            .plan
+            .nodes
+            .iter()
+            .filter(reads_main_output)
+            .flat_map(|node| &node.inputs);
+        inputs.filter(|input| **input == index).count()
     }
 
     fn edge(&self, input: usize, route: Route) -> Edge {
-        let OutputPort { vertex, port } = self.places[&input];
+        let OutputPort { vertex, port } = self.outputs_by_node[&input];
         Edge {
             from: vertex,
             port,
@@ -198,33 +209,33 @@ impl Lowering<'_> {
     }
 
     /// Adds a stateless operator. It is chained into its input's vertex if it is the only consumer.
-    fn stateless(&mut self, place: usize, node: &Node, operator: Box<dyn Operator>) {
+    fn stateless(&mut self, index: usize, node: &Node, operator: Box<dyn Operator>) {
         let input = node.inputs[0];
-        let OutputPort { vertex, port } = self.places[&input];
-        if port > 0 || self.users(input) > 1 {
-            return self.vertex(place, node, vec![Route::Here], operator, &[]);
+        let OutputPort { vertex, port } = self.outputs_by_node[&input];
+        if port > 0 || self.consumer_count(input) > 1 {
+            return self.vertex(index, node, vec![Route::Here], operator, &[]);
         }
-        let vertex_of = &mut self.vertices[vertex];
-        match &mut vertex_of.body {
+        let target = &mut self.vertices[vertex];
+        match &mut target.body {
             Body::Source { tail, .. } => tail.push(operator),
             Body::Operator { operators } => operators.push(operator),
             Body::Sink { .. } => unreachable!("a sink has no output"),
         }
-        vertex_of.outputs[0] = Arc::clone(&node.schema);
-        self.places.insert(place, OutputPort { vertex, port: 0 });
+        target.outputs[0] = Arc::clone(&node.schema);
+        self.outputs_by_node.insert(index, OutputPort { vertex, port: 0 });
     }
 
     fn vertex(
         &mut self,
-        place: usize,
+        index: usize,
         node: &Node,
         routes: Vec<Route>,
         operator: Box<dyn Operator>,
-        more: &[SchemaRef],
+        side_outputs: &[SchemaRef],
     ) {
         let inputs = node.inputs.iter().zip(routes);
         let mut outputs = vec![Arc::clone(&node.schema)];
-        outputs.extend(more.iter().cloned());
+        outputs.extend(side_outputs.iter().cloned());
         let vertex = Vertex {
             name: node.name.clone(),
             inputs: inputs.map(|(input, route)| self.edge(*input, route)).collect(),
@@ -233,14 +244,14 @@ impl Lowering<'_> {
                 operators: vec![operator],
             },
         };
-        self.add(place, vertex);
+        self.add(index, vertex);
     }
 
-    fn add(&mut self, place: usize, vertex: Vertex) {
+    fn add(&mut self, index: usize, vertex: Vertex) {
         let number = self.vertices.len();
         self.vertices.push(vertex);
-        self.places.insert(
-            place,
+        self.outputs_by_node.insert(
+            index,
             OutputPort {
                 vertex: number,
                 port: 0,
@@ -300,31 +311,35 @@ impl Lowering<'_> {
         }
     }
 
-    fn source(&mut self, place: usize, node: &Node, spec: &SourceSpec) -> Result<(), LowerError> {
-        let wrong = |source| LowerError::Options {
+    fn source(&mut self, index: usize, node: &Node, spec: &SourceSpec) -> Result<(), LowerError> {
+        let options_error = |source| LowerError::Options {
             name: spec.name.clone(),
             source,
         };
         let mut options = spec.options.clone();
-        let idle = options.remove(IDLE).map(|text| {
-            let expected = || OptionError::new(IDLE, "a number of milliseconds");
+        let idle = options.remove(IDLE_OPTION).map(|text| {
+            let expected = || OptionError::new(IDLE_OPTION, "a number of milliseconds");
             text.parse().map(Duration::from_millis).map_err(|_| expected())
         });
-        let idle = idle.transpose().map_err(wrong)?;
+        let idle = idle.transpose().map_err(options_error)?;
         let columns = Columns::new(&spec.schema, &spec.used);
-        connect::check_source(&columns, &options).map_err(wrong)?;
+        connect::check_source(&columns, &options).map_err(options_error)?;
         let deletes = spec.may_delete(&node.schema).then_some(spec.used.len());
-        let moved = |column: usize| column + usize::from(deletes.is_some_and(|deletes| column >= deletes));
+        let shift = |column: usize| column + usize::from(deletes.is_some_and(|deletes| column >= deletes));
         let (columns, schema, mut head) = match deletes {
             Some(_) => deletions::records(spec, &node.schema),
             None => (columns, Arc::clone(&node.schema), Vec::new()),
         };
-        let exprs: Vec<_> = spec.computed.iter().map(|(_, expr)| expr.moved(&moved)).collect();
+        let exprs: Vec<_> = spec
+            .computed
+            .iter()
+            .map(|(_, expr)| expr.remap_columns(&shift))
+            .collect();
         if !exprs.is_empty() {
             head.push(Box::new(Compute::new(exprs, &schema)));
         }
         let event_times = spec.watermark.map(|watermark| EventTimes {
-            column: moved(watermark.column),
+            column: shift(watermark.column),
             delay_ms: watermark.delay_ms,
             idle,
         });
@@ -339,11 +354,11 @@ impl Lowering<'_> {
                 tail: Vec::new(),
             },
         };
-        self.add(place, vertex);
+        self.add(index, vertex);
         if let Some(deletes) = deletes {
-            self.tables.insert(place, (self.vertices.len() - 1, deletes));
-            if self.users(place) > self.deletion_readers(place) {
-                self.rows(place, node, &schema, deletes);
+            self.tables.insert(index, (self.vertices.len() - 1, deletes));
+            if self.consumer_count(index) > self.deletion_readers(index) {
+                self.drop_deletes(index, node, &schema, deletes);
             }
         }
         Ok(())

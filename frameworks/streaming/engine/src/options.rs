@@ -26,23 +26,23 @@ impl OptionError {
 /// The options that are not consumed yet. A connector takes those that it knows, and then calls [`Options::finish`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
-    left: BTreeMap<String, String>,
-    taken: Vec<&'static str>,
+    remaining: BTreeMap<String, String>,
+    known_keys: Vec<&'static str>,
 }
 
 impl Options {
     /// The options of a `WITH` clause.
     pub fn new(options: impl IntoIterator<Item = (String, String)>) -> Options {
         Options {
-            left: options.into_iter().collect(),
-            taken: Vec::new(),
+            remaining: options.into_iter().collect(),
+            known_keys: Vec::new(),
         }
     }
 
     /// Takes an optional string.
     pub fn text(&mut self, key: &'static str) -> Option<String> {
-        self.taken.push(key);
-        self.left.remove(key)
+        self.known_keys.push(key);
+        self.remaining.remove(key)
     }
 
     /// Takes an option if it has this value.
@@ -52,7 +52,7 @@ impl Options {
 
     /// Returns true if an option is not consumed yet and has this value.
     pub fn is(&self, key: &str, value: &str) -> bool {
-        self.left.get(key).is_some_and(|text| text == value)
+        self.remaining.get(key).is_some_and(|text| text == value)
     }
 
     /// Takes a required string.
@@ -85,22 +85,22 @@ impl Options {
 
     /// Takes all options whose names start with `prefix`, keyed by the rest of their names.
     pub fn prefixed(&mut self, prefix: &'static str) -> BTreeMap<String, String> {
-        self.taken.push(prefix);
+        self.known_keys.push(prefix);
         let keys: Vec<String> = self
-            .left
+            .remaining
             .keys()
             .filter(|key| key.starts_with(prefix))
             .cloned()
             .collect();
-        let take = |key: String| Some((key[prefix.len()..].to_owned(), self.left.remove(&key)?));
+        let take = |key: String| Some((key[prefix.len()..].to_owned(), self.remaining.remove(&key)?));
         keys.into_iter().filter_map(take).collect()
     }
 
     /// Fails if an unknown option is left.
     pub fn finish(self) -> Result<(), OptionError> {
-        match self.left.into_keys().next() {
+        match self.remaining.into_keys().next() {
             None => Ok(()),
-            Some(key) => Err(OptionError::new(key, format!("one of {}", self.taken.join(", ")))),
+            Some(key) => Err(OptionError::new(key, format!("one of {}", self.known_keys.join(", ")))),
         }
     }
 }

@@ -31,9 +31,9 @@ impl Rejected {
     pub const RECORD_BYTES_MAX: usize = ROW_TEXT_BYTES_MAX;
 
     /// Builds the rejection of a record that failed to decode.
-    pub fn new(unfit: &DecodeError, place: String, record: &[u8]) -> Rejected {
+    pub fn new(error: &DecodeError, place: String, record: &[u8]) -> Rejected {
         Rejected {
-            reason: unfit.to_string(),
+            reason: error.to_string(),
             place,
             record: record[..record.len().min(Rejected::RECORD_BYTES_MAX)].to_vec(),
         }

@@ -26,7 +26,7 @@ pub fn derive_record(input: TokenStream) -> TokenStream {
 struct Column {
     ident: syn::Ident,
     name: String,
-    kind: Type,
+    ty: Type,
     event_time: bool,
 }
 
@@ -52,7 +52,7 @@ fn column(field: syn::Field) -> Result<Column> {
     let mut column = Column {
         name: ident.to_string().trim_start_matches("r#").to_owned(),
         ident,
-        kind: field.ty,
+        ty: field.ty,
         event_time: false,
     };
     let attributes = field.attrs.iter();
@@ -71,13 +71,13 @@ fn column(field: syn::Field) -> Result<Column> {
     Ok(column)
 }
 
-fn columns(data: Data, of: &syn::Ident) -> Result<Vec<Column>> {
+fn columns(data: Data, name: &syn::Ident) -> Result<Vec<Column>> {
     let Data::Struct(data) = data else {
-        return Err(Error::new_spanned(of, "`Record` can only be derived for structs"));
+        return Err(Error::new_spanned(name, "`Record` can only be derived for structs"));
     };
     let Fields::Named(fields) = data.fields else {
         return Err(Error::new_spanned(
-            of,
+            name,
             "`Record` requires named fields, which become the column names",
         ));
     };
@@ -107,20 +107,20 @@ fn expand(mut input: DeriveInput) -> Result<Tokens> {
             parameter.bounds.push(parse_quote!(#record));
         }
     }
-    let (generics, arguments, conditions) = input.generics.split_for_impl();
-    let this = &input.ident;
+    let (generics, arguments, where_clause) = input.generics.split_for_impl();
+    let type_name = &input.ident;
     let idents: Vec<_> = columns.iter().map(|column| &column.ident).collect();
     let names: Vec<_> = columns.iter().map(|column| &column.name).collect();
-    let kinds: Vec<_> = columns.iter().map(|column| &column.kind).collect();
-    let parts: Vec<_> = (0..columns.len()).map(|place| format_ident!("part_{place}")).collect();
-    let every = pairs(parts.iter().map(ToTokens::to_token_stream));
-    let readers = pairs(kinds.iter().map(|kind| quote!(<#kind as #record>::Reader<'columns>)));
-    let writers = pairs(kinds.iter().map(|kind| quote!(<#kind as #record>::Writer)));
-    let event_time = columns.iter().position(|column| column.event_time).map(|place| {
-        let before = &kinds[..place];
+    let types: Vec<_> = columns.iter().map(|column| &column.ty).collect();
+    let parts: Vec<_> = (0..columns.len()).map(|index| format_ident!("part_{index}")).collect();
+    let bindings = pairs(parts.iter().map(ToTokens::to_token_stream));
+    let readers = pairs(types.iter().map(|ty| quote!(<#ty as #record>::Reader<'columns>)));
+    let writers = pairs(types.iter().map(|ty| quote!(<#ty as #record>::Writer)));
+    let event_time = columns.iter().position(|column| column.event_time).map(|index| {
+        let preceding = &types[..index];
         quote! {
             fn event_time() -> ::core::option::Option<usize> {
-                ::core::option::Option::Some(0 #(+ <#before as #record>::WIDTH)*)
+                ::core::option::Option::Some(0 #(+ <#preceding as #record>::WIDTH)*)
             }
         }
     });
@@ -128,7 +128,7 @@ fn expand(mut input: DeriveInput) -> Result<Tokens> {
         let ident = &column.ident;
         quote! {
             #[automatically_derived]
-            impl #generics #engine::typed::Timed for #this #arguments #conditions {
+            impl #generics #engine::typed::Timed for #type_name #arguments #where_clause {
                 fn time(&self) -> #engine::typed::Timestamp {
                     self.#ident
                 }
@@ -138,66 +138,66 @@ fn expand(mut input: DeriveInput) -> Result<Tokens> {
     Ok(quote! {
         #[automatically_derived]
         #[allow(unused_variables, clippy::all)]
-        impl #generics #record for #this #arguments #conditions {
+        impl #generics #record for #type_name #arguments #where_clause {
             type Reader<'columns> = #readers;
             type Writer = #writers;
-            const WIDTH: usize = 0 #(+ <#kinds as #record>::WIDTH)*;
+            const WIDTH: usize = 0 #(+ <#types as #record>::WIDTH)*;
 
             fn fields(name: &str, nullable: bool, fields: &mut ::std::vec::Vec<#derived::Field>) {
-                #(<#kinds as #record>::fields(&#derived::join(name, #names), nullable, fields);)*
+                #(<#types as #record>::fields(&#derived::join(name, #names), nullable, fields);)*
             }
 
             fn reader(columns: &[#derived::ArrayRef]) -> Self::Reader<'_> {
-                #(let (#parts, columns) = columns.split_at(<#kinds as #record>::WIDTH);
-                let #parts = <#kinds as #record>::reader(#parts);)*
-                #every
+                #(let (#parts, columns) = columns.split_at(<#types as #record>::WIDTH);
+                let #parts = <#types as #record>::reader(#parts);)*
+                #bindings
             }
 
             #[inline]
             fn read(reader: &Self::Reader<'_>, row: usize) -> Self {
-                let #every = reader;
-                Self { #(#idents: <#kinds as #record>::read(#parts, row),)* }
+                let #bindings = reader;
+                Self { #(#idents: <#types as #record>::read(#parts, row),)* }
             }
 
             #[inline]
             fn read_into(&mut self, reader: &Self::Reader<'_>, row: usize) {
-                let #every = reader;
-                #(<#kinds as #record>::read_into(&mut self.#idents, #parts, row);)*
+                let #bindings = reader;
+                #(<#types as #record>::read_into(&mut self.#idents, #parts, row);)*
             }
 
             fn is_none(reader: &Self::Reader<'_>, row: usize) -> bool {
-                let #every = reader;
-                true #(&& <#kinds as #record>::is_none(#parts, row))*
+                let #bindings = reader;
+                true #(&& <#types as #record>::is_none(#parts, row))*
             }
 
             #[inline]
             fn write(&self, writer: &mut Self::Writer) {
-                let #every = writer;
-                #(<#kinds as #record>::write(&self.#idents, #parts);)*
+                let #bindings = writer;
+                #(<#types as #record>::write(&self.#idents, #parts);)*
             }
 
             fn write_none(writer: &mut Self::Writer) {
-                let #every = writer;
-                #(<#kinds as #record>::write_none(#parts);)*
+                let #bindings = writer;
+                #(<#types as #record>::write_none(#parts);)*
             }
 
             #[inline]
             fn text_bytes(writer: &Self::Writer) -> usize {
-                let #every = writer;
-                0 #(+ <#kinds as #record>::text_bytes(#parts))*
+                let #bindings = writer;
+                0 #(+ <#types as #record>::text_bytes(#parts))*
             }
 
             fn finish(writer: &mut Self::Writer, columns: &mut ::std::vec::Vec<#derived::ArrayRef>) {
-                let #every = writer;
-                #(<#kinds as #record>::finish(#parts, columns);)*
+                let #bindings = writer;
+                #(<#types as #record>::finish(#parts, columns);)*
             }
 
             fn put(&self, bytes: &mut ::std::vec::Vec<u8>) {
-                #(<#kinds as #record>::put(&self.#idents, bytes);)*
+                #(<#types as #record>::put(&self.#idents, bytes);)*
             }
 
             fn get(bytes: &mut #derived::Bytes<'_>) -> ::core::option::Option<Self> {
-                ::core::option::Option::Some(Self { #(#idents: <#kinds as #record>::get(bytes)?,)* })
+                ::core::option::Option::Some(Self { #(#idents: <#types as #record>::get(bytes)?,)* })
             }
 
             #event_time

@@ -21,11 +21,11 @@ pub(crate) fn month_number(date: Date) -> i64 {
 
 /// Returns a date in the month with this [`month_number`]. `day` is clamped to the last day of that month.
 pub(crate) fn clamped_date(months: i64, day: i64) -> Date {
-    let first = |months: i64| first_of_month(months.div_euclid(12), months.rem_euclid(12) + 1);
+    let first_day = |months: i64| first_of_month(months.div_euclid(12), months.rem_euclid(12) + 1);
     Date {
         year: months.div_euclid(12),
         month: months.rem_euclid(12) + 1,
-        day: day.min(first(months + 1) - first(months)),
+        day: day.min(first_day(months + 1) - first_day(months)),
     }
 }
 
@@ -111,26 +111,26 @@ impl Part {
     ];
 }
 
-pub(crate) fn part_of(part: Part, moment: i64) -> i64 {
-    let day = moment.div_euclid(DAY);
-    let of_day = moment.rem_euclid(DAY);
+pub(crate) fn extract_part(part: Part, timestamp: i64) -> i64 {
+    let day = timestamp.div_euclid(DAY);
+    let ms_of_day = timestamp.rem_euclid(DAY);
     // The epoch was a Thursday; Monday is 0.
-    let of_week = (day + 3).rem_euclid(7);
+    let weekday = (day + 3).rem_euclid(7);
     match part {
-        Part::Epoch => moment.div_euclid(1_000),
-        Part::EpochMs => moment,
-        Part::DayOfWeek => (of_week + 1) % 7,
-        Part::IsoDayOfWeek => of_week + 1,
+        Part::Epoch => timestamp.div_euclid(1_000),
+        Part::EpochMs => timestamp,
+        Part::DayOfWeek => (weekday + 1) % 7,
+        Part::IsoDayOfWeek => weekday + 1,
         Part::DayOfYear => day - first_of_month(Date::from_days(day).year, 1) + 1,
         Part::Of(unit) => match unit {
-            Unit::Millisecond => of_day % 1_000,
-            Unit::Second => of_day / 1_000 % 60,
-            Unit::Minute => of_day / 60_000 % 60,
-            Unit::Hour => of_day / 3_600_000,
+            Unit::Millisecond => ms_of_day % 1_000,
+            Unit::Second => ms_of_day / 1_000 % 60,
+            Unit::Minute => ms_of_day / 60_000 % 60,
+            Unit::Hour => ms_of_day / 3_600_000,
             Unit::Day => Date::from_days(day).day,
             // A week belongs to the year of its Thursday.
             Unit::Week => {
-                let thursday = day - of_week + 3;
+                let thursday = day - weekday + 3;
                 (thursday - first_of_month(Date::from_days(thursday).year, 1)) / 7 + 1
             }
             Unit::Month => Date::from_days(day).month,

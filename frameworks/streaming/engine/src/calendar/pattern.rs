@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use super::{DAY, Date, Part, Unit, clamped_date, month_number, part_of};
+use super::{DAY, Date, Part, Unit, clamped_date, extract_part, month_number};
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -29,7 +29,7 @@ const DAYS: [&str; 7] = [
     "Sunday",
 ];
 /// The length of an abbreviated name.
-const SHORT: usize = 3;
+const ABBREVIATION_LEN: usize = 3;
 
 /// An element of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,10 +56,10 @@ enum Field {
 impl Field {
     /// Returns the field for a letter that is repeated `count` times.
     fn new(letter: char, count: usize) -> Option<Field> {
-        let short = count <= SHORT;
+        let short = count <= ABBREVIATION_LEN;
         Some(match letter {
             'y' => Field::Number(Unit::Year, count),
-            'M' if count < SHORT => Field::Number(Unit::Month, count),
+            'M' if count < ABBREVIATION_LEN => Field::Number(Unit::Month, count),
             'M' => Field::Month { short },
             'd' => Field::Number(Unit::Day, count),
             'E' => Field::Weekday { short },
@@ -126,7 +126,7 @@ impl TimePattern {
 
     /// Checks that the pattern can be used for parsing.
     pub(crate) fn check_reading(&self) -> Result<(), String> {
-        let has = |wanted: fn(&Field) -> bool| self.fields.iter().any(wanted);
+        let has = |predicate: fn(&Field) -> bool| self.fields.iter().any(predicate);
         match has(|field| matches!(field, Field::Hour12(_))) && !has(|field| *field == Field::AmPm) {
             true => Err(
                 "`h` is the hour from 1 to 12 and requires `a` for AM or PM; use `HH` for the hour from 0 to 23"
@@ -137,25 +137,27 @@ impl TimePattern {
     }
 
     /// Appends a formatted timestamp.
-    pub(crate) fn write(&self, moment: i64, text: &mut String) {
-        let of = |unit: Unit| part_of(Part::Of(unit), moment);
+    pub(crate) fn write(&self, timestamp: i64, text: &mut String) {
+        let field_value = |unit: Unit| extract_part(Part::Of(unit), timestamp);
         for field in &self.fields {
             // Writing to a string does not fail.
             let _ = match *field {
                 Field::Text(character) => text.write_char(character),
                 Field::Number(Unit::Millisecond, width) => {
-                    let fraction = format!("{:03}", of(Unit::Millisecond));
+                    let fraction = format!("{:03}", field_value(Unit::Millisecond));
                     write!(text, "{fraction:0<width$.width$}", width = width.min(9))
                 }
-                Field::Number(Unit::Year, 2) => write!(text, "{:02}", of(Unit::Year).rem_euclid(100)),
-                Field::Number(unit, width) => write!(text, "{:0width$}", of(unit), width = width.min(9)),
+                Field::Number(Unit::Year, 2) => write!(text, "{:02}", field_value(Unit::Year).rem_euclid(100)),
+                Field::Number(unit, width) => write!(text, "{:0width$}", field_value(unit), width = width.min(9)),
                 Field::Hour12(width) => {
-                    let hour = (of(Unit::Hour) + 11) % 12 + 1;
+                    let hour = (field_value(Unit::Hour) + 11) % 12 + 1;
                     write!(text, "{hour:0width$}", width = width.min(9))
                 }
-                Field::AmPm => text.write_str(if of(Unit::Hour) < 12 { "AM" } else { "PM" }),
-                Field::Month { short } => text.write_str(name(&MONTHS, of(Unit::Month), short)),
-                Field::Weekday { short } => text.write_str(name(&DAYS, part_of(Part::IsoDayOfWeek, moment), short)),
+                Field::AmPm => text.write_str(if field_value(Unit::Hour) < 12 { "AM" } else { "PM" }),
+                Field::Month { short } => text.write_str(name(&MONTHS, field_value(Unit::Month), short)),
+                Field::Weekday { short } => {
+                    text.write_str(name(&DAYS, extract_part(Part::IsoDayOfWeek, timestamp), short))
+                }
                 Field::Zone { letter } => text.write_str(if letter { "Z" } else { "+0000" }),
             };
         }
@@ -163,103 +165,104 @@ impl TimePattern {
 
     /// Parses a timestamp. Missing fields default to those of the Unix epoch. A weekday must be valid, but is ignored.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
-        let (mut date, mut of_day, mut zone_ms) = (Date::from_days(0), 0, 0);
-        let (mut half_hour, mut afternoon) = (None, false);
+        let (mut date, mut ms_of_day, mut zone_ms) = (Date::from_days(0), 0, 0);
+        let (mut hour12, mut is_pm) = (None, false);
         let mut rest = text.trim();
-        for (place, field) in self.fields.iter().enumerate() {
+        for (index, field) in self.fields.iter().enumerate() {
             let width = match *field {
                 Field::Text(character) => {
                     rest = rest.strip_prefix(character)?;
                     continue;
                 }
                 Field::Month { .. } => {
-                    date.month = named(&MONTHS, &mut rest)?;
+                    date.month = parse_name(&MONTHS, &mut rest)?;
                     continue;
                 }
                 Field::Weekday { .. } => {
-                    named(&DAYS, &mut rest)?;
+                    parse_name(&DAYS, &mut rest)?;
                     continue;
                 }
                 Field::AmPm => {
-                    let (half, behind) = rest.split_at_checked(2)?;
-                    afternoon = half.eq_ignore_ascii_case("PM");
-                    rest = (afternoon || half.eq_ignore_ascii_case("AM")).then_some(behind)?;
+                    let (marker, tail) = rest.split_at_checked(2)?;
+                    is_pm = marker.eq_ignore_ascii_case("PM");
+                    rest = (is_pm || marker.eq_ignore_ascii_case("AM")).then_some(tail)?;
                     continue;
                 }
                 Field::Zone { .. } => {
-                    zone_ms = zone(&mut rest)?;
+                    zone_ms = parse_offset(&mut rest)?;
                     continue;
                 }
                 Field::Number(_, width) | Field::Hour12(width) => width,
             };
             // If another number follows directly, only the width delimits this one.
-            let tight = self.fields.get(place + 1).is_some_and(Field::is_number);
+            let is_adjacent = self.fields.get(index + 1).is_some_and(Field::is_number);
             // Some logs pad with a space instead of a zero.
-            if let (false, Some(behind)) = (tight, rest.strip_prefix(' ')) {
-                rest = behind;
+            if let (false, Some(tail)) = (is_adjacent, rest.strip_prefix(' ')) {
+                rest = tail;
             }
-            let most = if tight { width } else { 9 };
-            let digits = rest.bytes().take(most).take_while(u8::is_ascii_digit).count();
-            let (number, behind) = rest.split_at(digits);
-            rest = behind;
+            let digits_max = if is_adjacent { width } else { 9 };
+            let digits = rest.bytes().take(digits_max).take_while(u8::is_ascii_digit).count();
+            let (number, tail) = rest.split_at(digits);
+            rest = tail;
             let value: i64 = number.parse().ok()?;
-            let within = |range: std::ops::RangeInclusive<i64>| range.contains(&value).then_some(value);
+            let in_range = |range: std::ops::RangeInclusive<i64>| range.contains(&value).then_some(value);
             match *field {
-                Field::Hour12(_) => half_hour = Some(within(1..=12)? % 12),
+                Field::Hour12(_) => hour12 = Some(in_range(1..=12)? % 12),
                 Field::Number(Unit::Year, 2) if digits == 2 => date.year = 2000 + value,
                 Field::Number(Unit::Year, _) => date.year = value,
-                Field::Number(Unit::Month, _) => date.month = within(1..=12)?,
-                Field::Number(Unit::Day, _) => date.day = within(1..=31)?,
-                Field::Number(Unit::Hour, _) => of_day += within(0..=23)? * 3_600_000,
-                Field::Number(Unit::Minute, _) => of_day += within(0..=59)? * 60_000,
-                Field::Number(Unit::Second, _) => of_day += within(0..=59)? * 1_000,
-                _ => of_day += value * 1_000 / 10_i64.pow(digits as u32),
+                Field::Number(Unit::Month, _) => date.month = in_range(1..=12)?,
+                Field::Number(Unit::Day, _) => date.day = in_range(1..=31)?,
+                Field::Number(Unit::Hour, _) => ms_of_day += in_range(0..=23)? * 3_600_000,
+                Field::Number(Unit::Minute, _) => ms_of_day += in_range(0..=59)? * 60_000,
+                Field::Number(Unit::Second, _) => ms_of_day += in_range(0..=59)? * 1_000,
+                _ => ms_of_day += value * 1_000 / 10_i64.pow(digits as u32),
             }
         }
-        if let Some(hour) = half_hour {
-            of_day += (hour + if afternoon { 12 } else { 0 }) * 3_600_000;
+        if let Some(hour) = hour12 {
+            ms_of_day += (hour + if is_pm { 12 } else { 0 }) * 3_600_000;
         }
-        let whole = rest.is_empty() && clamped_date(month_number(date), date.day) == date;
-        whole.then(|| date.to_days() * DAY + of_day - zone_ms)
+        let is_valid = rest.is_empty() && clamped_date(month_number(date), date.day) == date;
+        is_valid.then(|| date.to_days() * DAY + ms_of_day - zone_ms)
     }
 }
 
 fn unknown_letter(letter: char) -> String {
-    let meant = match letter {
+    let hint = match letter {
         'Y' => "use `yyyy` for the year",
         'D' => "use `dd` for the day",
         _ => "put literal text in quotes",
     };
     format!(
-        "unknown pattern letter `{letter}`; {meant}; supported: yyyy, MM, MMM, MMMM, dd, EEE, EEEE, HH, hh, a, \
+        "unknown pattern letter `{letter}`; {hint}; supported: yyyy, MM, MMM, MMMM, dd, EEE, EEEE, HH, hh, a, \
          mm, ss, SSS, Z, X"
     )
 }
 
 /// Returns the name with this number, from 1.
 fn name(names: &[&'static str], number: i64, short: bool) -> &'static str {
-    let name = usize::try_from(number - 1).ok().and_then(|place| names.get(place));
-    name.map_or("", |name| if short { &name[..SHORT] } else { name })
+    let name = usize::try_from(number - 1).ok().and_then(|index| names.get(index));
+    name.map_or("", |name| if short { &name[..ABBREVIATION_LEN] } else { name })
 }
 
 /// Parses a name or its abbreviation, ignoring case. Returns its number from 1.
-fn named(names: &[&str], rest: &mut &str) -> Option<i64> {
-    let same = |name: &str| {
+fn parse_name(names: &[&str], rest: &mut &str) -> Option<i64> {
+    let common_prefix_len = |name: &str| {
         let both = name.bytes().zip(rest.bytes());
-        both.take_while(|(one, other)| one.eq_ignore_ascii_case(other)).count()
+        both.take_while(|(left, right)| left.eq_ignore_ascii_case(right))
+            .count()
     };
     let (number, letters) = (1..)
-        .zip(names.iter().map(|name| same(name)))
-        .find(|(_, letters)| *letters >= SHORT)?;
+        .zip(names.iter().map(|name| common_prefix_len(name)))
+        .find(|(_, letters)| *letters >= ABBREVIATION_LEN)?;
     *rest = &rest[letters..];
     Some(number)
 }
 
 /// Parses `+0100`, `+01:00`, `+01`, `Z`, `UTC` or `GMT`. Returns the UTC offset in milliseconds.
-fn zone(rest: &mut &str) -> Option<i64> {
+fn parse_offset(rest: &mut &str) -> Option<i64> {
     for name in ["Z", "UTC", "GMT"] {
-        if let Some(behind) = rest.strip_prefix(name) {
-            *rest = behind;
+        if let Some(tail) = rest.strip_prefix(name) {
+            *rest = tail;
             return Some(0);
         }
     }
@@ -268,17 +271,17 @@ fn zone(rest: &mut &str) -> Option<i64> {
         b'-' => -1,
         _ => return None,
     };
-    let (hours, behind) = two(&rest[1..])?;
-    let (minutes, behind) = two(behind.strip_prefix(':').unwrap_or(behind)).unwrap_or((0, behind));
-    *rest = behind;
+    let (hours, tail) = parse_two_digits(&rest[1..])?;
+    let (minutes, tail) = parse_two_digits(tail.strip_prefix(':').unwrap_or(tail)).unwrap_or((0, tail));
+    *rest = tail;
     (hours <= 18 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
 }
 
 /// Parses two digits. Also returns the rest of the text.
-fn two(text: &str) -> Option<(i64, &str)> {
-    let (digits, behind) = text.split_at_checked(2)?;
+fn parse_two_digits(text: &str) -> Option<(i64, &str)> {
+    let (digits, tail) = text.split_at_checked(2)?;
     let digits = digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(digits)?;
-    Some((digits.parse().ok()?, behind))
+    Some((digits.parse().ok()?, tail))
 }
 
 #[cfg(test)]
@@ -299,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_by_a_pattern_is_read_by_it() {
+    fn formatted_timestamps_parse_back() {
         for (pattern, text) in [
             ("dd/MMM/yyyy:HH:mm:ss.SSS Z", "01/Mar/2026:13:05:09.120 +0000"),
             ("EEEE, d MMMM yyyy h:mm:ss.SS a", "Sunday, 1 March 2026 1:05:09.12 PM"),
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_are_read_as_they_are_written() {
+    fn log_formats_are_parsed() {
         let noon = MOMENT - MOMENT % DAY + 12 * 3_600_000;
         for (pattern, text) in [
             ("dd/MMM/yyyy:HH:mm:ss Z", "01/Mar/2026:14:00:00 +0200"),
@@ -342,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_without_a_meaning_are_named() {
+    fn unknown_letters_are_reported() {
         for (pattern, letter) in [
             ("YYYY-MM-dd", 'Y'),
             ("yyyy-MM-DD", 'D'),

@@ -12,7 +12,7 @@ mod signature;
 mod text;
 mod time_of_day;
 
-pub(crate) use self::arithmetic::whole;
+pub(crate) use self::arithmetic::integer_value;
 pub(crate) use self::datetime::{unit, unit_names};
 pub(super) use self::predicate::float_bits;
 
@@ -96,7 +96,7 @@ const SPECIAL: &[&str] = &[
 pub fn function_names() -> Vec<&'static str> {
     let mut names: Vec<&str> = SIGNATURES
         .iter()
-        .map(|plain| plain.name)
+        .map(|signature| signature.name)
         .chain(SPECIAL.iter().copied())
         .chain(nested::NAMES)
         .chain(library::names())
@@ -112,21 +112,21 @@ impl Expr {
     /// The function is unknown, or does not accept these arguments.
     pub fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let name = name.to_ascii_uppercase();
-        if let Some(made) = bytes::call(&name, &arguments).or_else(|| time_of_day::call(&name, &arguments)) {
-            return made;
+        if let Some(result) = bytes::call(&name, &arguments).or_else(|| time_of_day::call(&name, &arguments)) {
+            return result;
         }
-        if let Some(known) = SIGNATURES.iter().find(|plain| plain.name == name) {
-            return known.call(arguments);
+        if let Some(found) = SIGNATURES.iter().find(|signature| signature.name == name) {
+            return found.call(arguments);
         }
-        let count = |range: std::ops::RangeInclusive<usize>| {
+        let check_count = |range: std::ops::RangeInclusive<usize>| {
             if range.contains(&arguments.len()) {
                 return Ok(());
             }
-            let (least, most) = range.into_inner();
-            let expected = match least == most {
-                true => format!("{least}"),
-                false if most == usize::MAX => format!("at least {least}"),
-                false => format!("{least} to {most}"),
+            let (min, max) = range.into_inner();
+            let expected = match min == max {
+                true => format!("{min}"),
+                false if max == usize::MAX => format!("at least {min}"),
+                false => format!("{min} to {max}"),
             };
             let message = format!(
                 "wrong number of arguments for {name}: expected {expected}, found {}",
@@ -135,56 +135,59 @@ impl Expr {
             Err(CallError::new(message))
         };
         let checked = match name.as_str() {
-            "ABS" | "CEIL" | "CEILING" | "FLOOR" | "SIGN" => count(1..=1),
-            "CURRENT_DATE" | "CURRENT_TIME" | "LOCALTIME" => count(0..=0),
-            "UNIX_TIMESTAMP" => count(0..=2),
-            "DAYOFWEEK" => count(1..=1),
+            "ABS" | "CEIL" | "CEILING" | "FLOOR" | "SIGN" => check_count(1..=1),
+            "CURRENT_DATE" | "CURRENT_TIME" | "LOCALTIME" => check_count(0..=0),
+            "UNIX_TIMESTAMP" => check_count(0..=2),
+            "DAYOFWEEK" => check_count(1..=1),
             "ROUND" | "TRUNCATE" | "TO_DATE" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" | "FROM_UNIXTIME" | "LOG" => {
-                count(1..=2)
+                check_count(1..=2)
             }
             "MOD" | "NULLIF" | "IFNULL" | "DATE_FORMAT" | "JSON_VALUE" | "JSON_QUERY" | "REGEXP_LIKE" | "INSTR"
-            | "LOCATE" | "DATEDIFF" | "DATE_PART" => count(2..=2),
-            "DATE_TRUNC" => count(2..=3),
-            "CONVERT_TZ" => count(3..=3),
-            "REGEXP_EXTRACT" => count(2..=3),
-            "IF" | "REGEXP_REPLACE" | "TIMESTAMPADD" | "TIMESTAMPDIFF" => count(3..=3),
-            _ => count(1..=usize::MAX),
+            | "LOCATE" | "DATEDIFF" | "DATE_PART" => check_count(2..=2),
+            "DATE_TRUNC" => check_count(2..=3),
+            "CONVERT_TZ" => check_count(3..=3),
+            "REGEXP_EXTRACT" => check_count(2..=3),
+            "IF" | "REGEXP_REPLACE" | "TIMESTAMPADD" | "TIMESTAMPDIFF" => check_count(3..=3),
+            _ => check_count(1..=usize::MAX),
         };
         if SPECIAL.contains(&name.as_str()) {
             checked?;
         }
         match nested::call(&name, &arguments).or_else(|| library::call(&name, &arguments)) {
-            Some(made) => made,
-            None => special(&name, arguments),
+            Some(result) => result,
+            None => bind_special(&name, arguments),
         }
     }
 }
 
-pub(super) fn constant_text(expr: &Expr, argument: usize, what: &str) -> Result<String, CallError> {
+pub(super) fn constant_text(expr: &Expr, argument: usize, description: &str) -> Result<String, CallError> {
     match expr.as_literal() {
         Some(Value::Text(text)) => Ok(text.clone()),
         _ => {
-            let message = format!("{what} must be a string literal");
+            let message = format!("{description} must be a string literal");
             Err(CallError::at(argument, message))
         }
     }
 }
 
-pub(super) fn constant_integer(expr: &Expr, argument: usize, what: &str) -> Result<i64, CallError> {
+pub(super) fn constant_integer(expr: &Expr, argument: usize, description: &str) -> Result<i64, CallError> {
     match expr.as_literal() {
         Some(Value::Int(value)) => Ok(i64::from(*value)),
         Some(Value::BigInt(value)) => Ok(*value),
-        _ => Err(CallError::at(argument, format!("{what} must be an integer constant"))),
+        _ => Err(CallError::at(
+            argument,
+            format!("{description} must be an integer constant"),
+        )),
     }
 }
 
-fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
-    let mut given = arguments.into_iter();
-    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
+fn bind_special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
+    let mut args = arguments.into_iter();
+    let mut next = || args.next().unwrap_or_else(|| Expr::literal(Value::Null));
     match name {
         "ABS" | "CEIL" | "CEILING" | "FLOOR" | "SIGN" | "ROUND" | "TRUNCATE" => {
             let number = next();
-            rounding(name, number, given.next())
+            rounding(name, number, args.next())
         }
         "MOD" => Expr::arithmetic(Function::Modulo, next(), next()),
         "IF" => {
@@ -192,33 +195,38 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             Expr::case(vec![branch], Some(next()))
         }
         "COALESCE" | "IFNULL" | "GREATEST" | "LEAST" => {
-            let all: Vec<Expr> = given.collect();
-            let common = common(all.iter(), &format!("the arguments of {name}"))?;
+            let values: Vec<Expr> = args.collect();
+            let common = common(values.iter(), &format!("the arguments of {name}"))?;
             if is_nested(&common) && matches!(name, "GREATEST" | "LEAST") {
                 return Err(CallError::new(format!(
                     "{name} expects comparable values, found {}",
                     type_name(&common)
                 )));
             }
-            let nullable = all.iter().all(Expr::nullable);
-            let all = all.into_iter().map(|one| one.cast_to(&common)).collect();
+            let nullable = values.iter().all(Expr::nullable);
+            let values = values.into_iter().map(|value| value.cast_to(&common)).collect();
             let function = match name {
                 "GREATEST" => Function::Greatest(true),
                 "LEAST" => Function::Greatest(false),
                 _ => Function::Coalesce,
             };
-            Ok(Expr::typed(function, all, common, nullable))
+            Ok(Expr::new_call(function, values, common, nullable))
         }
         "NULLIF" => {
             let first = next();
             let (left, right) = comparable(first.clone(), next())?;
             let data_type = first.data_type.clone();
             // The original first argument, then both arguments in their common type.
-            Ok(Expr::typed(Function::NullIf, vec![first, left, right], data_type, true))
+            Ok(Expr::new_call(
+                Function::NullIf,
+                vec![first, left, right],
+                data_type,
+                true,
+            ))
         }
         "LOG" => {
             let first = next();
-            match given.next() {
+            match args.next() {
                 None => Expr::call("LN", vec![first]),
                 Some(number) => {
                     let (number, base) = (Expr::call("LN", vec![number])?, Expr::call("LN", vec![first])?);
@@ -227,16 +235,16 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             }
         }
         "REGEXP_LIKE" | "REGEXP_EXTRACT" | "REGEXP_REPLACE" | "JSON_VALUE" | "JSON_QUERY" | "INSTR" | "LOCATE" => {
-            text::call(name, given)
+            text::call(name, args)
         }
         "DATE_PART" | "DATE_TRUNC" | "CONVERT_TZ" | "CURRENT_DATE" | "CURRENT_TIME" | "LOCALTIME" | "DATEDIFF"
         | "DAYOFWEEK" | "FROM_UNIXTIME" | "UNIX_TIMESTAMP" | "TO_DATE" | "TIMESTAMPADD" | "TIMESTAMPDIFF"
-        | "DATE_FORMAT" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" => datetime::call(name, given),
+        | "DATE_FORMAT" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" => datetime::call(name, args),
         _ => {
-            let near = super::suggestions::functions(name, function_names());
-            let message = match near.is_empty() {
+            let similar = super::suggestions::functions(name, function_names());
+            let message = match similar.is_empty() {
                 true => format!("unknown function {name}"),
-                false => format!("unknown function {name}; similar functions: {}", near.join(", ")),
+                false => format!("unknown function {name}; similar functions: {}", similar.join(", ")),
             };
             Err(CallError::new(message))
         }

@@ -35,12 +35,12 @@ impl Expr {
         match (function, arguments) {
             // A chain of the same operator needs no parentheses.
             (Function::And | Function::Or, [left, right]) => {
-                let same = |side: &Expr| side.as_call().is_some_and(|(inner, _)| inner == function);
-                for (place, side) in [left, right].into_iter().enumerate() {
-                    if place > 0 {
-                        write!(f, " {} ", function.sign())?;
+                let has_same_operator = |side: &Expr| side.as_call().is_some_and(|(inner, _)| inner == function);
+                for (index, side) in [left, right].into_iter().enumerate() {
+                    if index > 0 {
+                        write!(f, " {} ", function.sql_name())?;
                     }
-                    match same(side) {
+                    match has_same_operator(side) {
                         true => write!(f, "{side}")?,
                         false => write!(f, "{}", Parenthesized(side))?,
                     }
@@ -48,27 +48,40 @@ impl Expr {
                 Ok(())
             }
             // The arguments that the planner adds to volatile functions are not SQL.
-            (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sign()),
+            (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sql_name()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
-            (Function::IsNull, [of]) => write!(f, "{} IS NULL", Parenthesized(of)),
-            (Function::Is(truth), [of]) => {
-                write!(f, "{} IS {}", Parenthesized(of), if *truth { "TRUE" } else { "FALSE" })
+            (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),
+            (Function::Is(truth), [operand]) => {
+                write!(
+                    f,
+                    "{} IS {}",
+                    Parenthesized(operand),
+                    if *truth { "TRUE" } else { "FALSE" }
+                )
             }
-            (Function::Not, [of]) => match of.as_call() {
-                Some((Function::IsNull, [of])) => write!(f, "{} IS NOT NULL", Parenthesized(of)),
-                _ => write!(f, "NOT {}", Parenthesized(of)),
+            (Function::Not, [operand]) => match operand.as_call() {
+                Some((Function::IsNull, [operand])) => write!(f, "{} IS NOT NULL", Parenthesized(operand)),
+                _ => write!(f, "NOT {}", Parenthesized(operand)),
             },
-            (Function::Negate, [of]) => write!(f, "-{}", Parenthesized(of)),
-            (Function::In(set), [of]) => write!(f, "{} IN ({})", Parenthesized(of), Listed(&set.values)),
-            (Function::Matches(matcher), [of]) if matcher.word != "REGEXP" => {
-                write!(f, "{} {} {}", Parenthesized(of), matcher.word, Quoted(&matcher.text))
+            (Function::Negate, [operand]) => write!(f, "-{}", Parenthesized(operand)),
+            (Function::In(set), [operand]) => write!(f, "{} IN ({})", Parenthesized(operand), Listed(&set.values)),
+            (Function::Matches(matcher), [operand]) if matcher.operator != "REGEXP" => {
+                write!(
+                    f,
+                    "{} {} {}",
+                    Parenthesized(operand),
+                    matcher.operator,
+                    Quoted(&matcher.text)
+                )
             }
-            (Function::Nested(Nested::Field(place)), [of]) => match of.data_type() {
-                crate::batch::DataType::Struct(fields) => write!(f, "{}.{}", Parenthesized(of), fields[*place].name()),
-                _ => write!(f, "{of}"),
+            (Function::Nested(Nested::Field(index)), [operand]) => match operand.data_type() {
+                crate::batch::DataType::Struct(fields) => {
+                    write!(f, "{}.{}", Parenthesized(operand), fields[*index].name())
+                }
+                _ => write!(f, "{operand}"),
             },
-            (Function::Nested(Nested::Element), [list, place]) => write!(f, "{}[{place}]", Parenthesized(list)),
-            (Function::Cast, [of]) => write!(f, "CAST({of} AS {})", type_name(&self.data_type)),
+            (Function::Nested(Nested::Element), [list, index]) => write!(f, "{}[{index}]", Parenthesized(list)),
+            (Function::Cast, [operand]) => write!(f, "CAST({operand} AS {})", type_name(&self.data_type)),
             (Function::Case, [branches @ .., otherwise]) => {
                 f.write_str("CASE")?;
                 for branch in branches.chunks_exact(2) {
@@ -79,30 +92,36 @@ impl Expr {
                 }
                 f.write_str(" END")
             }
-            (Function::ReplaceMatches(matcher), [text, by]) => {
-                write!(f, "REGEXP_REPLACE({text}, {}, {by})", Quoted(&matcher.text))
+            (Function::ReplaceMatches(matcher), [text, replacement]) => {
+                write!(f, "REGEXP_REPLACE({text}, {}, {replacement})", Quoted(&matcher.text))
             }
             (Function::NullIf, [first, _, second]) => write!(f, "NULLIF({first}, {second})"),
-            (Function::Part(part), [of]) => write!(f, "EXTRACT({} FROM {of})", part.name()),
-            (Function::Floored(unit), [of]) => write!(f, "DATE_TRUNC('{}', {of})", unit.name()),
+            (Function::Part(part), [operand]) => write!(f, "EXTRACT({} FROM {operand})", part.name()),
+            (Function::Floored(unit), [operand]) => write!(f, "DATE_TRUNC('{}', {operand})", unit.name()),
             (Function::Between(unit), [from, to]) => write!(f, "TIMESTAMPDIFF({}, {from}, {to})", unit.name()),
             (function, [left, right]) if function.is_operator() => {
                 write!(
                     f,
                     "{} {} {}",
                     Parenthesized(left),
-                    function.sign(),
+                    function.sql_name(),
                     Parenthesized(right)
                 )
             }
             (Function::Join, parts) => {
-                for (place, part) in parts.iter().enumerate() {
-                    let sign = if place > 0 { " || " } else { "" };
+                for (index, part) in parts.iter().enumerate() {
+                    let sign = if index > 0 { " || " } else { "" };
                     write!(f, "{sign}{}", Parenthesized(part))?;
                 }
                 Ok(())
             }
-            _ => write!(f, "{}({}{})", function.sign(), Listed(arguments), Constants(function)),
+            _ => write!(
+                f,
+                "{}({}{})",
+                function.sql_name(),
+                Listed(arguments),
+                Constants(function)
+            ),
         }
     }
 }
@@ -112,9 +131,9 @@ struct Listed<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for Listed<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, one) in self.0.iter().enumerate() {
-            let comma = if place > 0 { ", " } else { "" };
-            write!(f, "{comma}{one}")?;
+        for (index, item) in self.0.iter().enumerate() {
+            let comma = if index > 0 { ", " } else { "" };
+            write!(f, "{comma}{item}")?;
         }
         Ok(())
     }
@@ -151,7 +170,7 @@ impl fmt::Display for Constants<'_> {
                             let name = name.replace('\\', "\\\\").replace('"', "\\\"").replace('\'', "''");
                             write!(f, ".\"{name}\"")?;
                         }
-                        Step::Index(place) => write!(f, "[{place}]")?,
+                        Step::Index(index) => write!(f, "[{index}]")?,
                     }
                 }
                 f.write_str("'")
@@ -205,12 +224,12 @@ impl Function {
             | Is(_)
             | In(_)
             | Join => true,
-            Matches(matcher) => matcher.word != "REGEXP",
+            Matches(matcher) => matcher.operator != "REGEXP",
             _ => false,
         }
     }
 
-    pub(super) fn sign(&self) -> &'static str {
+    pub(super) fn sql_name(&self) -> &'static str {
         match self {
             Function::Add => "+",
             Function::Subtract => "-",
@@ -276,8 +295,8 @@ impl Function {
             Function::Repeat => "REPEAT",
             Function::Uuid => "UUID",
             Function::Random => "RAND",
-            Function::Nested(nested) => nested.sign(),
-            Function::Library(function) => function.sign(),
+            Function::Nested(nested) => nested.sql_name(),
+            Function::Library(function) => function.sql_name(),
             Function::Clock(_) => "AT_TIME_ZONE",
             Function::Moment(_) => "FROM_TIME_ZONE",
             Function::Length => "LENGTH",

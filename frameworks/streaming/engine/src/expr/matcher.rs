@@ -13,7 +13,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub struct Matcher {
     /// The SQL operator.
-    pub(super) word: &'static str,
+    pub(super) operator: &'static str,
     /// The source text.
     pub(super) text: String,
     strategy: Strategy,
@@ -21,26 +21,26 @@ pub struct Matcher {
 
 impl PartialEq for Matcher {
     fn eq(&self, other: &Matcher) -> bool {
-        (self.word, &self.text) == (other.word, &other.text)
+        (self.operator, &self.text) == (other.operator, &other.text)
     }
 }
 
 #[derive(Debug, Clone)]
 enum Strategy {
     Equal(String),
-    Starts(String),
-    Ends(String),
+    Prefix(String),
+    Suffix(String),
     Contains(String),
     Regex(Arc<Regex>),
 }
 
 impl Matcher {
     /// Compiles a LIKE pattern: `%` matches any string and `_` any character, unless they follow the escape character.
-    pub(super) fn like(pattern: &str, escape: Option<char>, any_case: bool) -> Result<Matcher, String> {
-        let mut parts: Vec<LikeToken> = Vec::new();
+    pub(super) fn like(pattern: &str, escape: Option<char>, ignore_case: bool) -> Result<Matcher, String> {
+        let mut tokens: Vec<LikeToken> = Vec::new();
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
-            parts.push(match character {
+            tokens.push(match character {
                 _ if Some(character) == escape => match characters.next() {
                     Some(next) => LikeToken::Character(next),
                     None => return Err("a LIKE pattern must not end with the escape character".to_owned()),
@@ -50,16 +50,16 @@ impl Matcher {
                 character => LikeToken::Character(character),
             });
         }
-        let strategy = match plain(&parts).filter(|_| !any_case) {
+        let strategy = match literal_strategy(&tokens).filter(|_| !ignore_case) {
             Some(strategy) => strategy,
             None => {
-                let mut regex = if any_case {
+                let mut regex = if ignore_case {
                     "(?is)^".to_owned()
                 } else {
                     "(?s)^".to_owned()
                 };
-                for part in &parts {
-                    match part {
+                for token in &tokens {
+                    match token {
                         LikeToken::Any => regex.push_str(".*"),
                         LikeToken::One => regex.push('.'),
                         LikeToken::Character(character) => regex.push_str(&regex::escape(&character.to_string())),
@@ -70,7 +70,7 @@ impl Matcher {
             }
         };
         Ok(Matcher {
-            word: if any_case { "ILIKE" } else { "LIKE" },
+            operator: if ignore_case { "ILIKE" } else { "LIKE" },
             text: pattern.to_owned(),
             strategy,
         })
@@ -78,7 +78,7 @@ impl Matcher {
 
     pub(super) fn regex(pattern: &str) -> Result<Matcher, String> {
         Ok(Matcher {
-            word: "REGEXP",
+            operator: "REGEXP",
             text: pattern.to_owned(),
             strategy: Strategy::Regex(compile(pattern)?),
         })
@@ -87,9 +87,9 @@ impl Matcher {
     pub(super) fn matches(&self, text: &str) -> bool {
         match &self.strategy {
             Strategy::Equal(whole) => text == whole,
-            Strategy::Starts(start) => text.starts_with(start),
-            Strategy::Ends(end) => text.ends_with(end),
-            Strategy::Contains(part) => text.contains(part),
+            Strategy::Prefix(start) => text.starts_with(start),
+            Strategy::Suffix(end) => text.ends_with(end),
+            Strategy::Contains(token) => text.contains(token),
             Strategy::Regex(regex) => regex.is_match(text),
         }
     }
@@ -109,8 +109,8 @@ enum LikeToken {
 }
 
 /// A pattern with `%` only at its ends needs no regular expression.
-fn plain(parts: &[LikeToken]) -> Option<Strategy> {
-    let (start, rest) = match parts {
+fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
+    let (start, rest) = match tokens {
         [LikeToken::Any, rest @ ..] => (true, rest),
         rest => (false, rest),
     };
@@ -118,15 +118,15 @@ fn plain(parts: &[LikeToken]) -> Option<Strategy> {
         [rest @ .., LikeToken::Any] => (true, rest),
         rest => (false, rest),
     };
-    let text = rest.iter().map(|part| match part {
+    let text = rest.iter().map(|token| match token {
         LikeToken::Character(character) => Some(*character),
         _ => None,
     });
     let text = text.collect::<Option<String>>()?;
     Some(match (start, end) {
         (false, false) => Strategy::Equal(text),
-        (false, true) => Strategy::Starts(text),
-        (true, false) => Strategy::Ends(text),
+        (false, true) => Strategy::Prefix(text),
+        (true, false) => Strategy::Suffix(text),
         (true, true) => Strategy::Contains(text),
     })
 }

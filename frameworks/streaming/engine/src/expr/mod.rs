@@ -20,15 +20,14 @@ mod zone;
 
 use std::sync::Arc;
 
-use arrow_array::{Array, ArrayRef, RecordBatchOptions, UInt64Array, new_null_array};
-use arrow_select::take::take;
+use arrow_array::{Array, ArrayRef, RecordBatchOptions, new_null_array};
 
 use self::budget::Charge;
 pub use self::call::library::{Library, UrlPart};
 pub use self::call::nested::Nested;
 pub(crate) use self::call::nested::{list_of, percentile};
 pub use self::call::{CallError, function_names};
-pub(crate) use self::call::{unit, unit_names, whole};
+pub(crate) use self::call::{integer_value, unit, unit_names};
 pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
@@ -96,7 +95,7 @@ impl Expr {
     }
 
     /// Builds a call whose arguments are already coerced. Folds it if all arguments are constants.
-    fn typed(function: Function, arguments: Vec<Expr>, data_type: DataType, nullable: bool) -> Expr {
+    fn new_call(function: Function, arguments: Vec<Expr>, data_type: DataType, nullable: bool) -> Expr {
         budget::check_type(&data_type);
         let constant = function.is_constant() && arguments.iter().all(|argument| argument.as_literal().is_some());
         let expr = Expr::new(Kind::Call { function, arguments }, data_type, nullable);
@@ -150,17 +149,17 @@ impl Expr {
     pub(crate) fn with_arguments(&self, arguments: Vec<Expr>) -> Expr {
         match &self.kind {
             Kind::Call { function, .. } => {
-                Expr::typed(function.clone(), arguments, self.data_type.clone(), self.nullable)
+                Expr::new_call(function.clone(), arguments, self.data_type.clone(), self.nullable)
             }
             _ => self.clone(),
         }
     }
 
-    pub(crate) fn each_column(&self, each: &mut impl FnMut(usize)) {
+    pub(crate) fn visit_columns(&self, visit: &mut impl FnMut(usize)) {
         match &self.kind {
-            Kind::Column { index, .. } => each(*index),
+            Kind::Column { index, .. } => visit(*index),
             Kind::Literal(_) => {}
-            Kind::Call { arguments, .. } => arguments.iter().for_each(|argument| argument.each_column(each)),
+            Kind::Call { arguments, .. } => arguments.iter().for_each(|argument| argument.visit_columns(visit)),
         }
     }
 
@@ -172,27 +171,27 @@ impl Expr {
     }
 
     /// Rewrites the expression top-down: a subexpression is replaced if `replace` returns a value for it.
-    pub(crate) fn replaced(&self, replace: &mut impl FnMut(&Expr) -> Option<Expr>) -> Expr {
+    pub(crate) fn transform(&self, replace: &mut impl FnMut(&Expr) -> Option<Expr>) -> Expr {
         if let Some(other) = replace(self) {
             return other;
         }
         let Kind::Call { function, arguments } = &self.kind else {
             return self.clone();
         };
-        let arguments: Vec<Expr> = arguments.iter().map(|argument| argument.replaced(replace)).collect();
+        let arguments: Vec<Expr> = arguments.iter().map(|argument| argument.transform(replace)).collect();
         if let (Function::And | Function::Or, [left, right]) = (function, &arguments[..])
-            && let Ok(simple) = Expr::both(function.clone(), left.clone(), right.clone())
+            && let Ok(simplified) = Expr::connective(function.clone(), left.clone(), right.clone())
         {
-            return simple;
+            return simplified;
         }
-        Expr::typed(function.clone(), arguments, self.data_type.clone(), self.nullable)
+        Expr::new_call(function.clone(), arguments, self.data_type.clone(), self.nullable)
     }
 
     /// Returns the expression with its column indexes remapped.
-    pub(crate) fn moved(&self, place: &impl Fn(usize) -> usize) -> Expr {
-        self.replaced(&mut |expr| match &expr.kind {
+    pub(crate) fn remap_columns(&self, remap: &impl Fn(usize) -> usize) -> Expr {
+        self.transform(&mut |expr| match &expr.kind {
             Kind::Column { index, name } => Some(Expr::column_of(
-                place(*index),
+                remap(*index),
                 name,
                 expr.data_type.clone(),
                 expr.nullable,
@@ -203,13 +202,7 @@ impl Expr {
 
     /// Evaluates the expression for each row of a batch. The result has the type [`Expr::data_type`].
     pub fn evaluate(&self, batch: &RecordBatch) -> ArrayRef {
-        let rows = batch.num_rows();
-        let Operand { array, one } = self.operand(batch);
-        if !one {
-            return array;
-        }
-        take(&array, &UInt64Array::from(vec![0; rows]), None)
-            .unwrap_or_else(|_| new_null_array(array.data_type(), rows))
+        self.operand(batch).to_array(batch.num_rows())
     }
 
     /// Evaluates the expression, to a scalar if the result is the same for all rows.
@@ -218,9 +211,9 @@ impl Expr {
         match &self.kind {
             Kind::Column { index, .. } => match batch.columns().get(*index) {
                 Some(column) if *column.data_type() == self.data_type => Operand::rows(column.clone()),
-                _ => Operand::one(new_null_array(&self.data_type, 1)),
+                _ => Operand::scalar(new_null_array(&self.data_type, 1)),
             },
-            Kind::Literal(value) => Operand::one(value.to_array(&self.data_type)),
+            Kind::Literal(value) => Operand::scalar(value.to_array(&self.data_type)),
             // NOW(column) is a clock reading that an earlier node has stored.
             Kind::Call {
                 function: Function::Now,
@@ -228,11 +221,11 @@ impl Expr {
             } if let [stored] = &arguments[..] => stored.operand(batch),
             Kind::Call { function, arguments } => {
                 let operands: Vec<Operand> = arguments.iter().map(|argument| argument.operand(batch)).collect();
-                let one = operands.iter().all(|operand| operand.one) && !function.is_random();
-                let rows = if one { 1 } else { rows };
+                let is_scalar = operands.iter().all(|operand| operand.is_scalar) && !function.is_random();
+                let rows = if is_scalar { 1 } else { rows };
                 let array = kernel::call(function, &operands, rows, &self.data_type);
                 debug_assert_eq!((array.len(), array.data_type()), (rows, &self.data_type), "{self}");
-                Operand { array, one }
+                Operand { array, is_scalar }
             }
         }
     }

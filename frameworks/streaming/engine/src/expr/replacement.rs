@@ -17,16 +17,16 @@ impl<'a> Replacement<'a> {
     pub(super) fn new(text: &'a str, regex: &Regex) -> Replacement<'a> {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some(at) = rest.find(['$', '\\']) {
-            let (before, sign) = rest.split_at(at);
-            let (part, taken) = match sign.strip_prefix("$$") {
+            let (before, reference) = rest.split_at(at);
+            let (part, consumed) = match reference.strip_prefix("$$") {
                 Some(_) => (Part::Text("$"), 2),
-                None => match group(sign, regex) {
-                    Some((number, taken)) => (Part::Group(number), taken),
-                    None => (Part::Text(&sign[..1]), 1),
+                None => match group(reference, regex) {
+                    Some((number, consumed)) => (Part::Group(number), consumed),
+                    None => (Part::Text(&reference[..1]), 1),
                 },
             };
             parts.extend([Part::Text(before), part]);
-            rest = &sign[taken..];
+            rest = &reference[consumed..];
         }
         parts.push(Part::Text(rest));
         Replacement(parts)
@@ -52,11 +52,11 @@ impl<'a> Replacement<'a> {
         groups.count()
     }
 
-    pub(super) fn expand(&self, found: &Captures<'_>, into: &mut String) {
+    pub(super) fn expand(&self, captures: &Captures<'_>, out: &mut String) {
         for part in &self.0 {
-            into.push_str(match part {
+            out.push_str(match part {
                 Part::Text(text) => text,
-                Part::Group(number) => found.get(*number).map_or("", |group| group.as_str()),
+                Part::Group(number) => captures.get(*number).map_or("", |group| group.as_str()),
             });
         }
     }
@@ -64,29 +64,29 @@ impl<'a> Replacement<'a> {
 
 /// Parses the group reference at the start of `text`. Returns the group and the reference's length in bytes.
 fn group(text: &str, regex: &Regex) -> Option<(usize, usize)> {
-    let named = |name: &str| regex.capture_names().position(|known| known == Some(name));
+    let named = |name: &str| regex.capture_names().position(|candidate| candidate == Some(name));
     let numbered = |digits: &str| digits.parse().ok().filter(|number| *number < regex.captures_len());
     if let Some(inner) = text.strip_prefix("${") {
         let (name, _) = inner.split_once('}')?;
         return Some((numbered(name).or_else(|| named(name))?, name.len() + 3));
     }
-    let behind = &text[1..];
-    let length = |is: fn(&char) -> bool| behind.chars().take_while(is).map(char::len_utf8).sum::<usize>();
+    let tail = &text[1..];
+    let length = |predicate: fn(&char) -> bool| tail.chars().take_while(predicate).map(char::len_utf8).sum::<usize>();
     let digits = length(char::is_ascii_digit);
     // Take the longest number that is a group. After a backslash, take one digit.
-    let most = if text.starts_with('\\') {
+    let digits_max = if text.starts_with('\\') {
         digits.min(1)
     } else {
         digits.min(3)
     };
-    let number = (1..=most)
+    let number = (1..=digits_max)
         .rev()
-        .find_map(|count| Some((numbered(&behind[..count])?, count + 1)));
+        .find_map(|count| Some((numbered(&tail[..count])?, count + 1)));
     if digits > 0 || text.starts_with('\\') {
         return number;
     }
     let word = length(|character| character.is_ascii_alphanumeric() || *character == '_');
-    Some((named(&behind[..word])?, word + 1))
+    Some((named(&tail[..word])?, word + 1))
 }
 
 #[cfg(test)]
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_stand_for_what_they_have_found_and_all_else_for_itself() {
+    fn group_references_expand_and_other_text_is_literal() {
         for (pattern, by, expected) in [
             ("([0-9]{3})([0-9]{3})", "$1_$2", "123_456"),
             ("([0-9]{3})([0-9]{3})", "$2a${1}0$$1", "456a1230$1"),

@@ -52,21 +52,25 @@ const SUGGESTIONS_MAX: usize = 5;
 
 /// Returns the equivalent of an unknown function, or the most similar names.
 pub(super) fn functions<'a>(name: &str, known: Vec<&'a str>) -> Vec<&'a str> {
-    if let Some((_, called)) = EQUIVALENTS.iter().find(|(foreign, _)| *foreign == name) {
-        return vec![called];
+    if let Some((_, equivalent)) = EQUIVALENTS.iter().find(|(foreign, _)| *foreign == name) {
+        return vec![equivalent];
     }
-    let mut near: Vec<(usize, &str)> = known
+    let mut similar: Vec<(usize, &str)> = known
         .into_iter()
         .filter_map(|known| Some((distance(known, name)?, known)))
         .collect();
-    near.sort_unstable();
-    near.into_iter().take(SUGGESTIONS_MAX).map(|(_, known)| known).collect()
+    similar.sort_unstable();
+    similar
+        .into_iter()
+        .take(SUGGESTIONS_MAX)
+        .map(|(_, known)| known)
+        .collect()
 }
 
 /// Returns a distance between two names, or `None` if they are too different.
 fn distance(known: &str, name: &str) -> Option<usize> {
-    const LONGEST: usize = 40;
-    if name.len() > LONGEST {
+    const NAME_BYTES_MAX: usize = 40;
+    if name.len() > NAME_BYTES_MAX {
         return None;
     }
     let edit_distance = edit_distance(known.as_bytes(), name.as_bytes());
@@ -74,24 +78,24 @@ fn distance(known: &str, name: &str) -> Option<usize> {
     let shared = parts(name)
         .iter()
         .any(|part| part.len() > 2 && parts(known).contains(part));
-    let longer = known.starts_with(name) || name.starts_with(known);
+    let is_prefix = known.starts_with(name) || name.starts_with(known);
     match edit_distance <= 1 + name.len() / 5 {
         true => Some(edit_distance),
-        false => (shared || longer).then_some(LONGEST + edit_distance),
+        false => (shared || is_prefix).then_some(NAME_BYTES_MAX + edit_distance),
     }
 }
 
-fn edit_distance(one: &[u8], other: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (place, letter) in one.iter().enumerate() {
-        let mut before = std::mem::replace(&mut row[0], place + 1);
-        for (column, wanted) in other.iter().enumerate() {
-            let changed = before + usize::from(letter != wanted);
-            before = row[column + 1];
-            row[column + 1] = changed.min(before + 1).min(row[column] + 1);
+fn edit_distance(left: &[u8], right: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for (index, letter) in left.iter().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], index + 1);
+        for (column, right_letter) in right.iter().enumerate() {
+            let substitution = diagonal + usize::from(letter != right_letter);
+            diagonal = row[column + 1];
+            row[column + 1] = substitution.min(diagonal + 1).min(row[column] + 1);
         }
     }
-    row[other.len()]
+    row[right.len()]
 }
 
 #[cfg(test)]
@@ -99,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_may_have_been_meant_are_told_and_no_others() {
+    fn only_similar_names_are_suggested() {
         let known = crate::expr::function_names;
         for (name, expected) in [
             ("LOWERCASE", &["LOWER"][..]),

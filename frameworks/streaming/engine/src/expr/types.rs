@@ -22,8 +22,8 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
         return Some(right.clone());
     }
     // A DATE coerces to the TIMESTAMP of its midnight.
-    let days = |one: &DataType, other: &DataType| *one == DataType::Date32 && *other == EVENT_TIME;
-    if days(left, right) || days(right, left) {
+    let is_date_and_timestamp = |one: &DataType, other: &DataType| *one == DataType::Date32 && *other == EVENT_TIME;
+    if is_date_and_timestamp(left, right) || is_date_and_timestamp(right, left) {
         return Some(EVENT_TIME);
     }
     if !is_number(left) || !is_number(right) {
@@ -36,10 +36,10 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
         (DataType::Int32 | DataType::Int64, DataType::Int32 | DataType::Int64) => Some(DataType::Int64),
         _ => {
             let (left, right) = (digits(left)?, digits(right)?);
-            let (before, behind) = (left.0.max(right.0), left.1.max(right.1));
-            let fits = before + behind <= i16::from(DIGITS_MAX);
+            let (integer_digits, scale) = (left.0.max(right.0), left.1.max(right.1));
+            let fits = integer_digits + scale <= i16::from(DIGITS_MAX);
             Some(if fits {
-                decimal((before, behind))
+                decimal((integer_digits, scale))
             } else {
                 DataType::Float64
             })
@@ -69,36 +69,36 @@ fn digits(data_type: &DataType) -> Option<Digits> {
 
 /// Returns the digits of an operand. An integer literal counts only the digits that it has.
 fn digits_of(expr: &Expr) -> Option<Digits> {
-    let whole = match expr.as_literal() {
+    let integer = match expr.as_literal() {
         Some(Value::Int(value)) => i64::from(*value),
         Some(Value::BigInt(value)) => *value,
         _ => return digits(expr.data_type()),
     };
-    let before = whole.unsigned_abs().checked_ilog10().map_or(1, |tens| tens as i16 + 1);
-    Some((before, 0))
+    let integer_digits = integer.unsigned_abs().checked_ilog10().map_or(1, |log| log as i16 + 1);
+    Some((integer_digits, 0))
 }
 
-fn decimal((before, behind): Digits) -> DataType {
-    let most = i16::from(DIGITS_MAX);
-    let behind = if before + behind > most {
-        (most - before).max(behind.min(SCALE_PRESERVED))
+fn decimal((integer_digits, scale): Digits) -> DataType {
+    let precision_max = i16::from(DIGITS_MAX);
+    let scale = if integer_digits + scale > precision_max {
+        (precision_max - integer_digits).max(scale.min(SCALE_PRESERVED))
     } else {
-        behind
+        scale
     };
-    let precision = (before + behind).clamp(1, most);
-    DataType::Decimal128(precision as u8, behind as i8)
+    let precision = (integer_digits + scale).clamp(1, precision_max);
+    DataType::Decimal128(precision as u8, scale as i8)
 }
 
 /// Returns the result type of arithmetic on DECIMALs and integers. It is exact unless that exceeds the maximum
 /// precision.
 pub(super) fn decimal_result(function: &Function, left: &Expr, right: &Expr) -> Option<DataType> {
     let (left, right) = (digits_of(left)?, digits_of(right)?);
-    let behind = left.1.max(right.1);
+    let scale = left.1.max(right.1);
     Some(decimal(match function {
         Function::Multiply => (left.0 + right.0, left.1 + right.1),
         Function::Divide => (left.0 + right.1, (left.1 + right.0 + right.1 + 1).max(SCALE_PRESERVED)),
-        Function::Modulo => (left.0.min(right.0).max(1), behind),
-        _ => (left.0.max(right.0) + 1, behind),
+        Function::Modulo => (left.0.min(right.0).max(1), scale),
+        _ => (left.0.max(right.0) + 1, scale),
     }))
 }
 

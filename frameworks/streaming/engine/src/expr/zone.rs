@@ -49,17 +49,17 @@ impl Zone {
     }
 
     /// Converts a UTC timestamp to local time.
-    pub(crate) fn clock(&self, moment: i64) -> Option<i64> {
-        let at = Timestamp::from_millisecond(moment).ok()?;
-        moment.checked_add(i64::from(self.zone.to_offset(at).seconds()) * 1_000)
+    pub(crate) fn to_local(&self, timestamp: i64) -> Option<i64> {
+        let at = Timestamp::from_millisecond(timestamp).ok()?;
+        timestamp.checked_add(i64::from(self.zone.to_offset(at).seconds()) * 1_000)
     }
 
     /// Converts a local time to UTC. An ambiguous time takes its first occurrence. A time in a gap moves forward by the
     /// length of the gap.
-    pub(crate) fn moment(&self, clock: i64) -> Option<i64> {
-        let shown: DateTime = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(clock).ok()?);
-        let moment = self.zone.to_ambiguous_timestamp(shown).compatible().ok()?;
-        Some(moment.as_millisecond())
+    pub(crate) fn to_utc(&self, local: i64) -> Option<i64> {
+        let civil: DateTime = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(local).ok()?);
+        let timestamp = self.zone.to_ambiguous_timestamp(civil).compatible().ok()?;
+        Some(timestamp.as_millisecond())
     }
 }
 
@@ -94,32 +94,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_are_changed_twice_a_year() {
+    fn daylight_saving_transitions_are_handled() {
         let vienna = Zone::new("Europe/Vienna").unwrap();
         let read = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond();
         // On 29 March 2026 the hour from 02:00 is skipped, and on 25 October it occurs twice.
-        for (moment, clock) in [
+        for (timestamp, local) in [
             ("2026-03-29T00:59:59Z", "2026-03-29T01:59:59Z"),
             ("2026-03-29T01:00:00Z", "2026-03-29T03:00:00Z"),
             ("2026-10-25T00:30:00Z", "2026-10-25T02:30:00Z"),
             ("2026-10-24T22:00:00Z", "2026-10-25T00:00:00Z"),
             ("2026-10-25T23:00:00Z", "2026-10-26T00:00:00Z"),
         ] {
-            assert_eq!(vienna.clock(read(moment)), Some(read(clock)), "{moment}");
-            assert_eq!(vienna.moment(read(clock)), Some(read(moment)), "{clock}");
+            assert_eq!(vienna.to_local(read(timestamp)), Some(read(local)), "{timestamp}");
+            assert_eq!(vienna.to_utc(read(local)), Some(read(timestamp)), "{local}");
         }
         assert_eq!(
-            vienna.clock(read("2026-10-25T01:30:00Z")),
+            vienna.to_local(read("2026-10-25T01:30:00Z")),
             Some(read("2026-10-25T02:30:00Z"))
         );
         assert_eq!(
-            vienna.moment(read("2026-03-29T02:30:00Z")),
+            vienna.to_utc(read("2026-03-29T02:30:00Z")),
             Some(read("2026-03-29T01:30:00Z"))
         );
     }
 
     #[test]
-    fn a_zone_has_a_name_or_is_so_far_from_utc() {
+    fn a_zone_is_a_name_or_an_offset() {
         for (name, hours) in [
             ("UTC", 0.0),
             ("+02:00", 2.0),
@@ -128,7 +128,7 @@ mod tests {
             ("Asia/Kolkata", 5.5),
         ] {
             let zone = Zone::new(name).unwrap();
-            assert_eq!(zone.clock(0), Some((hours * 3_600_000.0) as i64), "{name}");
+            assert_eq!(zone.to_local(0), Some((hours * 3_600_000.0) as i64), "{name}");
         }
         for name in ["", "Vienna", "+99", "+1:70", "+x"] {
             assert!(Zone::new(name).is_err(), "{name}");

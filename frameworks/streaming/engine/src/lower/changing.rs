@@ -45,7 +45,7 @@ fn shape(
 }
 
 impl Lowering<'_> {
-    pub(super) fn changing(&mut self, place: usize, node: &Node, changing: &Changing) {
+    pub(super) fn changing(&mut self, index: usize, node: &Node, changing: &Changing) {
         let input: Vec<SchemaRef> = node
             .inputs
             .iter()
@@ -63,8 +63,8 @@ impl Lowering<'_> {
                 n,
                 number,
             } => {
-                let which = TopSelection::First(*n);
-                let top = UpdatingTop::new(&input[0], schema, partition, order, which, *number, ttl_ms);
+                let selection = TopSelection::First(*n);
+                let top = UpdatingTop::new(&input[0], schema, partition, order, selection, *number, ttl_ms);
                 (Box::new(top), partition.clone())
             }
             Step::Latest { keys } => (Box::new(UpsertMaterializer::new(schema, keys)), keys.clone()),
@@ -88,7 +88,7 @@ impl Lowering<'_> {
                 // Rows of a changelog input do not expire here: the upstream node retracts them.
                 let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
                 let join = Box::new(UpdatingJoin::new(&shape, ttl_ms));
-                return self.vertex(place, node, shape.keys.map(Route::ByKey).into(), join, &[]);
+                return self.vertex(index, node, shape.keys.map(Route::ByKey).into(), join, &[]);
             }
             Step::BoundedJoin {
                 keys,
@@ -98,22 +98,24 @@ impl Lowering<'_> {
             } => {
                 let shape = shape(&input, schema, keys.clone(), *outer, condition.as_ref());
                 let join = Box::new(StreamJoin::with_bounded(&shape, *bounded));
-                return self.vertex(place, node, shape.keys.map(Route::ByKey).into(), join, &[]);
+                return self.vertex(index, node, shape.keys.map(Route::ByKey).into(), join, &[]);
             }
             Step::Deliver {
                 keys: Some(keys),
                 in_order: true,
-            } => return self.stateless(place, node, Box::new(AdjacentConsolidator::new(&schema, keys))),
+            } => return self.stateless(index, node, Box::new(AdjacentConsolidator::new(&schema, keys))),
             Step::Deliver { keys, .. } => {
                 let route = keys.clone().unwrap_or_else(|| whole_row(&schema));
-                let needs_no_key = self.plan.nodes.iter().any(|user| match &user.kind {
-                    Kind::Sink(spec) if user.inputs.contains(&place) => {
+                let allows_duplicates = self.plan.nodes.iter().any(|consumer| match &consumer.kind {
+                    Kind::Sink(spec) if consumer.inputs.contains(&index) => {
                         matches!(connect::accepts(&spec.schema, &spec.options), Accepts::Changes)
                     }
                     _ => false,
                 });
                 (
-                    Box::new(BufferedConsolidator::new(&schema, keys.as_deref()).allowing_duplicates(needs_no_key)),
+                    Box::new(
+                        BufferedConsolidator::new(&schema, keys.as_deref()).allowing_duplicates(allows_duplicates),
+                    ),
                     route,
                 )
             }
@@ -121,8 +123,8 @@ impl Lowering<'_> {
                 let route = whole_row(&schema);
                 (Box::new(FinalRows::new(schema, route.clone())), route)
             }
-            Step::Deletions => return self.deletions(place, node),
+            Step::Deletions => return self.deletions(index, node),
         };
-        self.vertex(place, node, vec![Route::ByKey(route)], operator, &[]);
+        self.vertex(index, node, vec![Route::ByKey(route)], operator, &[]);
     }
 }

@@ -37,14 +37,14 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
 
 impl Lowering<'_> {
     /// Adds a vertex that drops the deletes, for consumers that read the table as an append-only stream.
-    pub(super) fn rows(&mut self, place: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
+    pub(super) fn drop_deletes(&mut self, index: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
         let is_deletion = Expr::column(schema, deletes);
         let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
         let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
         let columns = columns.map(|column| Expr::column(schema, column)).collect();
         let vertex = Vertex {
             name: format!("{}/rows", node.name),
-            inputs: vec![Edge::here(self.places[&place].vertex)],
+            inputs: vec![Edge::here(self.outputs_by_node[&index].vertex)],
             outputs: vec![Arc::clone(&node.schema)],
             body: Body::Operator {
                 operators: vec![
@@ -53,22 +53,22 @@ impl Lowering<'_> {
                 ],
             },
         };
-        self.add(place, vertex);
+        self.add(index, vertex);
     }
 
-    pub(super) fn deletion_readers(&self, place: usize) -> usize {
+    pub(super) fn deletion_readers(&self, index: usize) -> usize {
         let reads = |node: &&Node| match &node.kind {
-            Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == place,
+            Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == index,
             _ => false,
         };
         self.plan.nodes.iter().filter(reads).count()
     }
 
-    pub(super) fn deletions(&mut self, place: usize, node: &Node) {
+    pub(super) fn deletions(&mut self, index: usize, node: &Node) {
         let (table, column) = self.tables[&node.inputs[0]];
         let operator = Box::new(Deletions::new(column, Arc::clone(&node.schema)));
-        if self.users(node.inputs[0]) == 1 {
-            return self.stateless(place, node, operator);
+        if self.consumer_count(node.inputs[0]) == 1 {
+            return self.stateless(index, node, operator);
         }
         let number = self.vertices.len();
         self.vertices.push(Vertex {
@@ -83,6 +83,6 @@ impl Lowering<'_> {
             vertex: number,
             port: 0,
         };
-        self.places.insert(place, at);
+        self.outputs_by_node.insert(index, at);
     }
 }

@@ -112,7 +112,7 @@ impl JoinKind {
 impl Changing {
     /// Returns true if the state grows without bound as new keys or rows arrive.
     pub fn grows(&self) -> bool {
-        let keeps = match &self.step {
+        let accumulates = match &self.step {
             Step::Group { all, .. } => !all,
             Step::Top { partition, .. } => !partition.is_empty(),
             Step::First { .. } | Step::Join { .. } => true,
@@ -120,7 +120,7 @@ impl Changing {
                 false
             }
         };
-        keeps && self.ttl_ms.is_none()
+        accumulates && self.ttl_ms.is_none()
     }
 }
 
@@ -177,8 +177,8 @@ impl NodeDescription<'_> {
             Step::Deletions => f.write_str("rows and deletes")?,
         }
         let mut notes: Vec<String> = Vec::new();
-        let is_plain = matches!(changing.step, Step::Deliver { .. } | Step::Settle | Step::Deletions);
-        if self.node.gives_changes() && !is_plain {
+        let is_adapter = matches!(changing.step, Step::Deliver { .. } | Step::Settle | Step::Deletions);
+        if self.node.gives_changes() && !is_adapter {
             notes.push("emits updates".to_owned());
         }
         if changing.grows() {

@@ -27,7 +27,7 @@ impl fmt::Display for Endless {
 }
 
 impl Kind {
-    pub(crate) fn waits_for_the_end(&self) -> bool {
+    pub(crate) fn emits_at_end(&self) -> bool {
         match self {
             Kind::Aggregate { window, aggregates, .. } => {
                 matches!(window, Window::Global | Window::All) && !aggregates.is_empty()
@@ -61,7 +61,7 @@ impl Plan {
                 _ => node.inputs.iter().find_map(|input| *sources.get(*input)?),
             };
             sources.push(source);
-            if let (Some(source), true) = (source, node.kind.waits_for_the_end()) {
+            if let (Some(source), true) = (source, node.kind.emits_at_end()) {
                 found.push(Endless {
                     step: node.name.clone(),
                     source: source.to_owned(),

@@ -12,25 +12,25 @@ impl Plan {
     pub fn explain(&self) -> String {
         let mut text = String::new();
         let mut shown = vec![false; self.nodes.len()];
-        for (place, node) in self.nodes.iter().enumerate().rev() {
+        for (index, node) in self.nodes.iter().enumerate().rev() {
             if matches!(node.kind, Kind::Sink(_)) {
-                self.show(place, 0, &mut shown, &mut text);
+                self.show(index, 0, &mut shown, &mut text);
             }
         }
-        let unused = |place: usize| self.nodes.iter().all(|node| !node.inputs.contains(&place));
-        for place in 0..self.nodes.len() {
-            if !shown[place] && unused(place) {
-                self.show(place, 0, &mut shown, &mut text);
+        let unused = |index: usize| self.nodes.iter().all(|node| !node.inputs.contains(&index));
+        for index in 0..self.nodes.len() {
+            if !shown[index] && unused(index) {
+                self.show(index, 0, &mut shown, &mut text);
             }
         }
         text
     }
 
-    fn show(&self, place: usize, depth: usize, shown: &mut [bool], text: &mut String) {
-        let node = &self.nodes[place];
-        let again = std::mem::replace(&mut shown[place], true);
+    fn show(&self, index: usize, depth: usize, shown: &mut [bool], text: &mut String) {
+        let node = &self.nodes[index];
+        let already_shown = std::mem::replace(&mut shown[index], true);
         let indent = depth * 2;
-        if again {
+        if already_shown {
             let _ = writeln!(text, "{:indent$}{}: as above", "", node.name);
             return;
         }
@@ -116,9 +116,9 @@ impl NodeDescription<'_> {
             Window::Global | Window::All => 0,
             _ => 2,
         };
-        let before = keys + bounds;
-        list(aggregates.iter().enumerate().map(|(at, aggregate)| {
-            let name = name(&self.node.schema, before + at);
+        let first_aggregate = keys + bounds;
+        list(aggregates.iter().enumerate().map(|(index, aggregate)| {
+            let name = name(&self.node.schema, first_aggregate + index);
             format!("{} AS {name}", self.aggregate(aggregate))
         }))
     }
@@ -126,7 +126,7 @@ impl NodeDescription<'_> {
     fn aggregate(&self, aggregate: &Aggregate) -> String {
         let distinct = if aggregate.distinct { "DISTINCT " } else { "" };
         let argument = aggregate.argument.map_or("*", |column| self.column(0, column));
-        let more = match aggregate.function {
+        let parameter = match aggregate.function {
             Function::ApproximatePercentile(fraction) | Function::Percentile(fraction) => format!(", {fraction}"),
             _ => String::new(),
         };
@@ -134,7 +134,7 @@ impl NodeDescription<'_> {
             Some(column) => format!(" FILTER (WHERE {})", self.column(0, column)),
             None => String::new(),
         };
-        format!("{}({distinct}{argument}{more}){filter}", aggregate.function.name())
+        format!("{}({distinct}{argument}{parameter}){filter}", aggregate.function.name())
     }
 
     pub(super) fn first_rows(
@@ -196,7 +196,7 @@ impl fmt::Display for NodeDescription<'_> {
                 }
                 if *window == Window::Global && aggregates.is_empty() {
                     f.write_str(" (distinct, unbounded state)")?;
-                } else if self.node.kind.waits_for_the_end() {
+                } else if self.node.kind.emits_at_end() {
                     f.write_str(" (emitted at the end of the input)")?;
                 }
                 if *lateness_ms > 0 {
@@ -228,7 +228,7 @@ impl fmt::Display for NodeDescription<'_> {
                         ..
                     } => {
                         let (left, right) = (self.column(0, left_time), self.column(1, right_time));
-                        let (from, to) = (after(lower_ms, left), after(upper_ms, left));
+                        let (from, to) = (with_offset(lower_ms, left), with_offset(upper_ms, left));
                         write!(f, ", right {right} from {from} to {to}")
                     }
                     Kind::Join { .. } => f.write_str(" (unbounded state on both sides)"),
@@ -257,13 +257,13 @@ impl fmt::Display for NodeDescription<'_> {
                 due,
                 calls,
             } => {
-                let first = self.input(0).map_or(0, |input| input.schema.fields().len());
-                let calls = calls.iter().enumerate().map(|(place, call)| {
+                let input_width = self.input(0).map_or(0, |input| input.schema.fields().len());
+                let calls = calls.iter().enumerate().map(|(index, call)| {
                     let argument = call.argument.map_or("", |column| self.column(0, column));
                     format!(
                         "{}({argument}) AS {}",
                         call.function.name(),
-                        name(&self.node.schema, first + place)
+                        name(&self.node.schema, input_width + index)
                     )
                 });
                 write!(f, "over {}", list(calls))?;
@@ -327,11 +327,11 @@ fn connector(options: &std::collections::BTreeMap<String, String>) -> &str {
 }
 
 fn columns<'a>(fields: impl Iterator<Item = &'a Field>) -> String {
-    let one = |field: &Field| {
+    let describe = |field: &Field| {
         let not_null = if field.is_nullable() { "" } else { " NOT NULL" };
         format!("{} {}{not_null}", field.name(), type_name(field.data_type()))
     };
-    format!("({})", list(fields.map(one)))
+    format!("({})", list(fields.map(describe)))
 }
 
 fn name(schema: &Schema, column: usize) -> &str {
@@ -349,7 +349,7 @@ pub(super) fn list<T: AsRef<str>>(texts: impl Iterator<Item = T>) -> String {
     joined
 }
 
-fn after(ms: i64, column: &str) -> String {
+fn with_offset(ms: i64, column: &str) -> String {
     match ms {
         0 => column.to_owned(),
         1.. => format!("{column} + {}", duration(ms)),

@@ -15,7 +15,7 @@ pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub use self::changing::{Changing, Step};
 pub use self::endless::Endless;
 pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
-pub(crate) use self::properties::{Properties, UpdateMode, Upserts, projected};
+pub(crate) use self::properties::{Properties, UpdateMode, UpsertHandling, projected};
 use crate::batch::SchemaRef;
 use crate::capabilities;
 use crate::expr::Expr;
@@ -294,9 +294,11 @@ impl SourceSpec {
     /// Returns true if records can delete rows, given this output schema: Debezium records, and Kafka tombstones if the
     /// primary key is the record key.
     pub(crate) fn may_delete(&self, schema: &SchemaRef) -> bool {
-        let is = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
-        let by_key = || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
-        !self.primary_key.is_empty() && (is("format", DEBEZIUM) || is("connector", "kafka") && by_key())
+        let has_option = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
+        let is_keyed_by_record_key =
+            || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
+        !self.primary_key.is_empty()
+            && (has_option("format", DEBEZIUM) || has_option("connector", "kafka") && is_keyed_by_record_key())
     }
 }
 

@@ -160,14 +160,14 @@ impl OverFunction {
 
 impl OverCall {
     /// Returns the call with its columns remapped.
-    pub(crate) fn moved(&self, place: &impl Fn(usize) -> usize) -> OverCall {
+    pub(crate) fn remap_columns(&self, remap: &impl Fn(usize) -> usize) -> OverCall {
         let mut call = self.clone();
-        call.argument = call.argument.map(place);
-        call.default = call.default.map(place);
+        call.argument = call.argument.map(remap);
+        call.default = call.default.map(remap);
         if let OverFunction::Aggregate(_, Frame::Span { time, .. })
         | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut call.function
         {
-            *time = place(*time);
+            *time = remap(*time);
         }
         call
     }

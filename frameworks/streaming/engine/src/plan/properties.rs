@@ -31,7 +31,7 @@ pub(crate) enum UpdateMode {
 
 /// How a node handles upserts at one of its inputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Upserts {
+pub(crate) enum UpsertHandling {
     /// It maps rows one by one, so its own rows are upserts too.
     Forwards,
     /// It keeps the last row of each key itself.
@@ -51,64 +51,64 @@ pub(crate) struct Properties {
     /// Each key is unique in the result. For upserts, that is after replaced rows are removed.
     pub(crate) keys: Vec<Key>,
     /// A key whose retraction and new row are adjacent in one batch.
-    pub(crate) adjacent: Option<Key>,
+    pub(crate) adjacent_key: Option<Key>,
     /// An unbounded source upstream of the node.
     pub(crate) unbounded: Option<usize>,
 }
 
 impl Kind {
-    pub(crate) fn upserts(&self, port: usize) -> Upserts {
+    pub(crate) fn upserts(&self, port: usize) -> UpsertHandling {
         match self {
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
-                Upserts::Forwards
+                UpsertHandling::Forwards
             }
-            Kind::TableJoin { .. } | Kind::VersionJoin { .. } if port == 0 => Upserts::Forwards,
-            Kind::TableJoin { .. } | Kind::VersionJoin { .. } | Kind::Latest { .. } => Upserts::Applies,
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } if port == 0 => UpsertHandling::Forwards,
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } | Kind::Latest { .. } => UpsertHandling::Applies,
             Kind::Aggregate { .. }
             | Kind::IntervalJoin { .. }
             | Kind::WindowJoin { .. }
             | Kind::Join { .. }
             | Kind::TopN { .. }
-            | Kind::Over { .. } => Upserts::Miscounts,
+            | Kind::Over { .. } => UpsertHandling::Miscounts,
             Kind::Changing(changing) => match changing.step {
-                Step::Deletions => Upserts::Forwards,
-                Step::Latest { .. } => Upserts::Applies,
+                Step::Deletions => UpsertHandling::Forwards,
+                Step::Latest { .. } => UpsertHandling::Applies,
                 Step::Group { .. }
                 | Step::Top { .. }
                 | Step::First { .. }
                 | Step::Join { .. }
                 | Step::BoundedJoin { .. }
                 | Step::Deliver { .. }
-                | Step::Settle => Upserts::Miscounts,
+                | Step::Settle => UpsertHandling::Miscounts,
             },
-            Kind::Sink(_) => Upserts::Writes,
-            Kind::Source(_) | Kind::Late | Kind::Rejected => Upserts::Ignores,
+            Kind::Sink(_) => UpsertHandling::Writes,
+            Kind::Source(_) | Kind::Late | Kind::Rejected => UpsertHandling::Ignores,
         }
     }
 }
 
 impl Properties {
     /// Derives the properties of all nodes, which must be in topological order.
-    pub(crate) fn of_all(nodes: &[Node]) -> Vec<Properties> {
-        let mut known = Vec::with_capacity(nodes.len());
-        while known.len() < nodes.len() {
-            known.push(Properties::of_next(nodes, &known));
+    pub(crate) fn derive_all(nodes: &[Node]) -> Vec<Properties> {
+        let mut derived = Vec::with_capacity(nodes.len());
+        while derived.len() < nodes.len() {
+            derived.push(Properties::derive_next(nodes, &derived));
         }
-        known
+        derived
     }
 
-    /// The properties of the first node that `known` does not cover.
-    pub(crate) fn of_next(nodes: &[Node], known: &[Properties]) -> Properties {
-        let node = &nodes[known.len()];
-        let inputs: Vec<&Properties> = node.inputs.iter().map(|input| &known[*input]).collect();
+    /// The properties of the first node that `derived` does not cover.
+    pub(crate) fn derive_next(nodes: &[Node], derived: &[Properties]) -> Properties {
+        let node = &nodes[derived.len()];
+        let inputs: Vec<&Properties> = node.inputs.iter().map(|input| &derived[*input]).collect();
         let mut keys = keys(node, nodes, &inputs);
         keys.truncate(KEYS_MAX);
         Properties {
             mode: mode(node, &inputs),
             keys,
-            adjacent: adjacent(node, &inputs),
+            adjacent_key: adjacent_key(node, &inputs),
             unbounded: match &node.kind {
-                Kind::Source(spec) if !capabilities::has_end(&spec.options) => Some(known.len()),
+                Kind::Source(spec) if !capabilities::has_end(&spec.options) => Some(derived.len()),
                 _ => inputs.iter().find_map(|input| input.unbounded),
             },
         }
@@ -131,11 +131,11 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
     let is_upsert = |input: &&Properties| matches!(input.mode, UpdateMode::Upsert { .. });
     let inherited = inputs.iter().enumerate().map(|(port, input)| {
         match (node.kind.upserts(port), input.mode) {
-            (Upserts::Applies | Upserts::Ignores, _) => UpdateMode::Append,
-            (Upserts::Miscounts, UpdateMode::Upsert { .. } | UpdateMode::Retract) => UpdateMode::AtEnd,
+            (UpsertHandling::Applies | UpsertHandling::Ignores, _) => UpdateMode::Append,
+            (UpsertHandling::Miscounts, UpdateMode::Upsert { .. } | UpdateMode::Retract) => UpdateMode::AtEnd,
             // A projection that drops the operation leaves the upserts.
-            (Upserts::Forwards, UpdateMode::Retract) => UpdateMode::Upsert { deletes: false },
-            (Upserts::Forwards | Upserts::Miscounts | Upserts::Writes, mode) => mode,
+            (UpsertHandling::Forwards, UpdateMode::Retract) => UpdateMode::Upsert { deletes: false },
+            (UpsertHandling::Forwards | UpsertHandling::Miscounts | UpsertHandling::Writes, mode) => mode,
         }
     });
     let inherited = inherited.max().unwrap_or(UpdateMode::Append);
@@ -146,8 +146,12 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
     // A node that appends columns has the operation column in the middle.
     if node.schema.column_with_name(changes::OPERATION).is_some() {
         // The deletions of a table have the column too, but name only a key.
-        let are_records = inputs.iter().all(is_upsert) && node.kind.upserts(0) == Upserts::Forwards;
-        return if are_records { filtered } else { UpdateMode::Retract };
+        let are_table_records = inputs.iter().all(is_upsert) && node.kind.upserts(0) == UpsertHandling::Forwards;
+        return if are_table_records {
+            filtered
+        } else {
+            UpdateMode::Retract
+        };
     }
     match &node.kind {
         Kind::Source(spec) if !spec.primary_key.is_empty() => UpdateMode::Upsert {
@@ -156,7 +160,7 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
         Kind::Aggregate { lateness_ms: 1.., .. } => inherited.max(UpdateMode::Upsert { deletes: false }),
         Kind::Latest { .. } => UpdateMode::AtEnd,
         Kind::Join { outer, .. } if *outer != JoinKind::Inner => UpdateMode::AtEnd,
-        kind if kind.waits_for_the_end() => UpdateMode::AtEnd,
+        kind if kind.emits_at_end() => UpdateMode::AtEnd,
         Kind::Filter(_) | Kind::Unnest { .. } | Kind::TableJoin { .. } | Kind::VersionJoin { .. } => filtered,
         Kind::Source(_)
         | Kind::Project(_)
@@ -176,8 +180,8 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
 }
 
 fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
-    let leading = |count: usize| vec![(0..count).collect()];
-    let top = |partition: Key, n: usize, number: bool| {
+    let leading_columns = |count: usize| vec![(0..count).collect()];
+    let top_n_keys = |partition: Key, n: usize, number: bool| {
         let mut keys = inputs[0].row_keys().to_vec();
         if n == 1 {
             keys.insert(0, partition);
@@ -186,13 +190,13 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
         }
         keys
     };
-    let joined = |left: &[usize], right: &[usize], outer: JoinKind| {
+    let join_output_keys = |left: &[usize], right: &[usize], outer: JoinKind| {
         let sides = [inputs[0].row_keys(), inputs[1].row_keys()];
-        let first = width(&nodes[node.inputs[0]]);
-        let mut keys = join_keys(sides, first, [left, right], outer);
+        let left_width = width(&nodes[node.inputs[0]]);
+        let mut keys = join_keys(sides, left_width, [left, right], outer);
         if outer == JoinKind::Full {
             // An unmatched row of each side has the same key if all of its columns are NULL.
-            let is_nullable = |column: &usize| match column.checked_sub(first) {
+            let is_nullable = |column: &usize| match column.checked_sub(left_width) {
                 None => nodes[node.inputs[0]].schema.field(*column).is_nullable(),
                 Some(column) => nodes[node.inputs[1]].schema.field(column).is_nullable(),
             };
@@ -207,11 +211,11 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
         Kind::Over { .. } => inputs[0].row_keys().to_vec(),
         Kind::Project(exprs) => inputs[0].keys.iter().filter_map(|key| projected(key, exprs)).collect(),
         Kind::Aggregate { window, keys, .. } => match window {
-            Window::Global | Window::All => leading(keys.len()),
+            Window::Global | Window::All => leading_columns(keys.len()),
             Window::Tumble { .. } | Window::Hop { .. } | Window::Processing { .. } | Window::Session { .. } => {
                 // One bound identifies the window of a group.
-                let with = |bounds: &[usize]| (0..keys.len()).chain(bounds.iter().copied()).collect();
-                vec![with(&[keys.len()]), with(&[keys.len() + 1])]
+                let with_bounds = |bounds: &[usize]| (0..keys.len()).chain(bounds.iter().copied()).collect();
+                vec![with_bounds(&[keys.len()]), with_bounds(&[keys.len() + 1])]
             }
         },
         Kind::Latest { keys } => vec![keys.clone()],
@@ -223,29 +227,29 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
             ..
         } => {
             let bounds = window.iter().flat_map(|(start, end)| [start, end]);
-            top(partition.iter().chain(bounds).copied().collect(), *n, *number)
+            top_n_keys(partition.iter().chain(bounds).copied().collect(), *n, *number)
         }
         any_join!(left_keys, right_keys, outer, _) => match node.kind {
             Kind::TableJoin { .. } | Kind::VersionJoin { .. } => inputs[0].keys.clone(),
-            _ => joined(left_keys, right_keys, *outer),
+            _ => join_output_keys(left_keys, right_keys, *outer),
         },
         Kind::Changing(changing) => match &changing.step {
-            Step::Group { keys, .. } => leading(keys.len()),
+            Step::Group { keys, .. } => leading_columns(keys.len()),
             Step::Latest { keys } => vec![keys.clone()],
             Step::First { keys, columns, .. } => {
-                let place = |key: &usize| columns.iter().position(|column| column == key);
-                keys.iter().map(place).collect::<Option<Key>>().into_iter().collect()
+                let index = |key: &usize| columns.iter().position(|column| column == key);
+                keys.iter().map(index).collect::<Option<Key>>().into_iter().collect()
             }
             Step::Top {
                 partition, n, number, ..
-            } => top(partition.clone(), *n, *number),
+            } => top_n_keys(partition.clone(), *n, *number),
             Step::Join {
                 left_keys,
                 right_keys,
                 outer,
                 ..
-            } => joined(left_keys, right_keys, *outer),
-            Step::BoundedJoin { keys, outer, .. } => joined(&keys[0], &keys[1], *outer),
+            } => join_output_keys(left_keys, right_keys, *outer),
+            Step::BoundedJoin { keys, outer, .. } => join_output_keys(&keys[0], &keys[1], *outer),
             Step::Deliver { .. } | Step::Settle | Step::Deletions => inputs[0].keys.clone(),
         },
         Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union | Kind::Late | Kind::Rejected | Kind::Sink(_) => Vec::new(),
@@ -254,16 +258,16 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
 
 /// The keys of a join whose left side has `width` columns, and which compares the columns `on`.
 fn join_keys([left, right]: [&[Key]; 2], width: usize, on: [&[usize]; 2], outer: JoinKind) -> Vec<Key> {
-    let moved = |key: &Key| key.iter().map(|column| column + width).collect::<Key>();
+    let shift = |key: &Key| key.iter().map(|column| column + width).collect::<Key>();
     let mut keys = Vec::new();
     if contains_key(right, on[1]) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
         keys.extend(left.iter().cloned());
     }
     if contains_key(left, on[0]) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
-        keys.extend(right.iter().map(moved));
+        keys.extend(right.iter().map(shift));
     }
-    for one in left {
-        keys.extend(right.iter().map(|other| [one.clone(), moved(other)].concat()));
+    for left_key in left {
+        keys.extend(right.iter().map(|other| [left_key.clone(), shift(other)].concat()));
     }
     if outer == JoinKind::Inner {
         // A compared column can stand for its partner.
@@ -271,7 +275,7 @@ fn join_keys([left, right]: [&[Key]; 2], width: usize, on: [&[usize]; 2], outer:
         let partner = |&column: &usize| {
             let mut both_ways = pairs().chain(pairs().map(|(left, right)| (right, left)));
             both_ways
-                .find(|(own, _)| *own == column)
+                .find(|(from, _)| *from == column)
                 .map_or(column, |(_, other)| other)
         };
         let swapped: Vec<Key> = keys.iter().map(|key| key.iter().map(partner).collect()).collect();
@@ -280,10 +284,10 @@ fn join_keys([left, right]: [&[Key]; 2], width: usize, on: [&[usize]; 2], outer:
     keys
 }
 
-fn adjacent(node: &Node, inputs: &[&Properties]) -> Option<Key> {
+fn adjacent_key(node: &Node, inputs: &[&Properties]) -> Option<Key> {
     match &node.kind {
-        Kind::Filter(_) => inputs[0].adjacent.clone(),
-        Kind::Project(exprs) => projected(inputs[0].adjacent.as_ref()?, exprs),
+        Kind::Filter(_) => inputs[0].adjacent_key.clone(),
+        Kind::Project(exprs) => projected(inputs[0].adjacent_key.as_ref()?, exprs),
         Kind::Changing(changing) => match &changing.step {
             Step::Group { keys, .. } => Some((0..keys.len()).collect()),
             Step::Latest { keys } => Some(keys.clone()),
@@ -296,8 +300,8 @@ fn adjacent(node: &Node, inputs: &[&Properties]) -> Option<Key> {
 
 /// Maps a key through a projection, if that keeps all of its columns.
 pub(crate) fn projected(key: &[usize], exprs: &[Expr]) -> Option<Key> {
-    let place = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
-    key.iter().map(place).collect()
+    let index = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
+    key.iter().map(index).collect()
 }
 
 fn contains_key(keys: &[Key], columns: &[usize]) -> bool {

@@ -13,7 +13,7 @@ use super::relation::{
     window_start,
 };
 use super::select::is_sort_column;
-use super::volatile::is_written_alike;
+use super::volatile::equals_ignoring_identity;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Aggregate, Kind, Window};
@@ -41,8 +41,12 @@ impl Grouped {
     /// aggregated.
     pub(super) fn rewrite_expr(&self, expr: &Expr) -> Result<Expr, String> {
         let (mut ungrouped, mut has_absent_key) = (None, false);
-        let expr = expr.replaced(&mut |subexpr| {
-            if let Some((_, key)) = self.keys.iter().find(|(before, _)| is_written_alike(before, subexpr)) {
+        let expr = expr.transform(&mut |subexpr| {
+            if let Some((_, key)) = self
+                .keys
+                .iter()
+                .find(|(before, _)| equals_ignoring_identity(before, subexpr))
+            {
                 has_absent_key |= key.as_literal() == Some(&Value::Null);
                 return Some(key.clone());
             }
@@ -349,7 +353,7 @@ impl Planner {
         }
         relation.node = grouped.node;
         relation.windows = grouped.windows;
-        relation.table.clear();
+        relation.primary_key.clear();
         Ok(())
     }
 }

@@ -262,7 +262,7 @@ impl<'a> Binder<'a> {
                         let unit =
                             unit(&field.to_string()).ok_or_else(|| unknown_unit(&field.to_string(), expr.span()))?;
                         value
-                            .floored(unit)
+                            .truncate_to(unit)
                             .map_err(|error| PlanError::new(expr.span(), error.message))
                     }
                     _ => Err(PlanError::new(
@@ -432,7 +432,7 @@ impl<'a> Binder<'a> {
             BinaryOperator::GtEq => Comparison::GreaterEqual,
             BinaryOperator::And => return Expr::and(lhs, rhs).or_at(&[left, right]),
             BinaryOperator::Or => return Expr::or(lhs, rhs).or_at(&[left, right]),
-            BinaryOperator::StringConcat => return Expr::joined(lhs, rhs).or_at(&[left, right]),
+            BinaryOperator::StringConcat => return Expr::concat(lhs, rhs).or_at(&[left, right]),
             _ => {
                 let function = match op {
                     BinaryOperator::Plus => Function::Add,
@@ -562,7 +562,7 @@ impl<'a> Binder<'a> {
                 _ => self.bind(argument)?,
             });
         }
-        let result = Expr::call(&name, values).map(|expr| super::volatile::identified(expr, span));
+        let result = Expr::call(&name, values).map(|expr| super::volatile::with_call_identity(expr, span));
         result.map_err(|error| {
             let position = error
                 .argument

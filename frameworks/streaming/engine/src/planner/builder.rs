@@ -112,7 +112,7 @@ impl Planner {
         let is_written = |declaration: &Declaration| {
             let name = &declaration.name.value;
             let writes = |statement: &Statement| matches!(statement, Statement::Insert { sink, .. } if sink.value.eq_ignore_ascii_case(name));
-            declaration.table && statements.iter().any(writes)
+            declaration.is_table && statements.iter().any(writes)
         };
         for statement in statements {
             match statement {
@@ -339,7 +339,7 @@ impl Planner {
             };
             let exprs = exprs
                 .into_iter()
-                .map(|(name, expr)| (name, expr.replaced(&mut |part| column(part))));
+                .map(|(name, expr)| (name, expr.transform(&mut |part| column(part))));
             return self.project(node, exprs.collect(), name);
         }
         let fields = exprs
@@ -464,7 +464,7 @@ impl Planner {
     /// Materializes large or volatile expressions, so that they are not inlined at each use. A view of a TABLE keeps
     /// its primary key.
     pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
-        relation.table = self.table_key(&relation).unwrap_or_default();
+        relation.primary_key = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
         let is_large =
             |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);

@@ -34,7 +34,7 @@ impl Planner {
         if name == "CUMULATE" {
             let time = self.time_argument(&mut args, relation, CUMULATE_USAGE)?;
             let (step_ms, size_ms) = match (args.next("step"), args.next("size")) {
-                (Some(step), Some(size)) => (args.span_ms(step)?, args.span_ms(size)?),
+                (Some(step), Some(size)) => (args.interval_ms(step)?, args.interval_ms(size)?),
                 _ => return Err(PlanError::new(span, CUMULATE_USAGE)),
             };
             args.finish(CUMULATE_USAGE)?;
@@ -152,7 +152,7 @@ fn calendar_unit(args: &WindowArguments<'_>) -> Result<Option<Unit>, PlanError> 
 
 /// Returns the start and the end of the window that contains `time`.
 fn window(time: &Expr, unit: Unit, zone: &Zone) -> Result<[Expr; 2], CallError> {
-    let local_start = time.clone().in_zone(zone.clone())?.floored(unit)?;
+    let local_start = time.clone().into_local_time(zone.clone())?.truncate_to(unit)?;
     let next = local_start.clone().plus(Expr::literal(Value::BigInt(1)), unit)?;
-    Ok([local_start.out_of_zone(zone.clone()), next.out_of_zone(zone.clone())])
+    Ok([local_start.into_utc(zone.clone()), next.into_utc(zone.clone())])
 }

@@ -16,7 +16,9 @@ pub(super) fn apply_type_modifiers(value: Expr, target_type: &SqlType) -> Result
         SqlType::Timestamp(Some(precision), _) | SqlType::Datetime(Some(precision)) => {
             truncate_timestamp(value, *precision)
         }
-        SqlType::Time(Some(precision @ 0..=3), _) => truncate_timestamp(value.floored(Unit::Millisecond)?, *precision),
+        SqlType::Time(Some(precision @ 0..=3), _) => {
+            truncate_timestamp(value.truncate_to(Unit::Millisecond)?, *precision)
+        }
         SqlType::TinyInt(_) => null_if_out_of_range(value, i8::MIN.into(), i8::MAX.into()),
         SqlType::SmallInt(_) => null_if_out_of_range(value, i16::MIN.into(), i16::MAX.into()),
         _ => Ok(value),
@@ -30,7 +32,7 @@ fn truncate_text(value: Expr, length: u64) -> Result<Expr, CallError> {
 
 fn truncate_timestamp(value: Expr, precision: u64) -> Result<Expr, CallError> {
     let step_ms = match precision {
-        0 => return value.floored(Unit::Second),
+        0 => return value.truncate_to(Unit::Second),
         1 => 100,
         2 => 10,
         _ => return Ok(value),

@@ -64,7 +64,7 @@ pub(super) fn apply(
     settings: &ChangelogSettings,
 ) -> Result<(Plan, Vec<usize>), PlanError> {
     let mut planner = ChangelogPlanner {
-        old_properties: Properties::of_all(&plan.nodes),
+        old_properties: Properties::derive_all(&plan.nodes),
         feeds_changelog_sink: feeds_changelog_sink(plan),
         plan,
         settings,
@@ -270,7 +270,8 @@ impl<'a> ChangelogPlanner<'a> {
             node.name.push('+');
         }
         self.nodes.push(node);
-        self.properties.push(Properties::of_next(&self.nodes, &self.properties));
+        self.properties
+            .push(Properties::derive_next(&self.nodes, &self.properties));
         self.nodes.len() - 1
     }
 
@@ -507,7 +508,7 @@ impl<'a> ChangelogPlanner<'a> {
         let added = self.add_changelog_node(node, inputs, "-changes", step, ttl_ms);
         if is_append_only {
             self.nodes[added].schema = Arc::clone(&node.schema);
-            self.properties[added] = Properties::of_next(&self.nodes, &self.properties[..added]);
+            self.properties[added] = Properties::derive_next(&self.nodes, &self.properties[..added]);
         }
         Ok(added)
     }
@@ -569,11 +570,12 @@ impl<'a> ChangelogPlanner<'a> {
                 (Accepts::Keys(keys), _) => {
                     self.check_unique_key(input, keys, &spec.name)
                         .map_err(|message| PlanError::new(at, message))?;
-                    let adjacent = self.properties[input].adjacent.as_ref();
-                    let in_order = adjacent.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));
+                    let adjacent_key = self.properties[input].adjacent_key.as_ref();
+                    let in_order =
+                        adjacent_key.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));
                     self.add_delivery(&spec.name, input, Some(keys.clone()), in_order)
                 }
-                (Accepts::Changes, _) => match self.properties[input].adjacent.clone() {
+                (Accepts::Changes, _) => match self.properties[input].adjacent_key.clone() {
                     Some(keys) => self.add_delivery(&spec.name, input, Some(keys), true),
                     None => {
                         let keys = self.properties[input].keys.first().cloned();

@@ -96,7 +96,7 @@ impl Planner {
                 for other in &mut all_columns {
                     other.expr = other
                         .expr
-                        .replaced(&mut |expr| (*expr == time).then(|| Expr::column(&output, column)));
+                        .transform(&mut |expr| (*expr == time).then(|| Expr::column(&output, column)));
                 }
                 column
             });
@@ -112,7 +112,7 @@ impl Planner {
                 .ok_or_else(|| PlanError::new(key.span, "a computed column cannot be part of the primary key"))?;
             spec.primary_key.push(column);
         }
-        if !declaration.table && !spec.primary_key.is_empty() {
+        if !declaration.is_table && !spec.primary_key.is_empty() {
             let message = "a SOURCE cannot have a primary key; use CREATE TABLE";
             return Err(PlanError::new(declaration.name.span, message));
         }
@@ -130,7 +130,7 @@ impl Planner {
             .check_source(&spec.schema, &checked)
             .map_err(|error| option_error(declaration, &error))?;
         let event_time = spec.watermark.map(|watermark| watermark.column);
-        let table = spec.primary_key.clone();
+        let primary_key = spec.primary_key.clone();
         self.nodes.push(Node {
             name: name.clone(),
             inputs: Vec::new(),
@@ -143,7 +143,7 @@ impl Planner {
             columns: all_columns,
             windows: Windows::None,
             ranking: None,
-            table,
+            primary_key,
         };
         self.tables.push((name.clone(), relation.named(&name)));
         Ok(())
@@ -209,7 +209,7 @@ impl Planner {
 
 /// Checks that a Debezium source can represent deletes, which may carry only the primary key.
 fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), PlanError> {
-    if !declaration.table {
+    if !declaration.is_table {
         let message = "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY";
         return Err(PlanError::new(declaration.name.span, message));
     }

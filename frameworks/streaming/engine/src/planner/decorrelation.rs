@@ -382,7 +382,7 @@ fn is_grouping_sets(ast: &Ast) -> bool {
 
 fn visible(mut relation: Relation) -> Relation {
     relation.columns.retain(|column| !column.hidden);
-    relation.table.clear();
+    relation.primary_key.clear();
     relation
 }
 

@@ -12,8 +12,8 @@ use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::scalar_subquery::find_subqueries;
 use super::select::{Ctes, row_number_limit, unquoted_name};
-use super::table_factor::{Alias, Factor, Rows, join_of};
-use super::unnest::Unnested;
+use super::table_factor::{Alias, Rows, TableRef, join_kind_and_constraint};
+use super::unnest::UnnestClause;
 use super::volatile::is_volatile;
 use super::{relation, subquery_predicate, window};
 use crate::expr::{Expr, Function, Value, compat};
@@ -69,7 +69,12 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<FromItem<'a>>, PlanError> {
-        let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
+        let pads_left = |join: &Join| {
+            matches!(
+                join_kind_and_constraint(join),
+                Ok((JoinKind::Right | JoinKind::Full, _))
+            )
+        };
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
             items: Vec::new(),
@@ -83,10 +88,10 @@ impl Planner {
                 tables.items.push(FromItem::listed(joined, relation.span()));
                 continue;
             }
-            self.add_item(&mut tables, &Factor::of(relation)?, None, ctes, scope)?;
+            self.add_item(&mut tables, &TableRef::of(relation)?, None, ctes, scope)?;
             for join in joins {
-                let factor = Factor::of(&join.relation)?;
-                self.add_item(&mut tables, &factor, Some(join_of(join)?), ctes, scope)?;
+                let factor = TableRef::of(&join.relation)?;
+                self.add_item(&mut tables, &factor, Some(join_kind_and_constraint(join)?), ctes, scope)?;
             }
         }
         Ok(tables.items)
@@ -101,7 +106,7 @@ impl Planner {
     fn add_item<'a>(
         &mut self,
         tables: &mut FromList<'a>,
-        factor: &Factor<'_>,
+        factor: &TableRef<'_>,
         join: Option<(JoinKind, Constraint<'a>)>,
         ctes: &Ctes,
         scope: &str,
@@ -111,7 +116,7 @@ impl Planner {
         let (mut as_of_time, mut lateral) = (None, Vec::new());
         let relation = match factor.rows {
             Rows::Unnest { array, number } => {
-                let array = Unnested { array, alias, number };
+                let array = UnnestClause { array, alias, number };
                 return self.join_unnest(tables, &array, (outer, constraint), span, scope);
             }
             Rows::Named { name, as_of: time } => {
@@ -156,7 +161,7 @@ impl Planner {
     fn join_unnest(
         &mut self,
         tables: &mut FromList<'_>,
-        array: &Unnested<'_>,
+        array: &UnnestClause<'_>,
         (outer, constraint): (JoinKind, Constraint<'_>),
         span: Span,
         scope: &str,
@@ -284,7 +289,7 @@ impl Planner {
         let (mut on_bounds, on_rows): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(uses_bounds);
         if !on_rows.is_empty() {
             relation.node = self.filter(relation.node, on_rows, scope)?;
-            relation.table.clear();
+            relation.primary_key.clear();
         }
         if !on_bounds.is_empty() {
             rewrite_along(&mut relation, &mut on_bounds, |relation| {
@@ -364,7 +369,7 @@ impl Planner {
         relation.node = self.push(&format!("{scope}.first"), vec![input], schema, event_time, kind)?;
         let schema = self.schema(relation.node);
         relation.replace(|expr| (expr.as_column() == Some(NUMBER)).then(|| Expr::column(&schema, last)));
-        relation.table.clear();
+        relation.primary_key.clear();
         if window.is_none() {
             relation.windows = Windows::None;
         }
@@ -425,7 +430,7 @@ impl Planner {
         };
         let mut relation = self.materialize_deferred(relation, scope)?;
         let is_changelog = self
-            .changing_windows(&name, &arguments[1..], &mut relation, span, scope)
+            .changelog_windows(&name, &arguments[1..], &mut relation, span, scope)
             .map_err(|error| error.or_at(span))?;
         let has_bound_columns = is_changelog
             || self
@@ -449,7 +454,7 @@ impl Planner {
             // Over a changelog, the window bounds are ordinary grouping keys.
             relation.windows = Windows::None;
         }
-        relation.table.clear();
+        relation.primary_key.clear();
         let table = relation.columns.first().and_then(|column| column.table.clone());
         let bounds = [
             ("window_start", start, false),
@@ -529,7 +534,7 @@ fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Optio
     match source_column.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
         _ if compat::is_stored_v1_job() => Ok(None),
-        _ if !table.table.is_empty() && !preceding.is_empty() => Ok(Some(time)),
+        _ if !table.primary_key.is_empty() && !preceding.is_empty() => Ok(Some(time)),
         _ => Err(PlanError::new(
             time_ast.span(),
             "FOR SYSTEM_TIME AS OF an event time requires a TABLE with a primary key and a WATERMARK, on the \

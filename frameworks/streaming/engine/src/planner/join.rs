@@ -23,7 +23,7 @@ pub(super) struct Joined {
     /// Each numbered column, as an expression over the node.
     pub(super) exprs: Vec<Expr>,
     pub(super) windows: Windows,
-    table: Vec<usize>,
+    primary_key: Vec<usize>,
 }
 
 impl Joined {
@@ -32,7 +32,7 @@ impl Joined {
             node: relation.node,
             exprs: relation.columns.into_iter().map(|column| column.expr).collect(),
             windows: relation.windows,
-            table: relation.table,
+            primary_key: relation.primary_key,
         }
     }
 
@@ -84,7 +84,7 @@ impl Planner {
             self.latest_rows(&mut left)?;
             self.latest_rows(&mut right)?;
         }
-        if !left.table.is_empty() {
+        if !left.primary_key.is_empty() {
             return self.join_swapped(left, right, on, span, scope);
         }
         // Materialize the padded side first. Evaluated after the join, its expressions would see NULLs instead of being
@@ -101,7 +101,7 @@ impl Planner {
                 format!("{call} would be evaluated twice in this join condition; select it in a subquery first");
             return Err(PlanError::new(span, message));
         }
-        let joined = if right.table.is_empty() {
+        let joined = if right.primary_key.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
             match windows {
                 Some((lhs, rhs)) => self.window_join(&mut left, &mut right, (lhs, rhs), outer, condition, scope)?,
@@ -112,29 +112,29 @@ impl Planner {
         };
         let schema = self.schema(joined.0);
         let left_width = self.schema(left.node).fields().len();
-        let rebind = |expr: &Expr| expr.replaced(&mut |conjunct| Some(Expr::column(&schema, conjunct.as_column()?)));
+        let rebind = |expr: &Expr| expr.transform(&mut |conjunct| Some(Expr::column(&schema, conjunct.as_column()?)));
         let mut exprs: Vec<Expr> = left.exprs.iter().map(rebind).collect();
         exprs.extend(
             right
                 .exprs
                 .iter()
-                .map(|expr| rebind(&expr.moved(&|column| column + left_width))),
+                .map(|expr| rebind(&expr.remap_columns(&|column| column + left_width))),
         );
         debug_assert_eq!(exprs.len(), left_count + right.exprs.len());
         Ok(Joined {
             node: joined.0,
             exprs,
             windows: joined.1,
-            table: Vec::new(),
+            primary_key: Vec::new(),
         })
     }
 
     /// Replaces the upserts of a table by its latest row per key.
     fn latest_rows(&mut self, side: &mut Joined) -> Result<(), PlanError> {
-        if side.table.is_empty() {
+        if side.primary_key.is_empty() {
             return Ok(());
         }
-        let keys = std::mem::take(&mut side.table);
+        let keys = std::mem::take(&mut side.primary_key);
         let name = format!("{}.latest", self.nodes[side.node].name);
         let schema = self.schema(side.node);
         side.node = self.push(&name, vec![side.node], schema, None, Kind::Latest { keys })?;
@@ -152,7 +152,7 @@ impl Planner {
     ) -> Result<Joined, PlanError> {
         let (left_width, right_width) = (left.exprs.len(), right.exprs.len());
         let on = on.iter().map(|expr| {
-            expr.moved(&|column| {
+            expr.remap_columns(&|column| {
                 if column < left_width {
                     column + right_width
                 } else {
@@ -165,7 +165,7 @@ impl Planner {
             columns: left.exprs.into_iter().map(|expr| Column::new("", expr)).collect(),
             windows: left.windows,
             ranking: None,
-            table: left.table,
+            primary_key: left.primary_key,
         };
         let on = on.collect();
         let mut joined = self.join(right, table, JoinKind::Inner, on, span, scope)?;
@@ -176,7 +176,7 @@ impl Planner {
     fn materialize_side(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
         let (node, indices) = self.materialize_columns(side.node, &side.exprs, scope)?;
         if node != side.node && compat::is_version_1() {
-            side.table.clear();
+            side.primary_key.clear();
         }
         let schema = self.schema(node);
         side.node = node;
@@ -197,7 +197,7 @@ impl Planner {
         let left_count = left.exprs.len();
         let is_left = |expr: &Expr| !uses(expr, |column| column >= left_count);
         let is_right = |expr: &Expr| !uses(expr, |column| column < left_count);
-        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - left_count));
+        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.remap_columns(&|column| column - left_count));
         let (mut condition, mut residual) = (JoinCondition::default(), Vec::new());
         let (mut left_exprs, mut right_exprs) = (Vec::new(), Vec::new());
         condition.never_holds = on.iter().any(join_keys::never_holds);
@@ -207,7 +207,9 @@ impl Planner {
                 residual.push(conjunct);
             } else if is_left(&conjunct) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
                 left_exprs.push(left.over(&conjunct));
-            } else if is_right(&conjunct) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty()
+            } else if is_right(&conjunct)
+                && matches!(outer, JoinKind::Inner | JoinKind::Left)
+                && right.primary_key.is_empty()
             {
                 right_exprs.push(over_right(right, &conjunct));
             } else {
@@ -227,11 +229,11 @@ impl Planner {
     fn rewrite_residual(&self, left: &Joined, right: &Joined, residual: &[Expr]) -> Vec<Expr> {
         let (left_count, left_width) = (left.exprs.len(), self.schema(left.node).fields().len());
         let rewritten = residual.iter().map(|conjunct| {
-            conjunct.replaced(&mut |expr| {
+            conjunct.transform(&mut |expr| {
                 let column = expr.as_column()?;
                 Some(match column.checked_sub(left_count) {
                     None => left.exprs[column].clone(),
-                    Some(column) => right.exprs[column].moved(&|column| column + left_width),
+                    Some(column) => right.exprs[column].remap_columns(&|column| column + left_width),
                 })
             })
         });
@@ -348,13 +350,13 @@ impl Planner {
     ) -> Result<(usize, Windows), PlanError> {
         let schema = self.schema(right.node);
         let mut keys = Vec::new();
-        for &column in &right.table {
+        for &column in &right.primary_key {
             let found = condition
                 .keys
                 .iter()
                 .position(|(_, right)| right.as_column() == Some(column));
             let Some(found) = found else {
-                let names = listed(right.table.iter().map(|column| schema.field(*column).name()));
+                let names = listed(right.primary_key.iter().map(|column| schema.field(*column).name()));
                 let message = format!("a join with a TABLE must have an equality for each primary key column: {names}");
                 return Err(PlanError::new(span, message));
             };
@@ -364,7 +366,7 @@ impl Planner {
         let left_width = self.schema(left.node).fields().len();
         let mut residual = self.rewrite_residual(left, right, &condition.residual);
         for (lhs, rhs) in condition.keys {
-            let rhs = rhs.moved(&|column| column + left_width);
+            let rhs = rhs.remap_columns(&|column| column + left_width);
             residual.extend(Expr::compare(Comparison::Equal, lhs, rhs).ok());
         }
         let kind = Kind::TableJoin {
@@ -404,7 +406,7 @@ impl Planner {
         let left_time = event_time.unwrap_or_default();
         if !compat::is_version_1() {
             // A TABLE on the left acts as a stream of its rows.
-            left.table.clear();
+            left.primary_key.clear();
         }
         let joined = self.join(left, right, outer, on, span, scope)?;
         let Kind::TableJoin {
@@ -613,10 +615,13 @@ fn equi_keys(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Exp
         !uses(lhs, |column| column >= left_count) && !uses(rhs, |column| column < left_count)
     };
     let (lhs, rhs) = [(lhs, rhs), (rhs, lhs)].into_iter().find(is_split)?;
-    let (lhs, rhs) = (left.over(lhs), right.over(&rhs.moved(&|column| column - left_count)));
+    let (lhs, rhs) = (
+        left.over(lhs),
+        right.over(&rhs.remap_columns(&|column| column - left_count)),
+    );
     match condition.as_call()? {
         (Function::Compare(_), _) => Some(vec![(lhs, rhs)]),
-        _ if right.table.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),
+        _ if right.primary_key.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),
         _ => None,
     }
 }
@@ -652,7 +657,7 @@ fn keyed_branches(left: &Joined, right: &Joined, residual: &[Expr]) -> Option<Ve
 /// Returns true for a lookup join: a stream joined to a table on its whole primary key.
 fn is_lookup_join(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
     let left_count = left.exprs.len();
-    let (table, start, end) = match (left.table.is_empty(), right.table.is_empty()) {
+    let (table, start, end) = match (left.primary_key.is_empty(), right.primary_key.is_empty()) {
         (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, left_count, usize::MAX),
         (false, true) if outer == JoinKind::Inner => (left, 0, left_count),
         _ => return false,
@@ -670,7 +675,7 @@ fn is_lookup_join(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -
         _ => false,
     };
     table
-        .table
+        .primary_key
         .iter()
         .all(|key| on.iter().any(|conjunct| compares(conjunct, *key)))
 }

@@ -84,7 +84,7 @@ impl Numbering {
             Expr::column_of(number, &column.name, column.expr.data_type().clone(), nullable)
         };
         for column in self.columns.iter_mut().filter(|_| item.pads_left()) {
-            column.expr = column.expr.replaced(&mut |expr| {
+            column.expr = column.expr.transform(&mut |expr| {
                 let nullable = Expr::column_of(expr.as_column()?, &column.name, expr.data_type().clone(), true);
                 Some(nullable)
             });
@@ -162,7 +162,7 @@ impl Numbering {
 
     fn tables(&self, expr: &Expr) -> BTreeSet<usize> {
         let mut tables = BTreeSet::new();
-        expr.each_column(&mut |column| {
+        expr.visit_columns(&mut |column| {
             tables.insert(self.ends.partition_point(|end| *end <= column));
         });
         tables
@@ -351,7 +351,7 @@ impl<'a> JoinOrder<'a> {
 
     /// Rewrites an expression over the numbered columns to the column order of the joins.
     fn to_output_order(&self, expr: &Expr) -> Expr {
-        expr.moved(&|number| self.output_positions[number])
+        expr.remap_columns(&|number| self.output_positions[number])
     }
 }
 

@@ -4,7 +4,7 @@ use sqlparser::ast::{Expr as Ast, Interval, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::error::PlanError;
-use crate::expr::{Expr, Value, unit, unit_names, whole};
+use crate::expr::{Expr, Value, integer_value, unit, unit_names};
 
 pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
     Ok(Expr::literal(match value {
@@ -33,7 +33,7 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
 /// Parses an integer, a DECIMAL with the written precision and scale, or, with an exponent, a DOUBLE.
 fn number(text: &str) -> Option<Value> {
     if let Ok(number) = text.parse() {
-        return Some(whole(number));
+        return Some(integer_value(number));
     }
     if text.contains(['e', 'E']) {
         return text.parse().ok().map(Value::Double);

@@ -268,8 +268,7 @@ fn filtered(argument: Option<Expr>, filter: Option<Expr>) -> Option<Expr> {
 /// without lookahead.
 fn lookahead(call: &BoundOver) -> Option<Bound> {
     let is_whole_partition = matches!(call.function.aggregate(), Some((_, Frame::All)));
-    bound
-        .function
+    call.function
         .lookahead()
         .filter(|_| !(is_whole_partition && compat::is_version_1()))
 }
@@ -461,7 +460,7 @@ impl Planner {
             event_time,
             kind,
         )?;
-        relation.table.clear();
+        relation.primary_key.clear();
         if !matches!(emit_timing, Due::Window(_)) {
             relation.windows = Windows::None;
         }

@@ -109,7 +109,7 @@ pub(super) enum Statement {
 pub(super) struct Declaration {
     pub(super) name: Ident,
     /// True for CREATE TABLE.
-    pub(super) table: bool,
+    pub(super) is_table: bool,
     pub(super) columns: Vec<Column>,
     pub(super) watermark: Option<WatermarkFor>,
     pub(super) primary_key: Vec<Ident>,
@@ -362,7 +362,7 @@ impl ScriptParser<'_> {
             word => {
                 let declaration = self.declaration(name, word == "TABLE")?;
                 // CREATE TABLE ... AS SELECT declares a sink.
-                match declaration.table && self.parser.parse_keyword(Keyword::AS) {
+                match declaration.is_table && self.parser.parse_keyword(Keyword::AS) {
                     true => Ok(Statement::Sink(declaration, Some(self.query()?))),
                     false => Ok(Statement::Source(declaration)),
                 }
@@ -378,10 +378,10 @@ impl ScriptParser<'_> {
         Ok(Statement::Insert { sink, columns, query })
     }
 
-    fn declaration(&mut self, name: Ident, table: bool) -> Result<Declaration, PlanError> {
+    fn declaration(&mut self, name: Ident, is_table: bool) -> Result<Declaration, PlanError> {
         let mut declaration = Declaration {
             name,
-            table,
+            is_table,
             columns: Vec::new(),
             watermark: None,
             primary_key: Vec::new(),

@@ -115,7 +115,7 @@ impl Pushdown {
         }
         let outer = match &node.kind {
             Kind::Project(exprs) => {
-                let inlined = condition.replaced(&mut |expr| exprs.get(expr.as_column()?).cloned());
+                let inlined = condition.transform(&mut |expr| exprs.get(expr.as_column()?).cloned());
                 let fits = inlined.size() <= condition.size().max(INLINED_NODES_MAX);
                 return if fits { vec![(0, inlined)] } else { Vec::new() };
             }
@@ -136,7 +136,7 @@ impl Pushdown {
             Kind::Aggregate { keys, late: false, .. }
                 if uses_only(&|column| column < keys.len()) && uses(condition, |_| true) =>
             {
-                return vec![(0, condition.moved(&|column| keys[column]))];
+                return vec![(0, condition.remap_columns(&|column| keys[column]))];
             }
             Kind::IntervalJoin { outer, .. }
             | Kind::WindowJoin { outer, .. }
@@ -153,7 +153,7 @@ impl Pushdown {
             && matches!(outer, JoinKind::Inner | JoinKind::Right)
             && !is_lookup
         {
-            vec![(1, condition.moved(&|column| column - left_width))]
+            vec![(1, condition.remap_columns(&|column| column - left_width))]
         } else {
             Vec::new()
         }

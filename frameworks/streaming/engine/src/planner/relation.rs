@@ -31,7 +31,7 @@ pub(super) struct Relation {
     pub(super) windows: Windows,
     pub(super) ranking: Option<Ranking>,
     /// The columns of the node that are the primary key, if this is a TABLE or a view of one.
-    pub(super) table: Vec<usize>,
+    pub(super) primary_key: Vec<usize>,
 }
 
 #[derive(Debug, Clone)]
@@ -140,7 +140,7 @@ impl Relation {
             columns,
             windows,
             ranking: None,
-            table: Vec::new(),
+            primary_key: Vec::new(),
         }
     }
 
@@ -158,12 +158,12 @@ impl Relation {
     /// Rewrites the expressions of the columns and of the ranking.
     pub(super) fn replace(&mut self, mut replace: impl FnMut(&Expr) -> Option<Expr>) {
         for column in &mut self.columns {
-            column.expr = column.expr.replaced(&mut replace);
+            column.expr = column.expr.transform(&mut replace);
         }
         if let Some(ranking) = &mut self.ranking {
             let order = ranking.order.iter_mut().map(|(expr, _)| expr);
             for expr in ranking.partition.iter_mut().chain(order) {
-                *expr = expr.replaced(&mut replace);
+                *expr = expr.transform(&mut replace);
             }
         }
     }
@@ -171,7 +171,7 @@ impl Relation {
 
 /// Replaces each column reference by the expression at its index in `columns`.
 pub(super) fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
-    expr.replaced(&mut |subexpr| columns.get(subexpr.as_column()?).cloned())
+    expr.transform(&mut |subexpr| columns.get(subexpr.as_column()?).cloned())
 }
 
 pub(super) fn window_start() -> Expr {
@@ -204,7 +204,7 @@ pub(super) fn number() -> Expr {
 /// Returns true if an expression references a column that `columns` accepts.
 pub(super) fn uses(expr: &Expr, columns: impl Fn(usize) -> bool) -> bool {
     let mut found = false;
-    expr.each_column(&mut |column| found |= columns(column));
+    expr.visit_columns(&mut |column| found |= columns(column));
     found
 }
 

@@ -260,7 +260,7 @@ impl Planner {
             rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
             others.iter_mut().zip(moved).for_each(|(expr, moved)| **expr = moved);
         }
-        relation.table.clear();
+        relation.primary_key.clear();
         let scope = format!("{scope}.value");
         loop {
             let mut found = Vec::new();
@@ -287,7 +287,7 @@ impl Planner {
             let mut resolved = |expr: &Expr| (expr == next).then(|| value.clone());
             relation.replace(&mut resolved);
             for other in &mut others {
-                **other = other.replaced(&mut resolved);
+                **other = other.transform(&mut resolved);
             }
         }
     }
@@ -348,7 +348,7 @@ impl Planner {
             "the scalar subquery in line {} returned more than one row; use an aggregate, or ORDER BY ... LIMIT 1",
             span.start.line
         );
-        let check = not(has_many_rows.is(true)?)?.asserted(message);
+        let check = not(has_many_rows.is(true)?)?.with_assertion(message);
         relation.node = self.filter(relation.node, vec![check], scope)?;
         Ok(decode_key(joined[0].clone(), value.data_type()))
     }
@@ -416,7 +416,7 @@ impl Planner {
         let joined = self.join(left, right, JoinKind::Left, on, Span::empty(), scope)?;
         relation.node = joined.node;
         relation.windows = joined.windows.clone();
-        relation.table.clear();
+        relation.primary_key.clear();
         Ok(joined)
     }
 }

@@ -236,7 +236,7 @@ impl Planner {
                 return Err(PlanError::new(select.span(), message));
             }
             let grouped = self
-                .grouped(&relation, keys, &columns, aggregates, scope)
+                .group_with_aggregates(&relation, keys, &columns, aggregates, scope)
                 .map_err(|error| error.or_at(span))?;
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
@@ -255,7 +255,7 @@ impl Planner {
         }
         relation.columns = columns;
         relation.ranking = ranking;
-        relation.table.clear();
+        relation.primary_key.clear();
         self.add_empty_groups(&mut relation, select, ctes, scope)?;
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
         self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;

@@ -212,7 +212,7 @@ impl Planner {
                 .summarize(&rows, vec![("rows", "COUNT", None, None)], scope)?
                 .relation;
             domain.columns.remove(0);
-            domain.table.clear();
+            domain.primary_key.clear();
         } else {
             self.distinct(&mut domain, scope)?;
         }
@@ -319,7 +319,7 @@ impl Planner {
         let keys = keys.map(|key| Ok(key?.expr.clone()));
         let keys = keys.collect::<Result<Vec<Expr>, PlanError>>()?;
         let pairs = sides(&outer, &groups).0.into_iter().zip(&keys);
-        let on = pairs.map(|(value, key)| same_key(value, key.moved(&|column| column + outer.len()), true));
+        let on = pairs.map(|(value, key)| same_key(value, key.remap_columns(&|column| column + outer.len()), true));
         let on = on.collect::<Result<_, _>>()?;
         let scope = format!("{scope}.empty");
         let joined = self.left_join(&mut domain.clone(), &outer, groups, on, &scope)?;

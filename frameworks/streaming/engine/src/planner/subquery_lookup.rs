@@ -11,7 +11,7 @@ use super::relation::{Relation, Windows, uses};
 use super::scalar_subquery::sides;
 use super::select::{Ctes, has_limit};
 use super::subquery_predicate::{SubqueryPredicate, not, three_valued, truth};
-use super::table_factor::{self, Factor};
+use super::table_factor::{self, TableRef};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
 
@@ -49,7 +49,7 @@ impl Lookup {
 
     /// Renumbers an expression so that the table's columns follow `arguments`.
     fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
-        expr.moved(&|column| match column < self.outer {
+        expr.remap_columns(&|column| match column < self.outer {
             true => column,
             false => column - self.outer + arguments.len(),
         })
@@ -116,7 +116,7 @@ impl Planner {
     /// Matches a subquery that fixes the whole primary key of a TABLE.
     fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
         let (mut lookup, outer) = self.bind_lookup(query, usage, outer, ctes)?;
-        let keys = lookup.table.table.iter().map(|key| lookup.index_of(*key));
+        let keys = lookup.table.primary_key.iter().map(|key| lookup.index_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
         lookup.key = *keys.first()?;
         let unbound_keys = keys.iter().map(|key| lookup.outer + key);
@@ -143,7 +143,7 @@ impl Planner {
     ) -> Option<Relation> {
         let (mut lookup, outer) = self.bind_lookup(query, Usage::Exists, relation, ctes)?;
         let time = self.nodes[lookup.table.node].event_time;
-        lookup.key = lookup.index_of(time.filter(|_| lookup.table.table.is_empty())?)?;
+        lookup.key = lookup.index_of(time.filter(|_| lookup.table.primary_key.is_empty())?)?;
         let mut relation = relation.clone();
         let planned = self.attempt(|planner| {
             let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
@@ -198,8 +198,11 @@ impl Planner {
         };
         let lookup = Lookup {
             outer: used.len(),
-            conditions: conditions.iter().map(|conjunct| conjunct.moved(&renumber)).collect(),
-            values: values.iter().map(|value| value.moved(&renumber)).collect(),
+            conditions: conditions
+                .iter()
+                .map(|conjunct| conjunct.remap_columns(&renumber))
+                .collect(),
+            values: values.iter().map(|value| value.remap_columns(&renumber)).collect(),
             key: 0,
             is_by_operand: false,
             table,
@@ -260,7 +263,7 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         && select.having.is_none()
         && select.qualify.is_none();
     let [from] = &select.from[..] else { return None };
-    let factor = Factor::of(&from.relation).ok()?;
+    let factor = TableRef::of(&from.relation).ok()?;
     let table_factor::Rows::Named { name, as_of: None } = factor.rows else {
         return None;
     };

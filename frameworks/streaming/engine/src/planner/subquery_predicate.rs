@@ -196,7 +196,7 @@ impl Planner {
         left.columns.splice(0..0, relation.columns.iter().cloned());
         let on = on
             .iter()
-            .map(|part| part.moved(&|column| column + relation.columns.len()));
+            .map(|part| part.remap_columns(&|column| column + relation.columns.len()));
         let joined = self.join(
             Joined::new(left),
             right,
@@ -210,7 +210,7 @@ impl Planner {
         }
         relation.node = joined.node;
         relation.windows = joined.windows;
-        relation.table.clear();
+        relation.primary_key.clear();
         Ok(relation)
     }
 

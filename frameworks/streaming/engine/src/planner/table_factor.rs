@@ -16,7 +16,7 @@ use crate::expr::compat;
 use crate::plan::JoinKind;
 
 /// An item of FROM.
-pub(super) struct Factor<'a> {
+pub(super) struct TableRef<'a> {
     pub(super) rows: Rows<'a>,
     pub(super) alias: Option<Alias<'a>>,
     pub(super) span: Span,
@@ -56,9 +56,9 @@ pub(super) struct Alias<'a> {
 
 /// Rejects the first clause that is present. Stored jobs are exempt, because earlier releases ignored these clauses.
 fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
-    match clauses.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !compat::is_stored_v1_job() => {
-            Err(PlanError::new(span, format!("FROM does not support {what}")))
+    match clauses.iter().find(|(is_present, _)| *is_present) {
+        Some((_, clause)) if !compat::is_stored_v1_job() => {
+            Err(PlanError::new(span, format!("FROM does not support {clause}")))
         }
         _ => Ok(()),
     }
@@ -66,8 +66,8 @@ fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
 
 const SAMPLE: &str = "TABLESAMPLE; use WHERE RAND() < 0.1";
 
-impl<'a> Factor<'a> {
-    pub(super) fn of(factor: &'a TableFactor) -> Result<Factor<'a>, PlanError> {
+impl<'a> TableRef<'a> {
+    pub(super) fn of(factor: &'a TableFactor) -> Result<TableRef<'a>, PlanError> {
         let span = factor.span();
         let (rows, alias) = match factor {
             TableFactor::Table {
@@ -156,7 +156,7 @@ impl<'a> Factor<'a> {
             }
         };
         let alias = alias.as_ref().map(Alias::of).transpose()?;
-        Ok(Factor { rows, alias, span })
+        Ok(TableRef { rows, alias, span })
     }
 }
 
@@ -255,14 +255,14 @@ impl<'a> Alias<'a> {
     }
 }
 
-pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanError> {
+pub(super) fn join_kind_and_constraint(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanError> {
     // GLOBAL is only a placement hint for other engines.
     let Join {
         relation,
         global: _,
         join_operator,
     } = join;
-    let refused = |message: &str| Err(PlanError::new(relation.span(), message));
+    let reject = |message: &str| Err(PlanError::new(relation.span(), message));
     let (kind, constraint) = match join_operator {
         JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
             (JoinKind::Inner, constraint)
@@ -276,20 +276,20 @@ pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanErr
         | JoinOperator::Anti(_)
         | JoinOperator::LeftAnti(_)
         | JoinOperator::RightAnti(_) => {
-            return refused(
+            return reject(
                 "SEMI JOIN and ANTI JOIN are not supported; use WHERE EXISTS (...) or WHERE NOT EXISTS (...)",
             );
         }
         JoinOperator::CrossApply | JoinOperator::OuterApply => {
-            return refused("APPLY is not supported; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
+            return reject("APPLY is not supported; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
         }
         JoinOperator::AsOf { .. } => {
-            return refused("ASOF JOIN is not supported; join a TABLE with FOR SYSTEM_TIME AS OF");
+            return reject("ASOF JOIN is not supported; join a TABLE with FOR SYSTEM_TIME AS OF");
         }
         JoinOperator::ArrayJoin | JoinOperator::LeftArrayJoin | JoinOperator::InnerArrayJoin => {
-            return refused("ARRAY JOIN is not supported; use CROSS JOIN UNNEST(...)");
+            return reject("ARRAY JOIN is not supported; use CROSS JOIN UNNEST(...)");
         }
-        JoinOperator::StraightJoin(_) => return refused("STRAIGHT_JOIN is not supported; use JOIN"),
+        JoinOperator::StraightJoin(_) => return reject("STRAIGHT_JOIN is not supported; use JOIN"),
     };
     let constraint = match constraint {
         JoinConstraint::None => Constraint::None,
@@ -301,7 +301,7 @@ pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanErr
             let idents = names.iter().filter_map(|name| name.0.first()?.as_ident().cloned());
             Constraint::Using(idents.collect())
         }
-        JoinConstraint::UsingAlias(..) => return refused("USING (...) does not support an alias"),
+        JoinConstraint::UsingAlias(..) => return reject("USING (...) does not support an alias"),
     };
     Ok((kind, constraint))
 }

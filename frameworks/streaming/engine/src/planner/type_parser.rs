@@ -6,8 +6,8 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
 pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserError> {
-    let (data_type, closes) = part(parser)?;
-    match closes {
+    let (data_type, closes_outer) = parse_nested(parser)?;
+    match closes_outer {
         false => Ok(data_type),
         true => parser.expected("matching < and > in the type", parser.peek_token()),
     }
@@ -21,50 +21,52 @@ pub(super) fn word(parser: &Parser<'_>, index: usize) -> String {
 }
 
 pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
-    let there = (0..).zip(words).all(|(index, known)| word(parser, index) == *known);
-    if there {
+    let is_next = (0..)
+        .zip(words)
+        .all(|(index, expected)| word(parser, index) == *expected);
+    if is_next {
         words.iter().for_each(|_| drop(parser.next_token()));
     }
-    there
+    is_next
 }
 
 /// Parses a type. Also returns true if a `>>` after it has closed the enclosing type too.
-fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
-    let opens = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
-    let (mut data_type, mut closes) = match word(parser, 0).as_str() {
-        "ARRAY" if opens => {
+fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
+    let has_parameters = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
+    let (mut data_type, mut closes_outer) = match word(parser, 0).as_str() {
+        "ARRAY" if has_parameters => {
             parser.next_token();
-            let end = open(parser);
+            let end = open_bracket(parser);
             let element = element(parser)?;
-            let closes = close(parser, &end, element.1)?;
+            let closes_outer = close_bracket(parser, &end, element.1)?;
             let element = ArrayElemTypeDef::AngleBracket(Box::new(element.0));
-            (DataType::Array(element), closes)
+            (DataType::Array(element), closes_outer)
         }
-        "ROW" | "STRUCT" if opens => {
+        "ROW" | "STRUCT" if has_parameters => {
             parser.next_token();
-            let end = open(parser);
-            let (mut fields, mut inner) = (Vec::new(), false);
+            let end = open_bracket(parser);
+            let (mut fields, mut inner_closed) = (Vec::new(), false);
             while parser.peek_token_ref().token != end {
                 let (field, closed) = field(parser)?;
                 fields.push(field);
-                inner = closed;
+                inner_closed = closed;
                 // After `>>`, a comma belongs to the enclosing list.
                 if closed || !parser.consume_token(&Token::Comma) {
                     break;
                 }
             }
-            let closes = close(parser, &end, inner)?;
-            (DataType::Struct(fields, StructBracketKind::AngleBrackets), closes)
+            let closes_outer = close_bracket(parser, &end, inner_closed)?;
+            (DataType::Struct(fields, StructBracketKind::AngleBrackets), closes_outer)
         }
-        "MAP" if opens => {
+        "MAP" if has_parameters => {
             parser.next_token();
-            let end = open(parser);
+            let end = open_bracket(parser);
             let (key, _) = element(parser)?;
             parser.expect_token(&Token::Comma)?;
-            let (value, inner) = element(parser)?;
-            let closes = close(parser, &end, inner)?;
+            let (value, inner_closed) = element(parser)?;
+            let closes_outer = close_bracket(parser, &end, inner_closed)?;
             let (key, value) = (Box::new(key), Box::new(value));
-            (DataType::Map(key, value, MapBracketKind::AngleBrackets), closes)
+            (DataType::Map(key, value, MapBracketKind::AngleBrackets), closes_outer)
         }
         // All timestamps are UTC, so these are the same as TIMESTAMP.
         "TIMESTAMP_LTZ" | "TIMESTAMP_NTZ" | "TIMESTAMPTZ" => {
@@ -77,31 +79,31 @@ fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
         }
         _ => (parser.parse_data_type()?, false),
     };
-    if !closes {
+    if !closes_outer {
         skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
         while skip(parser, &["ARRAY"]) {
             data_type = DataType::Array(ArrayElemTypeDef::AngleBracket(Box::new(data_type)));
-            closes = false;
+            closes_outer = false;
         }
     }
-    Ok((data_type, closes))
+    Ok((data_type, closes_outer))
 }
 
 /// Parses an element type. NOT NULL is ignored: elements are always nullable.
 fn element(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
-    let (data_type, closes) = part(parser)?;
-    if !closes && !parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
+    let (data_type, closes_outer) = parse_nested(parser)?;
+    if !closes_outer && !parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
         let _ = parser.parse_keyword(Keyword::NULL);
     }
-    Ok((data_type, closes))
+    Ok((data_type, closes_outer))
 }
 
 /// `name TYPE`, or `name: TYPE`
 fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
     let name: Ident = parser.parse_identifier()?;
     let _ = parser.consume_token(&Token::Colon);
-    let (field_type, closes) = element(parser)?;
-    if !closes && skip(parser, &["COMMENT"]) {
+    let (field_type, closes_outer) = element(parser)?;
+    if !closes_outer && skip(parser, &["COMMENT"]) {
         parser.next_token();
     }
     let field = StructField {
@@ -109,11 +111,11 @@ fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
         field_type,
         options: None,
     };
-    Ok((field, closes))
+    Ok((field, closes_outer))
 }
 
 /// Consumes an opening bracket and returns the matching closing one.
-fn open(parser: &mut Parser<'_>) -> Token {
+fn open_bracket(parser: &mut Parser<'_>) -> Token {
     match parser.next_token().token {
         Token::LParen => Token::RParen,
         _ => Token::Gt,
@@ -121,7 +123,7 @@ fn open(parser: &mut Parser<'_>) -> Token {
 }
 
 /// Consumes a closing bracket, unless it is already `closed`. Returns true if the enclosing type is closed too.
-fn close(parser: &mut Parser<'_>, end: &Token, closed: bool) -> Result<bool, ParserError> {
+fn close_bracket(parser: &mut Parser<'_>, end: &Token, closed: bool) -> Result<bool, ParserError> {
     if closed {
         return Ok(false);
     }

@@ -15,7 +15,7 @@ use crate::plan::Kind;
 
 /// An UNNEST in FROM.
 #[derive(Debug)]
-pub(super) struct Unnested<'a> {
+pub(super) struct UnnestClause<'a> {
     pub(super) array: &'a Ast,
     pub(super) alias: Option<&'a Alias<'a>>,
     /// WITH ORDINALITY
@@ -27,7 +27,7 @@ impl Planner {
     pub(super) fn unnest(
         &mut self,
         mut relation: Relation,
-        unnested: &Unnested<'_>,
+        unnested: &UnnestClause<'_>,
         outer: bool,
         scope: &str,
     ) -> Result<Relation, PlanError> {
@@ -61,19 +61,19 @@ impl Planner {
             );
             return Err(PlanError::new(first.span, message));
         }
-        let mut all: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
-        let begin = all.len();
+        let mut output_fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
+        let input_width = output_fields.len();
         for (index, field) in fields.into_iter().enumerate() {
             let name = names
                 .get(index)
                 .map_or_else(|| field.name().clone(), |name| name.value.clone());
-            all.push(Arc::new(field.with_name(name).with_nullable(true)));
+            output_fields.push(Arc::new(field.with_name(name).with_nullable(true)));
         }
-        let schema = Arc::new(Schema::new(all));
+        let schema = Arc::new(Schema::new(output_fields));
         let event_time = self.nodes[node].event_time;
         let kind = Kind::Unnest {
             column: indices[0],
-            kept: (0..begin).collect(),
+            kept: (0..input_width).collect(),
             outer,
             number: unnested.number,
         };
@@ -84,11 +84,11 @@ impl Planner {
             event_time,
             kind,
         )?;
-        relation.table.clear();
+        relation.primary_key.clear();
         let table = unnested.alias.map(|alias| alias.name.to_owned());
         relation
             .columns
-            .extend((begin..schema.fields().len()).map(|index| Column {
+            .extend((input_width..schema.fields().len()).map(|index| Column {
                 table: table.clone(),
                 ..Column::new(schema.field(index).name(), Expr::column(&schema, index))
             }));

@@ -12,11 +12,11 @@ use super::builder::Planner;
 use super::error::PlanError;
 use crate::capabilities::{self, Accepts};
 use crate::expr::compat;
-use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, Upserts, Window};
+use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, UpsertHandling, Window};
 
 /// The producers of upserts whose current rows a node needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Origins {
+enum UpsertSources {
     /// Tables and windows with lateness.
     All,
     Tables,
@@ -25,39 +25,44 @@ enum Origins {
     Debezium,
 }
 
-impl Origins {
+impl UpsertSources {
     /// Returns the upsert key of a node, if the node is one of these origins.
-    fn key_of(self, node: &Node) -> Option<Vec<usize>> {
+    fn upsert_key(self, node: &Node) -> Option<Vec<usize>> {
         match &node.kind {
             Kind::Source(spec) if !spec.primary_key.is_empty() => {
                 let is_origin = match self {
-                    Origins::All | Origins::Tables => true,
-                    Origins::BoundedTables => capabilities::has_end(&spec.options),
-                    Origins::Debezium => spec.options.get("format").is_some_and(|format| format == DEBEZIUM),
+                    UpsertSources::All | UpsertSources::Tables => true,
+                    UpsertSources::BoundedTables => capabilities::has_end(&spec.options),
+                    UpsertSources::Debezium => spec.options.get("format").is_some_and(|format| format == DEBEZIUM),
                 };
                 is_origin.then(|| spec.primary_key.clone())
             }
             Kind::Aggregate {
                 keys, lateness_ms: 1.., ..
-            } if self == Origins::All => Some((0..keys.len() + 2).collect()),
+            } if self == UpsertSources::All => Some((0..keys.len() + 2).collect()),
             _ => None,
         }
     }
 
     /// Returns the origins that must be normalized for one input of a node.
-    fn needed(kind: &Kind, port: usize, input: &Properties) -> Option<Origins> {
+    fn required(kind: &Kind, port: usize, input: &Properties) -> Option<UpsertSources> {
         match (kind.upserts(port), kind) {
-            (Upserts::Miscounts, _) => Some(Origins::All),
-            (Upserts::Writes, Kind::Sink(spec)) => Some(Origins::of_sink(spec, input)),
+            (UpsertHandling::Miscounts, _) => Some(UpsertSources::All),
+            (UpsertHandling::Writes, Kind::Sink(spec)) => Some(UpsertSources::for_sink(spec, input)),
             // A join sees one row for each key of a table, on either side.
-            (Upserts::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => Some(Origins::Tables),
-            (Upserts::Forwards | Upserts::Applies | Upserts::Ignores | Upserts::Writes, _) => None,
+            (UpsertHandling::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => {
+                Some(UpsertSources::Tables)
+            }
+            (
+                UpsertHandling::Forwards | UpsertHandling::Applies | UpsertHandling::Ignores | UpsertHandling::Writes,
+                _,
+            ) => None,
         }
     }
 
     /// An append-only sink gets every upsert as a row. A sink that materializes a result gets a changelog wherever
     /// upserts would leave stale rows in it.
-    fn of_sink(spec: &SinkSpec, input: &Properties) -> Origins {
+    fn for_sink(spec: &SinkSpec, input: &Properties) -> UpsertSources {
         let needs_changes = match (capabilities::accepts(&spec.schema, &spec.options), input.mode) {
             (Accepts::Rows, _) => false,
             (_, UpdateMode::AtEnd | UpdateMode::Retract) => true,
@@ -65,19 +70,19 @@ impl Origins {
             (Accepts::Keys(_) | Accepts::Changes, _) => capabilities::asks_for_changes(&spec.options),
         };
         match needs_changes {
-            true => Origins::All,
-            false => Origins::Debezium,
+            true => UpsertSources::All,
+            false => UpsertSources::Debezium,
         }
     }
 
-    /// Like [`Origins::needed`], for planner version 1, whose jobs have no state for further normalization.
-    fn needed_by_version_1(kind: &Kind, port: usize) -> Option<Origins> {
+    /// Like [`Origins::required`], for planner version 1, whose jobs have no state for further normalization.
+    fn required_by_version_1(kind: &Kind, port: usize) -> Option<UpsertSources> {
         match kind {
-            kind if kind.waits_for_the_end() => Some(Origins::Tables),
-            Kind::Join { outer, .. } if *outer != JoinKind::Inner => Some(Origins::Tables),
-            Kind::Sink(spec) if capabilities::asks_for_changes(&spec.options) => Some(Origins::Tables),
-            Kind::Sink(_) => Some(Origins::Debezium),
-            kind => (port < kind.windowed_inputs()).then_some(Origins::BoundedTables),
+            kind if kind.emits_at_end() => Some(UpsertSources::Tables),
+            Kind::Join { outer, .. } if *outer != JoinKind::Inner => Some(UpsertSources::Tables),
+            Kind::Sink(spec) if capabilities::asks_for_changes(&spec.options) => Some(UpsertSources::Tables),
+            Kind::Sink(_) => Some(UpsertSources::Debezium),
+            kind => (port < kind.windowed_inputs()).then_some(UpsertSources::BoundedTables),
         }
     }
 }
@@ -88,13 +93,13 @@ fn passes_updates(kind: &Kind, port: usize) -> bool {
         Kind::Join { .. } => true,
         Kind::Aggregate {
             window: Window::Global, ..
-        } => !kind.waits_for_the_end(),
-        kind => kind.upserts(port) == Upserts::Forwards,
+        } => !kind.emits_at_end(),
+        kind => kind.upserts(port) == UpsertHandling::Forwards,
     }
 }
 
 /// For each node, the node that produces its current rows.
-type Copies = BTreeMap<Origins, BTreeMap<usize, usize>>;
+type Copies = BTreeMap<UpsertSources, BTreeMap<usize, usize>>;
 
 impl Planner {
     /// Replaces upsert inputs by their current rows, for every node that needs them.
@@ -103,18 +108,18 @@ impl Planner {
         if !is_version_1 {
             self.avoid_self_lookups();
         }
-        let properties = Properties::of_all(&self.nodes);
+        let properties = Properties::derive_all(&self.nodes);
         let (mut copies, mut bypassed) = (Copies::new(), HashMap::new());
         for index in 0..properties.len() {
             for port in 0..self.nodes[index].inputs.len() {
                 let (kind, input) = (&self.nodes[index].kind, self.nodes[index].inputs[port]);
-                let origins = match is_version_1 {
-                    true => Origins::needed_by_version_1(kind, port),
-                    false => Origins::needed(kind, port, &properties[input]),
+                let sources = match is_version_1 {
+                    true => UpsertSources::required_by_version_1(kind, port),
+                    false => UpsertSources::required(kind, port, &properties[input]),
                 };
                 let input = bypassed.get(&input).copied().unwrap_or(input);
-                self.nodes[index].inputs[port] = match origins {
-                    Some(origins) => self.current_rows(input, origins, &mut copies)?,
+                self.nodes[index].inputs[port] = match sources {
+                    Some(sources) => self.current_rows(input, sources, &mut copies)?,
                     None => input,
                 };
             }
@@ -122,14 +127,14 @@ impl Planner {
             if let (Kind::Latest { .. }, &[input]) = (&self.nodes[index].kind, &self.nodes[index].inputs[..])
                 && !matches!(self.nodes[input].kind, Kind::Source(_))
             {
-                bypassed.insert(index, self.current_rows(input, Origins::All, &mut copies)?);
+                bypassed.insert(index, self.current_rows(input, UpsertSources::All, &mut copies)?);
             }
         }
         for number in 0..self.roots.len() {
             let root = self.roots[number];
             // Without updates, an unbounded table would never emit its current rows.
             if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
-                self.roots[number] = self.current_rows(root, Origins::Debezium, &mut copies)?;
+                self.roots[number] = self.current_rows(root, UpsertSources::Debezium, &mut copies)?;
             }
         }
         self.inherit_names(copies);
@@ -137,12 +142,12 @@ impl Planner {
     }
 
     /// Returns a node with the output of `index`, minus the rows that derive from replaced rows.
-    fn current_rows(&mut self, index: usize, origins: Origins, copies: &mut Copies) -> Result<usize, PlanError> {
-        if let Some(known) = copies.entry(origins).or_default().get(&index) {
-            return Ok(*known);
+    fn current_rows(&mut self, index: usize, sources: UpsertSources, copies: &mut Copies) -> Result<usize, PlanError> {
+        if let Some(copy) = copies.entry(sources).or_default().get(&index) {
+            return Ok(*copy);
         }
         let node = self.nodes[index].clone();
-        let result = match origins.key_of(&node) {
+        let result = match sources.upsert_key(&node) {
             Some(keys) => {
                 let name = format!("{}.latest", node.name);
                 self.push(&name, vec![index], node.schema, None, Kind::Latest { keys })?
@@ -151,7 +156,7 @@ impl Planner {
                 let mut inputs = node.inputs.clone();
                 for (port, input) in inputs.iter_mut().enumerate() {
                     if passes_updates(&node.kind, port) {
-                        *input = self.current_rows(*input, origins, copies)?;
+                        *input = self.current_rows(*input, sources, copies)?;
                     }
                 }
                 match inputs == node.inputs {
@@ -160,38 +165,38 @@ impl Planner {
                 }
             }
         };
-        copies.entry(origins).or_default().insert(index, result);
+        copies.entry(sources).or_default().insert(index, result);
         Ok(result)
     }
 
     /// State is identified by node name, so a copy takes over the name of an original that is no longer read.
     fn inherit_names(&mut self, copies: Copies) {
         let sinks = (0..self.nodes.len()).filter(|index| matches!(self.nodes[*index].kind, Kind::Sink(_)));
-        let needed = self.reached(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
+        let required = self.reachable(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
         for (original, copy) in copies.into_values().flatten() {
             let is_copy = original != copy && !matches!(self.nodes[copy].kind, Kind::Latest { .. });
-            if is_copy && !needed[original] {
+            if is_copy && !required[original] {
                 let name = std::mem::take(&mut self.nodes[original].name);
                 self.nodes[original].name = std::mem::replace(&mut self.nodes[copy].name, name);
             }
         }
     }
 
-    /// Marks the nodes upstream of `open`, following only the inputs that `follows` accepts.
-    fn reached(&self, mut open: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
-        let mut reached = vec![false; self.nodes.len()];
-        while let Some(index) = open.pop() {
-            if !std::mem::replace(&mut reached[index], true) {
+    /// Marks the nodes upstream of `stack`, following only the inputs that `follows` accepts.
+    fn reachable(&self, mut stack: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
+        let mut reachable = vec![false; self.nodes.len()];
+        while let Some(index) = stack.pop() {
+            if !std::mem::replace(&mut reachable[index], true) {
                 let node = &self.nodes[index];
                 let inputs = node.inputs.iter().enumerate();
-                open.extend(
+                stack.extend(
                     inputs
                         .filter(|(port, _)| follows(&node.kind, *port))
                         .map(|(_, input)| input),
                 );
             }
         }
-        reached
+        reachable
     }
 
     /// Turns a lookup into a regular join if its stream derives from the same table. The stream would otherwise wait
@@ -208,9 +213,9 @@ impl Planner {
             else {
                 continue;
             };
-            let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != Upserts::Applies;
-            let streamed = self.reached(vec![node.inputs[0]], is_streamed);
-            if self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
+            let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != UpsertHandling::Applies;
+            let streamed = self.reachable(vec![node.inputs[0]], is_streamed);
+            if self.base_table(node.inputs[1]).is_some_and(|table| streamed[table]) {
                 self.nodes[index].kind = Kind::Join {
                     left_keys: left_keys.clone(),
                     right_keys: right_keys.clone(),
@@ -223,12 +228,12 @@ impl Planner {
 
     /// Returns a table that can replace rows of a node after their window has closed: an unbounded table or, for a
     /// processing-time window, any table.
-    pub(super) fn changing_table(&self, index: usize, by_clock: bool) -> Option<&str> {
-        let reached = self.reached(vec![index], passes_updates);
-        let mut nodes = self.nodes.iter().zip(reached).filter(|(_, reached)| *reached);
+    pub(super) fn updating_table(&self, index: usize, is_processing_time: bool) -> Option<&str> {
+        let reachable = self.reachable(vec![index], passes_updates);
+        let mut nodes = self.nodes.iter().zip(reachable).filter(|(_, reachable)| *reachable);
         nodes.find_map(|(node, _)| match &node.kind {
             Kind::Source(spec)
-                if !spec.primary_key.is_empty() && (by_clock || !capabilities::has_end(&spec.options)) =>
+                if !spec.primary_key.is_empty() && (is_processing_time || !capabilities::has_end(&spec.options)) =>
             {
                 Some(spec.name.as_str())
             }

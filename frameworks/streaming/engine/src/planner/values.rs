@@ -39,21 +39,25 @@ impl Planner {
                 column.push(Binder::new(&[]).bind(value)?);
             }
         }
-        let (node, number) = self.numbers(rows.len(), scope)?;
-        let mut found = Vec::with_capacity(width);
+        let (node, number) = self.sequence_source(rows.len(), scope)?;
+        let mut output = Vec::with_capacity(width);
         for (index, values) in (1..).zip(columns) {
             let value = value_by_row_number(&number, values).map_err(|message| PlanError::new(span, message))?;
-            found.push(Column::new(format!("column_{index}"), value));
+            output.push(Column::new(format!("column_{index}"), value));
         }
-        Ok(Relation::new(node, found, Windows::None))
+        Ok(Relation::new(node, output, Windows::None))
     }
 
     pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, PlanError> {
-        Ok(Relation::new(self.numbers(1, scope)?.0, Vec::new(), Windows::None))
+        Ok(Relation::new(
+            self.sequence_source(1, scope)?.0,
+            Vec::new(),
+            Windows::None,
+        ))
     }
 
     /// Adds a source of `rows` rows. Returns it and its column of row numbers, from 0.
-    fn numbers(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), PlanError> {
+    fn sequence_source(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), PlanError> {
         let schema = Arc::new(Schema::new(vec![Field::new("number", DataType::Int64, false)]));
         let count = rows.to_string();
         let options = [("connector", "generator"), ("kind", "sequence"), ("rows", &*count)];
@@ -83,8 +87,8 @@ fn value_by_row_number(number: &Expr, values: Vec<Expr>) -> Result<Expr, String>
     let mut common = DataType::Null;
     for value in &values {
         common = common_type(&common, value.data_type()).ok_or_else(|| {
-            let (one, other) = (type_name(&common), type_name(value.data_type()));
-            format!("a column of VALUES has the incompatible types {one} and {other}; use CAST")
+            let (left, other) = (type_name(&common), type_name(value.data_type()));
+            format!("a column of VALUES has the incompatible types {left} and {other}; use CAST")
         })?;
     }
     if common == DataType::Null {
@@ -94,8 +98,8 @@ fn value_by_row_number(number: &Expr, values: Vec<Expr>) -> Result<Expr, String>
     let last = values.next_back().ok_or("VALUES requires at least one row")?;
     let mut branches = Vec::new();
     for (index, value) in (0..).zip(values) {
-        let is_it = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(index)));
-        branches.push((is_it.map_err(|error| error.message)?, value));
+        let is_this_row = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(index)));
+        branches.push((is_this_row.map_err(|error| error.message)?, value));
     }
     match branches.is_empty() {
         true => Ok(last),

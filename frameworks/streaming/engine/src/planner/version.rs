@@ -94,12 +94,12 @@ pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
         Statement::Set(setting) if setting.key == SETTING => Some(setting),
         _ => None,
     });
-    let named = setting.map(|setting| {
+    let requested = setting.map(|setting| {
         let version = setting.value.parse().ok().and_then(PlannerVersion::from_number);
         let newest = PlannerVersion::CURRENT.number();
         version.ok_or_else(|| PlanError::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
     });
-    if let Some(version) = named.transpose()?.or_else(state_version) {
+    if let Some(version) = requested.transpose()?.or_else(state_version) {
         compat::set_planner_version(version);
     }
     record(compat::planner_version());
@@ -145,9 +145,9 @@ pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Opt
     SCOPE.get()?;
     let origin = Origin::of(plan)?;
     let version = PlannerVersion::from_number(origin.version)?;
-    let other =
+    let target =
         state_version().filter(|state| *state != version && origin.plan(version, connectors).as_ref() == Some(plan));
-    let replanned = other.and_then(|state| origin.plan(state, connectors));
+    let replanned = target.and_then(|state| origin.plan(state, connectors));
     if replanned.is_none() {
         record(version);
     }
@@ -184,8 +184,8 @@ mod tests {
         assert_eq!([lowered(&stored, None), lowered(&stored, Some(V2))], [Ok(V1), Ok(V2)]);
         let pinned = sql::plan_accepted(&pin_version(SCRIPT, V2)).unwrap();
         assert_eq!([lowered(&pinned, None), lowered(&pinned, Some(V1))], [Ok(V2), mismatch]);
-        let named = sql::plan(&pin_version(&format!("SET planner_version = 1; {SCRIPT}"), V2)).unwrap();
-        assert_eq!(lowered(&named, None), Ok(V1));
+        let requested = sql::plan(&pin_version(&format!("SET planner_version = 1; {SCRIPT}"), V2)).unwrap();
+        assert_eq!(lowered(&requested, None), Ok(V1));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{SourceSpec, Window};
 
 /// Gives a call of RAND() or UUID() its identity. Other expressions stay as they are.
-pub(super) fn identified(expr: Expr, at: Span) -> Expr {
+pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     match expr.as_call() {
         Some((Function::Random | Function::Uuid, [])) if !compat::is_version_1() => {
             let position = (at.start.line << 32 | at.start.column).cast_signed();
@@ -29,10 +29,11 @@ pub(super) fn identified(expr: Expr, at: Span) -> Expr {
 
 /// Returns true if two expressions are equal except for the identity of their calls. This matches SELECT items to GROUP
 /// BY keys.
-pub(super) fn is_written_alike(one: &Expr, other: &Expr) -> bool {
-    let written =
-        |expr: &Expr| expr.replaced(&mut |part| is_random_call(part).then(|| part.with_arguments(Vec::new())));
-    one == other || (is_random(one) && written(one) == written(other))
+pub(super) fn equals_ignoring_identity(left: &Expr, right: &Expr) -> bool {
+    let without_identity = |expr: &Expr| {
+        expr.transform(&mut |subexpr| is_random_call(subexpr).then(|| subexpr.with_arguments(Vec::new())))
+    };
+    left == right || (is_random(left) && without_identity(left) == without_identity(right))
 }
 
 fn is_random_call(expr: &Expr) -> bool {
@@ -44,11 +45,11 @@ fn is_volatile_call(expr: &Expr) -> bool {
 }
 
 fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
-    let (mut found, mut open): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
-    while let Some(expr) = open.pop() {
+    let (mut found, mut stack): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
+    while let Some(expr) = stack.pop() {
         match expr.as_call() {
             _ if is_volatile_call(expr) => found.push(expr),
-            Some((_, arguments)) => open.extend(arguments),
+            Some((_, arguments)) => stack.extend(arguments),
             None => {}
         }
     }
@@ -71,11 +72,11 @@ pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr>
         return Vec::new();
     }
     let calls = calls(exprs);
-    let again = |(index, call): &(usize, &&Expr)| is_random_call(call) && calls[..*index].contains(call);
+    let is_repeated = |(index, call): &(usize, &&Expr)| is_random_call(call) && calls[..*index].contains(call);
     calls
         .iter()
         .enumerate()
-        .filter(again)
+        .filter(is_repeated)
         .map(|(_, call)| (*call).clone())
         .collect()
 }
@@ -91,7 +92,7 @@ fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
 }
 
 /// Returns the replacement for a volatile call whose value is stored in a column.
-fn stored(call: &Expr, column: Expr) -> Expr {
+fn stored_reference(call: &Expr, column: Expr) -> Expr {
     match is_random_call(call) {
         true => column,
         false => call.with_arguments(vec![column]),
@@ -105,9 +106,11 @@ pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, col
         let mut fields = output.fields().to_vec();
         fields.push(Arc::new(Field::new(&name, call.data_type().clone(), call.nullable())));
         *output = Arc::new(Schema::new(fields));
-        let value = stored(&call, Expr::column(output, output.fields().len() - 1));
+        let value = stored_reference(&call, Expr::column(output, output.fields().len() - 1));
         for column in &mut *columns {
-            column.expr = column.expr.replaced(&mut |expr| (*expr == call).then(|| value.clone()));
+            column.expr = column
+                .expr
+                .transform(&mut |expr| (*expr == call).then(|| value.clone()));
         }
         spec.computed.push((name, call));
     }
@@ -119,7 +122,7 @@ impl Planner {
         let calls = distinct_calls(relation.columns.iter().map(|column| &column.expr));
         let has_random = calls.iter().any(is_random_call);
         // The processing time of a TABLE's row is that of the lookup.
-        if calls.is_empty() || (!has_random && !relation.table.is_empty()) {
+        if calls.is_empty() || (!has_random && !relation.primary_key.is_empty()) {
             return Ok(());
         }
         // A row is in several windows, and has its own values in each.
@@ -130,7 +133,7 @@ impl Planner {
         }
         let (node, replace) = self.store_calls(relation.node, calls, scope)?;
         relation.node = node;
-        relation.table.clear();
+        relation.primary_key.clear();
         relation.replace(replace);
         Ok(())
     }
@@ -148,7 +151,7 @@ impl Planner {
         }
         let (node, mut replace) = self.store_calls(node, calls, scope)?;
         for condition in conditions {
-            *condition = condition.replaced(&mut replace);
+            *condition = condition.transform(&mut replace);
         }
         Ok(node)
     }
@@ -163,8 +166,8 @@ impl Planner {
         let (node, indices) = self.materialize_columns(node, &calls, scope)?;
         let schema = self.schema(node);
         let replace = move |expr: &Expr| {
-            let known = calls.iter().position(|call| call == expr)?;
-            Some(stored(expr, Expr::column(&schema, indices[known])))
+            let index = calls.iter().position(|call| call == expr)?;
+            Some(stored_reference(expr, Expr::column(&schema, indices[index])))
         };
         Ok((node, replace))
     }

@@ -47,7 +47,7 @@ impl<'a> WindowArguments<'a> {
         arguments: &'a [FunctionArg],
         span: Span,
     ) -> Result<WindowArguments<'a>, PlanError> {
-        let mut given = WindowArguments {
+        let mut args = WindowArguments {
             name,
             unnamed: std::collections::VecDeque::new(),
             named: Vec::new(),
@@ -55,16 +55,16 @@ impl<'a> WindowArguments<'a> {
         };
         for argument in arguments {
             match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => given.unnamed.push_back(expr),
+                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => args.unnamed.push_back(expr),
                 FunctionArg::Named {
                     name,
                     arg: FunctionArgExpr::Expr(expr),
                     ..
-                } => given.named.push((name, expr)),
+                } => args.named.push((name, expr)),
                 _ => return Err(PlanError::new(span, usage(name))),
             }
         }
-        Ok(given)
+        Ok(args)
     }
 
     /// Takes a named argument, or else the next positional one.
@@ -73,23 +73,18 @@ impl<'a> WindowArguments<'a> {
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.named
-            .iter()
-            .any(|(known, _)| known.value.eq_ignore_ascii_case(name))
+        self.named.iter().any(|(key, _)| key.value.eq_ignore_ascii_case(name))
     }
 
     /// Peeks at a named argument, or else the second positional one.
     pub(super) fn second(&self, name: &str) -> Option<&'a Ast> {
-        let named = self
-            .named
-            .iter()
-            .find(|(known, _)| known.value.eq_ignore_ascii_case(name));
+        let named = self.named.iter().find(|(key, _)| key.value.eq_ignore_ascii_case(name));
         named.map(|(_, ast)| *ast).or_else(|| self.unnamed.get(1).copied())
     }
 
     pub(super) fn finish(&self, usage: &str) -> Result<(), PlanError> {
-        let left = self.named.first().map(|(name, _)| name.span);
-        match left.or_else(|| self.unnamed.front().map(|ast| ast.span())) {
+        let unused = self.named.first().map(|(name, _)| name.span);
+        match unused.or_else(|| self.unnamed.front().map(|ast| ast.span())) {
             Some(at) => Err(PlanError::new(at, format!("unexpected argument; {usage}")).or_at(self.span)),
             None => Ok(()),
         }
@@ -99,11 +94,11 @@ impl<'a> WindowArguments<'a> {
         let index = self
             .named
             .iter()
-            .position(|(known, _)| known.value.eq_ignore_ascii_case(name))?;
+            .position(|(key, _)| key.value.eq_ignore_ascii_case(name))?;
         Some(self.named.remove(index).1)
     }
 
-    pub(super) fn span_ms(&self, ast: &Ast) -> Result<i64, PlanError> {
+    pub(super) fn interval_ms(&self, ast: &Ast) -> Result<i64, PlanError> {
         match ast {
             Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) if ms >= 0 => Ok(ms),
@@ -125,7 +120,7 @@ impl<'a> WindowArguments<'a> {
         let ast = self
             .next(name)
             .ok_or_else(|| PlanError::new(self.span, usage(self.name)))?;
-        match self.span_ms(ast)? {
+        match self.interval_ms(ast)? {
             0 => Err(PlanError::new(
                 ast.span(),
                 format!("the {name} of a window must be positive"),
@@ -149,7 +144,7 @@ impl Planner {
     /// Assigns windows to rows that may change after their window has closed. The bounds become plain columns, so a
     /// window's groups are updated with its rows. Returns false for append-only input, which is aggregated when the
     /// window closes.
-    pub(super) fn changing_windows(
+    pub(super) fn changelog_windows(
         &mut self,
         name: &str,
         arguments: &[FunctionArg],
@@ -157,17 +152,17 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<bool, PlanError> {
-        let is_table = self.changing_table(relation.node, false).is_some() && !compat::is_stored_v1_job();
+        let is_table = self.updating_table(relation.node, false).is_some() && !compat::is_stored_v1_job();
         let time = WindowArguments::new(name, arguments, span)?.next("time");
-        let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
+        let time = time.and_then(|time| Binder::new(&relation.columns).bind(unwrap_descriptor(time).ok()?).ok());
         // A join may have the event time of one side while the window uses another time.
         let is_event_time = |column: usize| {
             let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_millisecond(time, column);
             compat::is_version_1() || time.as_ref().is_some_and(is_time)
         };
-        let is_late =
+        let lacks_event_time =
             !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
-        let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (is_late || is_table)) else {
+        let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (lacks_event_time || is_table)) else {
             return Ok(false);
         };
         if matches!(time.as_call(), Some((Function::Now, _))) {
@@ -177,17 +172,17 @@ impl Planner {
         let column = Expr::column(&self.schema(node), indices[0]);
         relation.node = node;
         relation.replace(|expr| (*expr == time).then(|| column.clone()));
-        let first = self.nodes.len();
-        let before = self.nodes[node].event_time.replace(indices[0]);
-        let result = self.windows_of_columns(name, arguments, relation, span, scope);
-        self.nodes[node].event_time = before;
-        for node in &mut self.nodes[first..] {
+        let first_new_node = self.nodes.len();
+        let previous_event_time = self.nodes[node].event_time.replace(indices[0]);
+        let result = self.assign_window_columns(name, arguments, relation, span, scope);
+        self.nodes[node].event_time = previous_event_time;
+        for node in &mut self.nodes[first_new_node..] {
             node.event_time = None;
         }
         result.map(|()| true)
     }
 
-    fn windows_of_columns(
+    fn assign_window_columns(
         &mut self,
         name: &str,
         arguments: &[FunctionArg],
@@ -199,7 +194,7 @@ impl Planner {
             return Ok(());
         }
         let node = &self.nodes[relation.node];
-        let pending = read(name, arguments, &relation.columns, node, false, span)?;
+        let pending = parse_window(name, arguments, &relation.columns, node, false, span)?;
         if !matches!(pending.window, Window::Tumble { .. } | Window::Hop { .. }) {
             let message = format!("{name} is not supported over updating rows; use TUMBLE, HOP or CUMULATE");
             return Err(PlanError::new(span, message));
@@ -222,7 +217,7 @@ impl Planner {
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
                 node.inputs.iter().any(|input| self.may_change(*input))
             }
-            kind => kind.waits_for_the_end(),
+            kind => kind.emits_at_end(),
         }
     }
 
@@ -236,18 +231,18 @@ impl Planner {
         scope: &str,
     ) -> Result<Pending, PlanError> {
         let event_time = self.nodes[relation.node].event_time;
-        let ends = event_time.filter(|_| self.window_ends.contains(&relation.node));
-        let mut pending = read(
+        let window_end = event_time.filter(|_| self.window_ends.contains(&relation.node));
+        let mut pending = parse_window(
             name,
             arguments,
             &relation.columns,
             &self.nodes[relation.node],
-            ends.is_some(),
+            window_end.is_some(),
             span,
         )?;
-        let by_clock = matches!(pending.window, Window::Processing { .. });
+        let is_processing_time = matches!(pending.window, Window::Processing { .. });
         if let Some(table) = self
-            .changing_table(relation.node, by_clock)
+            .updating_table(relation.node, is_processing_time)
             .filter(|_| !compat::is_stored_v1_job())
         {
             let message = format!(
@@ -256,7 +251,7 @@ impl Planner {
             );
             return Err(PlanError::new(span, message));
         }
-        if let (Some(end), Some(time)) = (ends, pending.window.time_mut()) {
+        if let (Some(end), Some(time)) = (window_end, pending.window.time_mut()) {
             // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
             let end = Expr::column(&self.schema(relation.node), end);
             let (node, indices) = self.materialize_columns(relation.node, &[last_millisecond(end)], scope)?;
@@ -266,22 +261,22 @@ impl Planner {
     }
 }
 
-/// Parses the window arguments that follow the table. With `ends`, the node's event time is the end of an earlier
+/// Parses the window arguments that follow the table. With `is_window_end`, the node's event time is the end of an earlier
 /// window.
-fn read(
+fn parse_window(
     name: &str,
     arguments: &[FunctionArg],
     columns: &[Column],
     node: &Node,
-    ends: bool,
+    is_window_end: bool,
     span: Span,
 ) -> Result<Pending, PlanError> {
-    let mut given = WindowArguments::new(name, arguments, span)?;
-    let time_ast = given.next("time").ok_or_else(|| PlanError::new(span, usage(name)))?;
-    let time = time_column(time_ast, columns, node, ends)?;
+    let mut args = WindowArguments::new(name, arguments, span)?;
+    let time_ast = args.next("time").ok_or_else(|| PlanError::new(span, usage(name)))?;
+    let time = time_column(time_ast, columns, node, is_window_end)?;
     let window = match (name, time) {
         ("TUMBLE", None) => Window::Processing {
-            size_ms: given.length("size")?,
+            size_ms: args.length("size")?,
         },
         (_, None) => {
             return Err(PlanError::new(
@@ -290,29 +285,29 @@ fn read(
             ));
         }
         ("TUMBLE", Some(time)) => {
-            let size_ms = given.length("size")?;
-            let offset = given.next("offset").map(|ast| given.span_ms(ast)).transpose()?;
+            let size_ms = args.length("size")?;
+            let offset = args.next("offset").map(|ast| args.interval_ms(ast)).transpose()?;
             Window::Tumble {
                 time,
                 size_ms,
                 offset_ms: offset.unwrap_or(0) % size_ms,
             }
         }
-        ("HOP", Some(time)) => hop(&mut given, time)?,
+        ("HOP", Some(time)) => hop(&mut args, time)?,
         (_, Some(time)) => Window::Session {
             time,
-            gap_ms: given.length("gap")?,
+            gap_ms: args.length("gap")?,
         },
     };
-    let lateness = given.by_name("lateness");
-    let lateness_ms = lateness.map(|ast| given.span_ms(ast)).transpose()?.unwrap_or(0);
+    let lateness = args.by_name("lateness");
+    let lateness_ms = lateness.map(|ast| args.interval_ms(ast)).transpose()?.unwrap_or(0);
     if let (Some(ast), Window::Session { .. } | Window::Processing { .. }) = (lateness, window) {
         return Err(PlanError::new(
             ast.span(),
             "lateness is only supported for TUMBLE and HOP windows in event time",
         ));
     }
-    let late = match given.by_name("late") {
+    let late = match args.by_name("late") {
         None => None,
         Some(Ast::Identifier(sink)) => Some(sink.clone()),
         Some(Ast::Value(value)) => {
@@ -321,14 +316,14 @@ fn read(
         }
         Some(other) => return Err(PlanError::new(other.span(), "expected the name of a sink")),
     };
-    if let Some((name, _)) = given.named.first() {
-        let known = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
+    if let Some((name, _)) = args.named.first() {
+        let supported = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
         return Err(PlanError::new(
             name.span,
-            format!("unknown window argument `{name}`; supported: {known}"),
+            format!("unknown window argument `{name}`; supported: {supported}"),
         ));
     }
-    if let Some(extra) = given.unnamed.front() {
+    if let Some(extra) = args.unnamed.front() {
         return Err(PlanError::new(
             extra.span(),
             format!("unexpected argument; {}", usage(name)),
@@ -341,24 +336,24 @@ fn read(
     })
 }
 
-fn hop(given: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError> {
-    let (slide_ms, size_ms) = (given.length("slide")?, given.length("size")?);
+fn hop(args: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError> {
+    let (slide_ms, size_ms) = (args.length("slide")?, args.length("size")?);
     if slide_ms > size_ms {
         return Err(PlanError::new(
-            given.span,
+            args.span,
             "the slide of a HOP window must not exceed its size; the slide comes first, then the size",
         ));
     }
-    let (mut part, mut rest) = (size_ms, slide_ms);
+    let (mut divisor, mut rest) = (size_ms, slide_ms);
     while rest > 0 {
-        (part, rest) = (rest, part % rest);
+        (divisor, rest) = (rest, divisor % rest);
     }
-    if size_ms / part > STEPS_MAX {
+    if size_ms / divisor > STEPS_MAX {
         let message = format!(
             "the size of a HOP window must be at most {STEPS_MAX} times the greatest common divisor of its size \
          and slide"
         );
-        return Err(PlanError::new(given.span, message));
+        return Err(PlanError::new(args.span, message));
     }
     Ok(Window::Hop {
         time,
@@ -368,7 +363,7 @@ fn hop(given: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError
 }
 
 /// Unwraps `DESCRIPTOR(column)`.
-fn named_time(ast: &Ast) -> Result<&Ast, PlanError> {
+fn unwrap_descriptor(ast: &Ast) -> Result<&Ast, PlanError> {
     match ast {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
             match super::binder::arguments(call)?[..] {
@@ -384,8 +379,13 @@ fn named_time(ast: &Ast) -> Result<&Ast, PlanError> {
 }
 
 /// Returns the node's event time column, or `None` for processing time.
-pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool) -> Result<Option<usize>, PlanError> {
-    let time = Binder::new(columns).bind(named_time(ast)?)?;
+pub(super) fn time_column(
+    ast: &Ast,
+    columns: &[Column],
+    node: &Node,
+    is_window_end: bool,
+) -> Result<Option<usize>, PlanError> {
+    let time = Binder::new(columns).bind(unwrap_descriptor(ast)?)?;
     if matches!(time.as_call(), Some((Function::Now, _))) {
         return Ok(None);
     }
@@ -394,17 +394,18 @@ pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool
          INTERVAL '4' SECOND, or use PROCTIME() for processing time";
         return Err(PlanError::new(ast.span(), message));
     };
-    let is_time = |expr: &Expr| expr.as_column() == Some(event_time) || (ends && is_last_millisecond(expr, event_time));
+    let is_time =
+        |expr: &Expr| expr.as_column() == Some(event_time) || (is_window_end && is_last_millisecond(expr, event_time));
     if is_time(&time) {
         return Ok(Some(event_time));
     }
-    let known = columns.iter().find(|column| is_time(&column.expr));
-    let known = known.map_or_else(
+    let named = columns.iter().find(|column| is_time(&column.expr));
+    let name = named.map_or_else(
         || node.schema.field(event_time).name().clone(),
         |column| column.name.clone(),
     );
     Err(PlanError::new(
         ast.span(),
-        format!("a window must use the event time column, which is `{known}` here"),
+        format!("a window must use the event time column, which is `{name}` here"),
     ))
 }

@@ -23,7 +23,7 @@ pub struct Computed<F, V, R> {
     function: Function,
     distinct: bool,
     argument: F,
-    of: PhantomData<fn() -> (V, R)>,
+    marker: PhantomData<fn() -> (V, R)>,
 }
 
 impl<F, V, R> fmt::Debug for Computed<F, V, R> {
@@ -37,7 +37,7 @@ impl<T: Record> Of<T> {
         Of(PhantomData)
     }
 
-    fn computed<V: Record, R, F: FnMut(&T) -> V + 'static>(
+    fn aggregate<V: Record, R, F: FnMut(&T) -> V + 'static>(
         &self,
         function: Function,
         argument: F,
@@ -46,7 +46,7 @@ impl<T: Record> Of<T> {
             function,
             distinct: false,
             argument,
-            of: PhantomData,
+            marker: PhantomData,
         }
     }
 
@@ -59,28 +59,28 @@ impl<T: Record> Of<T> {
     pub fn count_distinct<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, i64> {
         Computed {
             distinct: true,
-            ..self.computed(Function::Count, value)
+            ..self.aggregate(Function::Count, value)
         }
     }
 
     /// The sum. An integer sum is `None` if it overflows 64 bits.
     pub fn sum<V: Number, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V::Sum> {
-        self.computed(Function::Sum, value)
+        self.aggregate(Function::Sum, value)
     }
 
     /// The minimum.
     pub fn min<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
-        self.computed(Function::Min, value)
+        self.aggregate(Function::Min, value)
     }
 
     /// The maximum.
     pub fn max<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
-        self.computed(Function::Max, value)
+        self.aggregate(Function::Max, value)
     }
 
     /// The mean.
     pub fn mean<V: Number, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V::Mean> {
-        self.computed(Function::Avg, value)
+        self.aggregate(Function::Avg, value)
     }
 
     /// The approximate percentile at a fraction from 0 to 1, within a few percent. `None` if no value is a number.
@@ -89,17 +89,17 @@ impl<T: Record> Of<T> {
         fraction: f64,
         value: F,
     ) -> Computed<F, V, Option<f64>> {
-        self.computed(Function::ApproximatePercentile(fraction.clamp(0.0, 1.0)), value)
+        self.aggregate(Function::ApproximatePercentile(fraction.clamp(0.0, 1.0)), value)
     }
 
     /// The value of the earliest record.
     pub fn first<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
-        self.computed(Function::FirstValue, value)
+        self.aggregate(Function::FirstValue, value)
     }
 
     /// The value of the latest record.
     pub fn last<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
-        self.computed(Function::LastValue, value)
+        self.aggregate(Function::LastValue, value)
     }
 }
 
@@ -128,11 +128,11 @@ impl<T> Aggregates<T> for Count {
     fn arguments(&mut self, _: &T) {}
 
     fn plan(&self, _: usize, aggregates: &mut Vec<Aggregate>) {
-        aggregates.push(planned::<i64>(Function::Count, None, false));
+        aggregates.push(plan_aggregate::<i64>(Function::Count, None, false));
     }
 }
 
-fn planned<R: Record>(function: Function, argument: Option<usize>, distinct: bool) -> Aggregate {
+fn plan_aggregate<R: Record>(function: Function, argument: Option<usize>, distinct: bool) -> Aggregate {
     Aggregate {
         function,
         argument,
@@ -152,23 +152,23 @@ impl<T, V: Record, R: Record, F: FnMut(&T) -> V + 'static> Aggregates<T> for Com
     }
 
     fn plan(&self, first: usize, aggregates: &mut Vec<Aggregate>) {
-        aggregates.push(planned::<R>(self.function, Some(first), self.distinct));
+        aggregates.push(plan_aggregate::<R>(self.function, Some(first), self.distinct));
     }
 }
 
-macro_rules! several {
-    ($($part:ident $place:tt),*) => {
+macro_rules! impl_aggregates_for_tuple {
+    ($($part:ident $index:tt),*) => {
         impl<T, $($part: Aggregates<T>),*> Aggregates<T> for ($($part,)*) {
             type Arguments = ($($part::Arguments,)*);
             type Results = ($($part::Results,)*);
 
             #[inline]
             fn arguments(&mut self, record: &T) -> Self::Arguments {
-                ($(self.$place.arguments(record),)*)
+                ($(self.$index.arguments(record),)*)
             }
 
             fn plan(&self, mut first: usize, aggregates: &mut Vec<Aggregate>) {
-                $(self.$place.plan(first, aggregates);
+                $(self.$index.plan(first, aggregates);
                 first += $part::Arguments::WIDTH;)*
                 let _ = first;
             }
@@ -176,9 +176,9 @@ macro_rules! several {
     };
 }
 
-several!(A 0);
-several!(A 0, B 1);
-several!(A 0, B 1, C 2);
-several!(A 0, B 1, C 2, D 3);
-several!(A 0, B 1, C 2, D 3, E 4);
-several!(A 0, B 1, C 2, D 3, E 4, F 5);
+impl_aggregates_for_tuple!(A 0);
+impl_aggregates_for_tuple!(A 0, B 1);
+impl_aggregates_for_tuple!(A 0, B 1, C 2);
+impl_aggregates_for_tuple!(A 0, B 1, C 2, D 3);
+impl_aggregates_for_tuple!(A 0, B 1, C 2, D 3, E 4);
+impl_aggregates_for_tuple!(A 0, B 1, C 2, D 3, E 4, F 5);

@@ -1,7 +1,5 @@
 //! Dead letters of the typed API: rows that a step rejected, and records that a source could not decode.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use super::nodes::DEAD_LETTER_PORT;
 use super::record::Rows;
 use super::{Record, Timestamp};
@@ -38,7 +36,7 @@ impl DeadLetters {
 
     pub(super) fn reject(&mut self, reason: String, record: String) {
         // Operators normally read no clock. This timestamp is only informational.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = proffer_units::unix_time::now();
         self.rows.push(&DeadLetter {
             source: self.step.clone(),
             reason,

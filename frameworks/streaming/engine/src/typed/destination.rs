@@ -6,8 +6,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::origin::{no_option, with};
-use super::record::{kind, schema};
+use super::origin::{unexpected_option, with};
+use super::record::{schema, type_fingerprint};
 use super::stateless::for_each;
 use super::{JobError, Record};
 use crate::batch::RecordBatch;
@@ -17,52 +17,55 @@ use crate::state::codec::{Reader, put_bytes};
 
 /// A sink for the records of a stream.
 pub struct Destination<T> {
-    to: To,
-    of: PhantomData<fn() -> T>,
+    target: SinkKind,
+    marker: PhantomData<fn() -> T>,
 }
 
-enum To {
+enum SinkKind {
     Connector(BTreeMap<String, String>),
     Open(OpenSink, Option<OptionError>),
 }
 
 impl<T> fmt::Debug for Destination<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.to {
-            To::Connector(options) => f.debug_tuple("Destination").field(options).finish(),
-            To::Open(..) => f.write_str("Destination"),
+        match &self.target {
+            SinkKind::Connector(options) => f.debug_tuple("Destination").field(options).finish(),
+            SinkKind::Open(..) => f.write_str("Destination"),
         }
     }
 }
 
-type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
+type WriteResult = Result<(), Box<dyn Error + Send + Sync>>;
 
 impl<T: Record> Destination<T> {
-    fn new(to: To) -> Destination<T> {
-        Destination { to, of: PhantomData }
+    fn new(target: SinkKind) -> Destination<T> {
+        Destination {
+            target,
+            marker: PhantomData,
+        }
     }
 
     /// A built-in connector, as in SQL's `WITH (connector = '...')`.
     pub fn connector(name: &str) -> Destination<T> {
-        Destination::new(To::Connector([("connector".to_owned(), name.to_owned())].into()))
+        Destination::new(SinkKind::Connector([("connector".to_owned(), name.to_owned())].into()))
     }
 
     /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Destination<T> {
-        match &mut self.to {
-            To::Connector(options) => with(options, key, &value),
-            To::Open(_, wrong) => *wrong = Some(no_option(key)),
+        match &mut self.target {
+            SinkKind::Connector(options) => with(options, key, &value),
+            SinkKind::Open(_, invalid) => *invalid = Some(unexpected_option(key)),
         }
         self
     }
 
     /// Calls `write` for each record, *at least once*: records may repeat after a job failure. If `write` fails, it is
     /// retried with the same record after a short delay, and the job waits.
-    pub fn each(write: impl FnMut(&T) -> Outcome + Send + 'static) -> Destination<T> {
-        let sink = Each {
+    pub fn each(write: impl FnMut(&T) -> WriteResult + Send + 'static) -> Destination<T> {
+        let sink = EachSink {
             write,
-            done: 0,
-            of: PhantomData::<fn() -> T>,
+            written_rows: 0,
+            marker: PhantomData::<fn() -> T>,
         };
         Destination::custom(move |_| Ok(Box::new(sink)))
     }
@@ -73,45 +76,45 @@ impl<T: Record> Destination<T> {
     ///
     /// Until then the records are stored in the job's snapshots, so this suits small results whose type does not
     /// change.
-    pub fn committed(write: impl FnMut(&str, Vec<T>) -> Outcome + Send + 'static) -> Destination<T> {
+    pub fn committed(write: impl FnMut(&str, Vec<T>) -> WriteResult + Send + 'static) -> Destination<T> {
         Destination::custom(move |context| {
-            Ok(Box::new(Committed {
+            Ok(Box::new(CommittedSink {
                 write,
                 writer: format!("{}-{}", context.attempt, context.index),
                 records: Vec::new(),
-                of: PhantomData::<fn() -> T>,
+                marker: PhantomData::<fn() -> T>,
             }))
         })
     }
 
     /// Collects all records exactly once, for tests and examples.
-    pub fn collect(into: &Collected<T>) -> Destination<T>
+    pub fn collect(collected: &Collected<T>) -> Destination<T>
     where
         T: Send,
     {
-        let into = into.clone();
+        let collected = collected.clone();
         Destination::committed(move |id, records| {
-            into.lock().insert(id.to_owned(), records);
+            collected.lock().insert(id.to_owned(), records);
             Ok(())
         })
     }
 
     /// A custom sink.
     pub fn custom(open: impl FnOnce(&SinkContext) -> Result<Box<dyn Sink>, ConnectError> + 'static) -> Destination<T> {
-        Destination::new(To::Open(Box::new(open), None))
+        Destination::new(SinkKind::Open(Box::new(open), None))
     }
 
     pub(super) fn open(self, name: &str) -> Result<OpenSink, JobError> {
-        let wrong = |source| JobError::Options {
+        let invalid = |source| JobError::Options {
             name: name.to_owned(),
             source,
         };
-        match self.to {
-            To::Open(_, Some(error)) => Err(wrong(error)),
-            To::Open(open, None) => Ok(open),
-            To::Connector(options) => {
+        match self.target {
+            SinkKind::Open(_, Some(error)) => Err(invalid(error)),
+            SinkKind::Open(open, None) => Ok(open),
+            SinkKind::Connector(options) => {
                 let schema = schema::<T>();
-                connect::check_sink(&schema, &options).map_err(wrong)?;
+                connect::check_sink(&schema, &options).map_err(invalid)?;
                 Ok(Box::new(move |context| connect::open_sink(&schema, &options, context)))
             }
         }
@@ -155,30 +158,30 @@ impl<T> Collected<T> {
     }
 }
 
-struct Each<F, O> {
+struct EachSink<F, O> {
     write: F,
     /// The rows of the current batch that were written before a failure. The batch is retried.
-    done: usize,
-    of: PhantomData<O>,
+    written_rows: usize,
+    marker: PhantomData<O>,
 }
 
-impl<F, O> fmt::Debug for Each<F, O> {
+impl<F, O> fmt::Debug for EachSink<F, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Each")
     }
 }
 
-impl<T: Record, F: FnMut(&T) -> Outcome + Send> Sink for Each<F, fn() -> T> {
+impl<T: Record, F: FnMut(&T) -> WriteResult + Send> Sink for EachSink<F, fn() -> T> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let mut outcome = Ok(());
         for_each(batch.columns(), batch.num_rows(), |row, record: &T| {
-            if outcome.is_ok() && row == self.done {
+            if outcome.is_ok() && row == self.written_rows {
                 outcome = (self.write)(record);
-                self.done += usize::from(outcome.is_ok());
+                self.written_rows += usize::from(outcome.is_ok());
             }
         });
         if outcome.is_ok() {
-            self.done = 0;
+            self.written_rows = 0;
         }
         outcome.map_err(|error| ConnectError::again("failed to write a record", error))
     }
@@ -193,20 +196,20 @@ impl<T: Record, F: FnMut(&T) -> Outcome + Send> Sink for Each<F, fn() -> T> {
 }
 
 /// The sink of [`Destination::committed`]. Its handles hold the type hash, the id and the records.
-struct Committed<F, O> {
+struct CommittedSink<F, O> {
     write: F,
     writer: String,
     records: Vec<u8>,
-    of: PhantomData<O>,
+    marker: PhantomData<O>,
 }
 
-impl<F, O> fmt::Debug for Committed<F, O> {
+impl<F, O> fmt::Debug for CommittedSink<F, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Committed").field(&self.writer).finish()
     }
 }
 
-impl<T: Record, F: FnMut(&str, Vec<T>) -> Outcome + Send> Sink for Committed<F, fn() -> T> {
+impl<T: Record, F: FnMut(&str, Vec<T>) -> WriteResult + Send> Sink for CommittedSink<F, fn() -> T> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         for_each(batch.columns(), batch.num_rows(), |_, record: &T| {
             record.put(&mut self.records)
@@ -219,23 +222,27 @@ impl<T: Record, F: FnMut(&str, Vec<T>) -> Outcome + Send> Sink for Committed<F, 
             return Ok(None);
         }
         let mut handle = Vec::new();
-        handle.extend_from_slice(&kind::<T>().to_le_bytes());
+        handle.extend_from_slice(&type_fingerprint::<T>().to_le_bytes());
         put_bytes(&mut handle, format!("{}-{epoch}", self.writer).as_bytes());
         handle.append(&mut self.records);
         Ok(Some(handle))
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let cut = || ConnectError::gone("failed to read staged records: the columns of the record type have changed");
+        let type_changed =
+            || ConnectError::gone("failed to read staged records: the columns of the record type have changed");
         let mut reader = Reader(handle);
-        reader.u32().filter(|written| *written == kind::<T>()).ok_or_else(cut)?;
+        reader
+            .u32()
+            .filter(|written| *written == type_fingerprint::<T>())
+            .ok_or_else(type_changed)?;
         let id = reader
             .bytes()
             .and_then(|id| std::str::from_utf8(id).ok())
-            .ok_or_else(cut)?;
+            .ok_or_else(type_changed)?;
         let mut records = Vec::new();
         while !reader.is_empty() {
-            records.push(T::get(&mut reader).ok_or_else(cut)?);
+            records.push(T::get(&mut reader).ok_or_else(type_changed)?);
         }
         (self.write)(id, records).map_err(|error| ConnectError::again("failed to write records", error))
     }

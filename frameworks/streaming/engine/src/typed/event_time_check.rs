@@ -22,28 +22,28 @@ pub(super) enum TimeRequirement {
 /// Checks the event time requirements, and returns the sources that do not hold back the watermark.
 pub(super) fn check_event_times(
     vertices: &[(Vertex, bool)],
-    wants: &[(usize, TimeRequirement)],
-    timeless: &HashSet<String>,
+    time_requirement: &[(usize, TimeRequirement)],
+    exempt_sources: &HashSet<String>,
 ) -> Result<Vec<String>, JobError> {
-    let tables: HashSet<usize> = wants
+    let tables: HashSet<usize> = time_requirement
         .iter()
-        .filter_map(|(vertex, wants)| (*wants == TimeRequirement::Table).then_some(*vertex))
+        .filter_map(|(vertex, time_requirement)| (*time_requirement == TimeRequirement::Table).then_some(*vertex))
         .collect();
     let (mut looked_up, mut waited_for) = (BTreeSet::new(), BTreeSet::new());
-    for (vertex, wants) in wants {
+    for (vertex, time_requirement) in time_requirement {
         let inputs = vertices[*vertex].0.inputs.iter().enumerate();
         for (port, input) in inputs {
             let mut sources = BTreeSet::new();
             sources_without_time(vertices, &tables, input.from, &mut sources);
-            sources.retain(|source| !timeless.contains(&vertices[*source].0.name));
-            if let (TimeRequirement::Time, Some(source)) = (wants, sources.first()) {
+            sources.retain(|source| !exempt_sources.contains(&vertices[*source].0.name));
+            if let (TimeRequirement::Time, Some(source)) = (time_requirement, sources.first()) {
                 return Err(JobError::Time {
                     step: vertices[*vertex].0.name.clone(),
                     source_name: vertices[*source].0.name.clone(),
                 });
             }
-            let table = *wants == TimeRequirement::Table && port == 1;
-            if table { &mut looked_up } else { &mut waited_for }.extend(sources);
+            let is_table = *time_requirement == TimeRequirement::Table && port == 1;
+            if is_table { &mut looked_up } else { &mut waited_for }.extend(sources);
         }
     }
     let names = looked_up
@@ -59,14 +59,14 @@ fn sources_without_time(
     vertex: usize,
     sources: &mut BTreeSet<usize>,
 ) {
-    let (before, _) = &vertices[vertex];
-    if matches!(before.body, Body::Source { event_times: None, .. }) {
+    let (current, _) = &vertices[vertex];
+    if matches!(current.body, Body::Source { event_times: None, .. }) {
         sources.insert(vertex);
     }
     let inputs = if tables.contains(&vertex) {
-        &before.inputs[..1]
+        &current.inputs[..1]
     } else {
-        &before.inputs
+        &current.inputs
     };
     inputs
         .iter()

@@ -13,7 +13,7 @@ use crate::state::codec::{Reader, put_bytes};
 struct OpenWindow<A> {
     start: i64,
     end: i64,
-    folded: A,
+    accumulator: A,
 }
 
 /// The open windows of a key, ordered by their start.
@@ -27,12 +27,12 @@ impl<A> Default for Windows<A> {
 
 impl<A: State> State for Windows<A> {
     fn put(&self, bytes: &mut Vec<u8>) -> Result<(), String> {
-        for open in &self.0 {
-            bytes.extend_from_slice(&open.start.to_le_bytes());
-            bytes.extend_from_slice(&open.end.to_le_bytes());
-            let mut folded = Vec::new();
-            open.folded.put(&mut folded)?;
-            put_bytes(bytes, &folded);
+        for window in &self.0 {
+            bytes.extend_from_slice(&window.start.to_le_bytes());
+            bytes.extend_from_slice(&window.end.to_le_bytes());
+            let mut accumulator = Vec::new();
+            window.accumulator.put(&mut accumulator)?;
+            put_bytes(bytes, &accumulator);
         }
         Ok(())
     }
@@ -40,11 +40,11 @@ impl<A: State> State for Windows<A> {
     fn get(bytes: &[u8]) -> Result<Windows<A>, String> {
         let (mut reader, mut windows) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
-            let cut = "the stored window is truncated";
+            let truncated = "the stored window is truncated";
             windows.push(OpenWindow {
-                start: reader.i64().ok_or(cut)?,
-                end: reader.i64().ok_or(cut)?,
-                folded: A::get(reader.bytes().ok_or(cut)?)?,
+                start: reader.i64().ok_or(truncated)?,
+                end: reader.i64().ok_or(truncated)?,
+                accumulator: A::get(reader.bytes().ok_or(truncated)?)?,
             });
         }
         Ok(Windows(windows))
@@ -52,83 +52,103 @@ impl<A: State> State for Windows<A> {
 }
 
 /// The closures of a fold.
-pub(super) struct Fold<T, A, V, Add, Merge, Give> {
+pub(super) struct Fold<T, A, V, Add, Merge, Finish> {
     window: Window,
     late: Option<Side<T>>,
     add: Add,
     merge: Merge,
-    give: Give,
-    of: PhantomData<fn() -> (A, V)>,
+    finish: Finish,
+    marker: PhantomData<fn() -> (A, V)>,
 }
 
-impl<T, A, V, Add, Merge, Give> Fold<T, A, V, Add, Merge, Give>
+impl<T, A, V, Add, Merge, Finish> Fold<T, A, V, Add, Merge, Finish>
 where
     T: Timed,
     A: State,
     Add: FnMut(&mut A, &T),
     Merge: FnMut(&mut A, &A),
-    Give: FnMut(&A) -> Option<V>,
+    Finish: FnMut(&A) -> Option<V>,
 {
-    pub(super) fn new(window: Window, late: Option<Side<T>>, add: Add, merge: Merge, give: Give) -> Self {
+    pub(super) fn new(window: Window, late: Option<Side<T>>, add: Add, merge: Merge, finish: Finish) -> Self {
         Fold {
             window,
             late,
             add,
             merge,
-            give,
-            of: PhantomData,
+            finish,
+            marker: PhantomData,
         }
     }
 
     /// Adds a record to a fixed-size window. Returns true if the window is new.
-    fn take(&mut self, windows: &mut Vec<OpenWindow<A>>, (start, end): (i64, i64), record: &T) -> bool {
-        let place = windows.partition_point(|open| open.start < start);
-        let new = windows.get(place).is_none_or(|open| open.start != start);
-        if new {
-            let folded = A::default();
-            windows.insert(place, OpenWindow { start, end, folded });
+    fn add_to_window(&mut self, windows: &mut Vec<OpenWindow<A>>, (start, end): (i64, i64), record: &T) -> bool {
+        let index = windows.partition_point(|window| window.start < start);
+        let is_new = windows.get(index).is_none_or(|window| window.start != start);
+        if is_new {
+            let accumulator = A::default();
+            windows.insert(
+                index,
+                OpenWindow {
+                    start,
+                    end,
+                    accumulator,
+                },
+            );
         }
-        (self.add)(&mut windows[place].folded, record);
-        new
+        (self.add)(&mut windows[index].accumulator, record);
+        is_new
     }
 
     /// Adds a record to a session. Returns the old ends of the sessions that it extended or merged, and the new end.
-    fn join(&mut self, windows: &mut Vec<OpenWindow<A>>, time: i64, gap_ms: i64, record: &T) -> (Vec<i64>, i64) {
+    fn add_to_session(
+        &mut self,
+        windows: &mut Vec<OpenWindow<A>>,
+        time: i64,
+        gap_ms: i64,
+        record: &T,
+    ) -> (Vec<i64>, i64) {
         let (mut start, mut end) = (time, time.saturating_add(gap_ms));
         // A session lasts until one gap after its last record, and absorbs sessions that start by then.
-        let first = windows.partition_point(|open| open.end < start);
-        let behind = windows[first..].iter().take_while(|open| open.start <= end).count() + first;
-        let mut joined = windows.drain(first..behind);
-        let (mut folded, mut ends) = (A::default(), Vec::new());
-        if let Some(open) = joined.next() {
-            (start, end) = (start.min(open.start), end.max(open.end));
-            (folded, ends) = (open.folded, vec![open.end]);
+        let first = windows.partition_point(|window| window.end < start);
+        let last = windows[first..].iter().take_while(|window| window.start <= end).count() + first;
+        let mut merged = windows.drain(first..last);
+        let (mut accumulator, mut ends) = (A::default(), Vec::new());
+        if let Some(window) = merged.next() {
+            (start, end) = (start.min(window.start), end.max(window.end));
+            (accumulator, ends) = (window.accumulator, vec![window.end]);
         }
-        for open in joined {
-            (start, end) = (start.min(open.start), end.max(open.end));
-            (self.merge)(&mut folded, &open.folded);
-            ends.push(open.end);
+        for window in merged {
+            (start, end) = (start.min(window.start), end.max(window.end));
+            (self.merge)(&mut accumulator, &window.accumulator);
+            ends.push(window.end);
         }
-        (self.add)(&mut folded, record);
-        windows.insert(first, OpenWindow { start, end, folded });
+        (self.add)(&mut accumulator, record);
+        windows.insert(
+            first,
+            OpenWindow {
+                start,
+                end,
+                accumulator,
+            },
+        );
         (ends, end)
     }
 }
 
 /// The timer that closes a fixed-size window with this end.
-fn over(end: i64) -> Timer {
+fn close_timer(end: i64) -> Timer {
     Timer::Event(Timestamp::from_millis(end - 1))
 }
 
 /// The timer that closes a session with this end. A record at exactly that time would still extend it.
-fn session_over(end: i64) -> Timer {
+fn session_close_timer(end: i64) -> Timer {
     Timer::Event(Timestamp::from_millis(end))
 }
 
 /// A [`Fold`] as a process.
-pub(super) struct Reduced<F>(pub(super) F);
+pub(super) struct FoldProcess<F>(pub(super) F);
 
-impl<K, T, A, V, Add, Merge, Give> Process<K, T> for Reduced<Fold<T, A, V, Add, Merge, Give>>
+impl<K, T, A, V, Add, Merge, Finish> Process<K, T> for FoldProcess<Fold<T, A, V, Add, Merge, Finish>>
 where
     K: Key,
     T: Timed,
@@ -136,7 +156,7 @@ where
     V: Record,
     Add: FnMut(&mut A, &T) + 'static,
     Merge: FnMut(&mut A, &A) + 'static,
-    Give: FnMut(&A) -> Option<V> + 'static,
+    Finish: FnMut(&A) -> Option<V> + 'static,
 {
     type State = Windows<A>;
     type Output = InWindow<K, V>;
@@ -144,7 +164,7 @@ where
     fn record(&mut self, record: &T, windows: &mut Windows<A>, context: &mut Context<'_, K, Self::Output>) {
         let time = record.time().millis();
         let watermark = context.watermark().map_or(i64::MIN, Timestamp::millis);
-        let mut taken = false;
+        let mut is_accepted = false;
         match self.0.window.0 {
             Kind::Hop { size_ms, slide_ms } => {
                 let slices = if size_ms == slide_ms {
@@ -155,25 +175,27 @@ where
                 for start in slices.windows_of(slices.slice_of(time)) {
                     let end = slices.end_of_window(start);
                     if end - 1 > watermark {
-                        taken = true;
-                        if self.0.take(&mut windows.0, (start, end), record) {
-                            context.set(over(end));
+                        is_accepted = true;
+                        if self.0.add_to_window(&mut windows.0, (start, end), record) {
+                            context.set(close_timer(end));
                         }
                     }
                 }
             }
             Kind::Session { gap_ms } => {
-                let alone = time.saturating_add(gap_ms) <= watermark;
-                let near = |open: &OpenWindow<A>| open.start <= time.saturating_add(gap_ms) && time <= open.end;
-                if !alone || windows.0.iter().any(near) {
-                    taken = true;
-                    let (ends, end) = self.0.join(&mut windows.0, time, gap_ms, record);
-                    ends.into_iter().for_each(|end| context.cancel(session_over(end)));
-                    context.set(session_over(end));
+                let is_late_alone = time.saturating_add(gap_ms) <= watermark;
+                let touches =
+                    |window: &OpenWindow<A>| window.start <= time.saturating_add(gap_ms) && time <= window.end;
+                if !is_late_alone || windows.0.iter().any(touches) {
+                    is_accepted = true;
+                    let (ends, end) = self.0.add_to_session(&mut windows.0, time, gap_ms, record);
+                    ends.into_iter()
+                        .for_each(|end| context.cancel(session_close_timer(end)));
+                    context.set(session_close_timer(end));
                 }
             }
         }
-        if let (false, Some(late)) = (taken, self.0.late) {
+        if let (false, Some(late)) = (is_accepted, self.0.late) {
             context.emit_to(late, record);
         }
         if windows.0.is_empty() {
@@ -191,15 +213,19 @@ where
 
     fn timer(&mut self, timer: Timer, windows: &mut Windows<A>, context: &mut Context<'_, K, Self::Output>) {
         let is_session = matches!(self.0.window.0, Kind::Session { .. });
-        windows.0.retain(|open| {
+        windows.0.retain(|window| {
             // Snapshots of earlier versions have timers for the last millisecond of sessions, too.
-            let ends = timer == over(open.end) || (is_session && timer == session_over(open.end));
-            let value = if ends { (self.0.give)(&open.folded) } else { None };
+            let ends = timer == close_timer(window.end) || (is_session && timer == session_close_timer(window.end));
+            let value = if ends {
+                (self.0.finish)(&window.accumulator)
+            } else {
+                None
+            };
             if let Some(value) = value {
                 context.emit(&InWindow {
                     key: context.key().clone(),
-                    start: Timestamp::from_millis(open.start),
-                    end: Timestamp::from_millis(open.end),
+                    start: Timestamp::from_millis(window.start),
+                    end: Timestamp::from_millis(window.end),
                     value,
                 });
             }

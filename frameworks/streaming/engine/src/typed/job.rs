@@ -165,17 +165,17 @@ impl Flow {
         let opened = origin.open(name);
         let mut nodes = self.nodes.borrow_mut();
         let step = match opened {
-            Ok((open, order)) => Step::Source {
+            Ok((open, settings)) => Step::Source {
                 open,
-                order,
+                settings,
                 check: Box::new(|_| Box::new(CheckSchema(schema::<T>()))),
             },
             Err(error) => {
-                nodes.wrong(error);
+                nodes.fail(error);
                 Step::Union
             }
         };
-        let place = nodes.add(Node {
+        let output = nodes.add(Node {
             kind: "source",
             name: Some(name.to_owned()),
             inputs: Vec::new(),
@@ -184,7 +184,7 @@ impl Flow {
             step,
         });
         drop(nodes);
-        Stream::at(&self.nodes, place)
+        Stream::at(&self.nodes, output)
     }
 
     /// Adds a SQL query. The script declares its sources and ends with a SELECT, whose columns are matched to the
@@ -192,10 +192,10 @@ impl Flow {
     /// query's steps are prefixed with `name`.
     pub fn query<T: Record>(&self, name: &str, script: &str) -> Stream<T> {
         let mut nodes = self.nodes.borrow_mut();
-        let (port, step, fit) = match query::plan::<T>(name, script) {
-            Ok((planned, fit)) => (planned.rows.port, Step::Query(planned), Some(fit)),
+        let (port, step, mapping) = match query::plan::<T>(name, script) {
+            Ok((planned, mapping)) => (planned.rows.port, Step::Query(planned), Some(mapping)),
             Err(error) => {
-                nodes.wrong(error);
+                nodes.fail(error);
                 (0, Step::Union, None)
             }
         };
@@ -209,8 +209,8 @@ impl Flow {
         });
         drop(nodes);
         let rows: Stream<T> = Stream::at(&self.nodes, StepOutput { node, port });
-        match fit {
-            Some(fit) => rows.stateless("rows", true, |step| fit.operator(step)),
+        match mapping {
+            Some(mapping) => rows.stateless("rows", true, |step| mapping.operator(step)),
             None => rows,
         }
     }
@@ -218,7 +218,7 @@ impl Flow {
     /// The records that any source could not decode, or that any step rejected. Rejections by steps downstream of this
     /// stream are not fed back into it.
     pub fn dead_letters(&self) -> Stream<DeadLetter> {
-        let place = self.nodes.borrow_mut().letters();
-        Stream::at(&Rc::clone(&self.nodes), place)
+        let output = self.nodes.borrow_mut().dead_letters();
+        Stream::at(&Rc::clone(&self.nodes), output)
     }
 }

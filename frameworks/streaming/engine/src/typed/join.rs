@@ -44,7 +44,7 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         after: Duration,
     ) -> Stream<(T, R)> {
         let output = schema::<(KeyedAndTimed<K, T>, KeyedAndTimed<K, R>)>();
-        self.paired(other, (before, after), JoinKind::Inner, output)
+        self.interval_join(other, (before, after), JoinKind::Inner, output)
     }
 
     /// Like [`Keyed::join`], but also emits each unmatched record, once no match can arrive any more.
@@ -55,25 +55,25 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         after: Duration,
     ) -> Stream<(T, Option<R>)> {
         let output = schema::<(KeyedAndTimed<K, T>, Option<KeyedAndTimed<K, R>>)>();
-        self.paired(other, (before, after), JoinKind::Left, output)
+        self.interval_join(other, (before, after), JoinKind::Left, output)
     }
 
-    fn paired<R: Timed, G: FnMut(&R) -> K + 'static, P: Record>(
+    fn interval_join<R: Timed, G: FnMut(&R) -> K + 'static, P: Record>(
         self,
         other: Keyed<K, R, G>,
         (before, after): (Duration, Duration),
         outer: JoinKind,
         output: SchemaRef,
     ) -> Stream<P> {
-        let (left, right) = (self.ready(), other.ready());
+        let (left, right) = (self.with_key_and_time(), other.with_key_and_time());
         let keys: Vec<usize> = (0..K::WIDTH).collect();
-        let near = TimeBounds {
+        let bounds = TimeBounds {
             times: [K::WIDTH; 2],
             lower_ms: -millis(before),
             upper_ms: millis(after),
         };
         // A pair may be this much older than the record that triggered it, whichever of its two times is used.
-        let delay_ms = near.upper_ms.max(-near.lower_ms);
+        let delay_ms = bounds.upper_ms.max(-bounds.lower_ms);
         let shape = Shape {
             inputs: [schema::<KeyedAndTimed<K, T>>(), schema::<KeyedAndTimed<K, R>>()],
             schema: output,
@@ -81,20 +81,20 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             outer,
             condition: None,
         };
-        let joined = shape.schema.clone();
-        let join = move || Box::new(StreamJoin::new(&shape, Some(near), delay_ms)) as Box<dyn Operator>;
+        let join_schema = shape.schema.clone();
+        let join = move || Box::new(StreamJoin::new(&shape, Some(bounds), delay_ms)) as Box<dyn Operator>;
         let skip = K::WIDTH + 1;
         pairs::<K, P>(
             &left.nodes,
-            [left.place, right.place],
+            [left.output, right.output],
             [(skip, T::WIDTH), (skip, R::WIDTH)],
-            (joined, TimeRequirement::Time),
+            (join_schema, TimeRequirement::Time),
             join,
         )
     }
 
     /// Prefixes each record with its key and its event time.
-    fn ready(self) -> Stream<KeyedAndTimed<K, T>> {
+    fn with_key_and_time(self) -> Stream<KeyedAndTimed<K, T>> {
         let Keyed { stream, mut key, .. } = self;
         stream.stateless("key", false, move |_| {
             let prepare = move |row: &T| (key(row), row.time());
@@ -115,14 +115,14 @@ impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             outer: JoinKind::Left,
             condition: None,
         };
-        let joined = shape.schema.clone();
+        let join_schema = shape.schema.clone();
         let join = move || Box::new(LookupJoin::new(&shape)) as Box<dyn Operator>;
         let columns = [(K::WIDTH, T::WIDTH), (K::WIDTH, R::WIDTH)];
         pairs::<K, _>(
             &left.nodes,
-            [left.place, right.place],
+            [left.output, right.output],
             columns,
-            (joined, TimeRequirement::Table),
+            (join_schema, TimeRequirement::Table),
             join,
         )
     }
@@ -133,16 +133,26 @@ fn pairs<K: Record, P: Record>(
     nodes: &Shared,
     inputs: [StepOutput; 2],
     [left, right]: [(usize, usize); 2],
-    (joined, wants): (SchemaRef, TimeRequirement),
+    (join_schema, time_requirement): (SchemaRef, TimeRequirement),
     join: impl FnOnce() -> Box<dyn Operator> + 'static,
 ) -> Stream<P> {
-    let second = left.0 + left.1 + right.0;
-    let part = SelectColumns {
-        columns: (left.0..left.0 + left.1).chain(second..second + right.1).collect(),
+    let right_start = left.0 + left.1 + right.0;
+    let select = SelectColumns {
+        columns: (left.0..left.0 + left.1)
+            .chain(right_start..right_start + right.1)
+            .collect(),
         schema: schema::<P>(),
     };
-    let inputs = inputs.map(|place| (place, key_columns::<K>())).into();
+    let inputs = inputs.map(|input| (input, key_columns::<K>())).into();
     let make: OperatorFactory = Box::new(|_| join());
-    let pairs: Stream<P> = stateful(nodes, "join", inputs, joined, Rc::new(Sides::Nothing), wants, make);
-    pairs.stateless("pairs", false, move |_| Box::new(part))
+    let pairs: Stream<P> = stateful(
+        nodes,
+        "join",
+        inputs,
+        join_schema,
+        Rc::new(Sides::Nothing),
+        time_requirement,
+        make,
+    );
+    pairs.stateless("pairs", false, move |_| Box::new(select))
 }

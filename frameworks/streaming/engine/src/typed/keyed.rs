@@ -35,7 +35,7 @@ impl<K: Record + Eq + Clone> Key for K {}
 pub struct Keyed<K, T, F> {
     pub(super) stream: Stream<T>,
     pub(super) key: F,
-    of: PhantomData<fn() -> K>,
+    marker: PhantomData<fn() -> K>,
 }
 
 impl<K, T, F> fmt::Debug for Keyed<K, T, F> {
@@ -55,7 +55,7 @@ pub(super) fn stateful<U>(
     inputs: Vec<(StepOutput, Route)>,
     schema: SchemaRef,
     sides: Rc<Sides>,
-    wants: TimeRequirement,
+    time_requirement: TimeRequirement,
     make: OperatorFactory,
 ) -> Stream<U> {
     let place = nodes.borrow_mut().add(Node {
@@ -64,7 +64,11 @@ pub(super) fn stateful<U>(
         inputs,
         schema,
         event_time: None,
-        step: Step::Operator { make, sides, wants },
+        step: Step::Operator {
+            make,
+            sides,
+            time_requirement,
+        },
     });
     Stream::at(nodes, place)
 }
@@ -74,7 +78,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         Keyed {
             stream,
             key,
-            of: PhantomData,
+            marker: PhantomData,
         }
     }
 
@@ -88,7 +92,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
 
     /// Counts the records of each key, and emits the counts at the end of the input: see [`Keyed::aggregate`].
     pub fn count(self) -> Stream<(K, i64)> {
-        self.computed("count", Count)
+        self.add_aggregate("count", Count)
     }
 
     /// Computes built-in aggregates over all records of each key, and emits them at the end of the input. For unbounded
@@ -110,13 +114,13 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn aggregate<A: Aggregates<T>>(self, aggregates: impl FnOnce(&Of<T>) -> A) -> Stream<(K, A::Results)> {
-        self.computed("aggregate", aggregates(&Of::new()))
+        self.add_aggregate("aggregate", aggregates(&Of::new()))
     }
 
-    fn computed<A: Aggregates<T>>(self, kind: &'static str, mut aggregates: A) -> Stream<(K, A::Results)> {
+    fn add_aggregate<A: Aggregates<T>>(self, kind: &'static str, mut aggregates: A) -> Stream<(K, A::Results)> {
         let Keyed { stream, mut key, .. } = self;
-        let mut planned = Vec::new();
-        aggregates.plan(K::WIDTH, &mut planned);
+        let mut calls = Vec::new();
+        aggregates.plan(K::WIDTH, &mut calls);
         let (input, output) = (schema::<(K, A::Arguments)>(), schema::<(K, A::Results)>());
         let prepared = input.clone();
         let keyed = stream.stateless::<(K, A::Arguments)>("key", false, move |_| {
@@ -125,13 +129,13 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
                 prepared,
             ))
         });
-        let result = output.clone();
+        let output_schema = output.clone();
         let make: OperatorFactory = Box::new(move |_| {
             let keys: Vec<usize> = (0..K::WIDTH).collect();
-            let operator = WindowAggregate::new(&input, result, plan::Window::Global, &keys, &planned, 0);
+            let operator = WindowAggregate::new(&input, output_schema, plan::Window::Global, &keys, &calls, 0);
             Box::new(operator)
         });
-        let inputs = vec![(keyed.place, key_columns::<K>())];
+        let inputs = vec![(keyed.output, key_columns::<K>())];
         stateful(
             &keyed.nodes,
             kind,
@@ -156,13 +160,13 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     where
         K: Key,
     {
-        self.processed("process", TimeRequirement::Nothing, process)
+        self.add_process("process", TimeRequirement::Nothing, process)
     }
 
-    pub(super) fn processed<P: Process<K, T>>(
+    pub(super) fn add_process<P: Process<K, T>>(
         self,
         kind: &'static str,
-        wants: TimeRequirement,
+        time_requirement: TimeRequirement,
         process: P,
     ) -> Stream<P::Output>
     where
@@ -170,10 +174,19 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     {
         let keyed = self.with_key();
         let sides = Rc::new(Sides::named());
-        let told = Rc::clone(&sides);
-        let make: OperatorFactory = Box::new(move |step| Box::new(Processor::<K, T, P>::new(process, step, told)));
-        let inputs = vec![(keyed.place, key_columns::<K>())];
-        stateful(&keyed.nodes, kind, inputs, schema::<P::Output>(), sides, wants, make)
+        let shared_sides = Rc::clone(&sides);
+        let make: OperatorFactory =
+            Box::new(move |step| Box::new(Processor::<K, T, P>::new(process, step, shared_sides)));
+        let inputs = vec![(keyed.output, key_columns::<K>())];
+        stateful(
+            &keyed.nodes,
+            kind,
+            inputs,
+            schema::<P::Output>(),
+            sides,
+            time_requirement,
+            make,
+        )
     }
 
     /// Maps each record to any number of records, with mutable state per key.
@@ -186,9 +199,9 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     {
         let scan = Scan {
             make,
-            of: PhantomData::<fn() -> (S, U, I)>,
+            marker: PhantomData::<fn() -> (S, U, I)>,
         };
-        self.processed("scan", TimeRequirement::Nothing, scan)
+        self.add_process("scan", TimeRequirement::Nothing, scan)
     }
 
     /// Combines the records of each key, and emits the running result after each record.
@@ -197,13 +210,13 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         K: Key,
         T: Clone,
     {
-        self.processed("reduce", TimeRequirement::Nothing, Reduce { combine })
+        self.add_process("reduce", TimeRequirement::Nothing, Reduce { combine })
     }
 }
 
 struct Scan<F, O> {
     make: F,
-    of: PhantomData<O>,
+    marker: PhantomData<O>,
 }
 
 impl<K, T, S, U, I, F> Process<K, T> for Scan<F, fn() -> (S, U, I)>
@@ -218,8 +231,8 @@ where
     type Output = U;
 
     fn record(&mut self, record: &T, state: &mut S, context: &mut Context<'_, K, U>) {
-        for made in (self.make)(state, record) {
-            context.emit(&made);
+        for output in (self.make)(state, record) {
+            context.emit(&output);
         }
     }
 }
@@ -232,12 +245,12 @@ impl<K, T: Record + Clone, F: FnMut(&T, &T) -> T + 'static> Process<K, T> for Re
     type State = OptionalRecord<T>;
     type Output = T;
 
-    fn record(&mut self, record: &T, kept: &mut OptionalRecord<T>, context: &mut Context<'_, K, T>) {
-        let combined = match &kept.0 {
-            Some(before) => (self.combine)(before, record),
+    fn record(&mut self, record: &T, state: &mut OptionalRecord<T>, context: &mut Context<'_, K, T>) {
+        let combined = match &state.0 {
+            Some(previous) => (self.combine)(previous, record),
             None => record.clone(),
         };
         context.emit(&combined);
-        kept.0 = Some(combined);
+        state.0 = Some(combined);
     }
 }

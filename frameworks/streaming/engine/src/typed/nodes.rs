@@ -49,7 +49,7 @@ pub(super) struct Node {
 pub(super) enum Step {
     Source {
         open: OpenSource,
-        order: TimeSettings,
+        settings: TimeSettings,
         check: OperatorFactory,
     },
     /// Processes each batch independently. It has one input, on the same worker.
@@ -62,7 +62,7 @@ pub(super) enum Step {
     Operator {
         make: OperatorFactory,
         sides: Rc<Sides>,
-        wants: TimeRequirement,
+        time_requirement: TimeRequirement,
     },
     Union,
     Query(PlannedQuery),
@@ -79,7 +79,7 @@ pub(super) struct TimeSettings {
 }
 
 impl TimeSettings {
-    fn by(self, column: usize) -> EventTimes {
+    fn for_column(self, column: usize) -> EventTimes {
         EventTimes {
             column,
             delay_ms: self.disorder_ms,
@@ -92,7 +92,7 @@ impl TimeSettings {
 #[derive(Default)]
 pub(super) struct Nodes {
     nodes: Vec<Node>,
-    letters: Option<usize>,
+    dead_letters: Option<usize>,
     /// The first error in the job definition.
     pub(super) error: Option<JobError>,
 }
@@ -118,15 +118,15 @@ impl Nodes {
         self.nodes[node].schema = schema;
     }
 
-    pub(super) fn wrong(&mut self, error: JobError) {
+    pub(super) fn fail(&mut self, error: JobError) {
         self.error.get_or_insert(error);
     }
 
-    pub(super) fn letters(&mut self) -> StepOutput {
-        let node = match self.letters {
+    pub(super) fn dead_letters(&mut self) -> StepOutput {
+        let node = match self.dead_letters {
             Some(node) => node,
             None => {
-                let place = self.add(Node {
+                let output = self.add(Node {
                     kind: "dead letters",
                     name: None,
                     inputs: Vec::new(),
@@ -134,7 +134,7 @@ impl Nodes {
                     event_time: None,
                     step: Step::DeadLetters,
                 });
-                *self.letters.insert(place.node)
+                *self.dead_letters.insert(output.node)
             }
         };
         StepOutput { node, port: 0 }
@@ -152,31 +152,31 @@ impl Nodes {
     }
 
     fn names(&self) -> Result<Vec<String>, JobError> {
-        let mut taken: HashSet<&str> = HashSet::new();
+        let mut used: HashSet<&str> = HashSet::new();
         for name in self.nodes.iter().filter_map(|node| node.name.as_deref()) {
-            if !taken.insert(name) {
+            if !used.insert(name) {
                 return Err(JobError::Name(name.to_owned()));
             }
         }
-        let mut taken: HashSet<String> = taken.into_iter().map(str::to_owned).collect();
-        let (mut names, mut stems): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
+        let mut used: HashSet<String> = used.into_iter().map(str::to_owned).collect();
+        let (mut names, mut prefixes): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
         for node in &self.nodes {
-            let before = node.inputs.first().map(|(place, _)| &*stems[place.node]);
+            let previous = node.inputs.first().map(|(input, _)| &*prefixes[input.node]);
             let name = node.name.clone().unwrap_or_else(|| {
-                let mut name = before.map_or(node.kind.to_owned(), |before| format!("{before}/{}", node.kind));
-                let first = name.clone();
+                let mut name = previous.map_or(node.kind.to_owned(), |previous| format!("{previous}/{}", node.kind));
+                let base = name.clone();
                 for number in 2.. {
-                    if !taken.contains(&name) {
+                    if !used.contains(&name) {
                         break;
                     }
-                    name = format!("{first} {number}");
+                    name = format!("{base} {number}");
                 }
                 name
             });
-            taken.insert(name.clone());
-            let passes = node.name.is_none() && matches!(node.step, Step::Stateless { .. });
-            let stem = before.filter(|_| passes).unwrap_or(&name).to_owned();
-            stems.push(stem);
+            used.insert(name.clone());
+            let inherits_prefix = node.name.is_none() && matches!(node.step, Step::Stateless { .. });
+            let prefix = previous.filter(|_| inherits_prefix).unwrap_or(&name).to_owned();
+            prefixes.push(prefix);
             names.push(name);
         }
         Ok(names)
@@ -184,12 +184,13 @@ impl Nodes {
 
     /// Orders the steps so that all producers of dead letters come before their consumers.
     fn order(&self) -> Vec<usize> {
-        let mut behind = vec![false; self.nodes.len()];
-        for (place, node) in self.nodes.iter().enumerate() {
-            behind[place] = Some(place) == self.letters || node.inputs.iter().any(|(input, _)| behind[input.node]);
+        let mut is_downstream = vec![false; self.nodes.len()];
+        for (index, node) in self.nodes.iter().enumerate() {
+            is_downstream[index] =
+                Some(index) == self.dead_letters || node.inputs.iter().any(|(input, _)| is_downstream[input.node]);
         }
-        let (later, first): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(|&place| behind[place]);
-        first.into_iter().chain(later).collect()
+        let (later, base): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(|&index| is_downstream[index]);
+        base.into_iter().chain(later).collect()
     }
 
     pub(super) fn graph(self) -> Result<Graph, JobError> {
@@ -197,37 +198,34 @@ impl Nodes {
             return Err(error.clone());
         }
         let (names, order) = (self.names()?, self.order());
-        let mut users: HashMap<StepOutput, usize> = HashMap::new();
+        let mut consumers: HashMap<StepOutput, usize> = HashMap::new();
         let inputs = self.nodes.iter().flat_map(|node| &node.inputs);
-        inputs.for_each(|(input, _)| *users.entry(*input).or_default() += 1);
+        inputs.for_each(|(input, _)| *consumers.entry(*input).or_default() += 1);
         let mut lowering = Lowering {
             vertices: Vec::new(),
             vertex_of: vec![usize::MAX; self.nodes.len()],
-            users,
-            orders: HashMap::new(),
-            wants: Vec::new(),
+            consumers,
+            time_settings: HashMap::new(),
+            time_requirement: Vec::new(),
             timeless: HashSet::new(),
             look_ups: Vec::new(),
         };
         let mut nodes: Vec<Option<Node>> = self.nodes.into_iter().map(Some).collect();
-        for place in order {
-            let node = nodes[place].take().expect("each step is visited once");
-            lowering.node(place, node, &names[place]);
+        for index in order {
+            let node = nodes[index].take().expect("each step is visited once");
+            lowering.node(index, node, &names[index]);
         }
-        let mut taken = HashSet::new();
-        if let Some((twice, _)) = lowering
-            .vertices
-            .iter()
-            .find(|(vertex, _)| !taken.insert(&*vertex.name))
-        {
-            return Err(JobError::Name(twice.name.clone()));
+        let mut used = HashSet::new();
+        if let Some((duplicate, _)) = lowering.vertices.iter().find(|(vertex, _)| !used.insert(&*vertex.name)) {
+            return Err(JobError::Name(duplicate.name.clone()));
         }
-        let tables = event_time_check::check_event_times(&lowering.vertices, &lowering.wants, &lowering.timeless)?;
+        let tables =
+            event_time_check::check_event_times(&lowering.vertices, &lowering.time_requirement, &lowering.timeless)?;
         let mut graph = Graph::new();
         let look_ups = lowering
-            .wants
+            .time_requirement
             .iter()
-            .filter(|(_, wants)| *wants == TimeRequirement::Table);
+            .filter(|(_, time_requirement)| *time_requirement == TimeRequirement::Table);
         look_ups
             .map(|(vertex, _)| &lowering.vertices[*vertex].0.name)
             .chain(&lowering.look_ups)
@@ -247,10 +245,10 @@ struct Lowering {
     /// Each vertex, and whether its port [`DEAD_LETTER_PORT`] carries dead letters.
     vertices: Vec<(Vertex, bool)>,
     vertex_of: Vec<usize>,
-    users: HashMap<StepOutput, usize>,
+    consumers: HashMap<StepOutput, usize>,
     /// The event time settings of each source vertex.
-    orders: HashMap<usize, TimeSettings>,
-    wants: Vec<(usize, TimeRequirement)>,
+    time_settings: HashMap<usize, TimeSettings>,
+    time_requirement: Vec<(usize, TimeRequirement)>,
     /// The tables of queries, which do not hold back the watermark.
     timeless: HashSet<String>,
     /// The lookup joins of queries.
@@ -258,7 +256,7 @@ struct Lowering {
 }
 
 impl Lowering {
-    fn node(&mut self, place: usize, node: Node, name: &str) {
+    fn node(&mut self, index: usize, node: Node, name: &str) {
         let edges = node.inputs.iter().map(|(input, route)| Edge {
             from: self.vertex_of[input.node],
             port: input.port,
@@ -267,52 +265,56 @@ impl Lowering {
         let mut inputs: Vec<Edge> = edges.collect();
         let (mut outputs, mut has_dead_letters) = (vec![Arc::clone(&node.schema)], false);
         let body = match node.step {
-            Step::Source { open, order, check } => {
-                self.orders.insert(self.vertices.len(), order);
+            Step::Source { open, settings, check } => {
+                self.time_settings.insert(self.vertices.len(), settings);
                 outputs.push(rejected_schema());
                 has_dead_letters = true;
                 Body::Source {
                     open,
                     head: vec![check(name)],
-                    event_times: node.event_time.map(|column| order.by(column)),
+                    event_times: node.event_time.map(|column| settings.for_column(column)),
                     tail: Vec::new(),
                 }
             }
             Step::Stateless { make, rejects } => {
-                let (input, made) = (node.inputs[0].0, (&node.schema, node.event_time));
-                let Some(operator) = self.fuse(place, input, made, make(name), rejects) else {
+                let (input, output) = (node.inputs[0].0, (&node.schema, node.event_time));
+                let Some(operator) = self.fuse(index, input, output, make(name), rejects) else {
                     return;
                 };
                 has_dead_letters = rejects;
                 outputs.extend(rejects.then(rejected_schema));
-                one(operator)
+                single_operator(operator)
             }
-            Step::Operator { make, sides, wants } => {
-                self.wants.push((self.vertices.len(), wants));
+            Step::Operator {
+                make,
+                sides,
+                time_requirement,
+            } => {
+                self.time_requirement.push((self.vertices.len(), time_requirement));
                 has_dead_letters = sides.has_dead_letters();
                 outputs.extend(sides.schemas());
-                one(make(name))
+                single_operator(make(name))
             }
-            Step::Query(planned) => return self.query(place, planned),
-            Step::Union => one(Box::new(Union(Arc::clone(&node.schema)))),
+            Step::Query(planned) => return self.query(index, planned),
+            Step::Union => single_operator(Box::new(Union(Arc::clone(&node.schema)))),
             Step::Sink(open) => {
                 outputs.clear();
                 Body::Sink { open }
             }
             Step::DeadLetters => {
-                let telling = self
+                let producers = self
                     .vertices
                     .iter()
                     .enumerate()
                     .filter(|(_, (_, has_dead_letters))| *has_dead_letters);
-                inputs = telling
+                inputs = producers
                     .map(|(from, _)| Edge {
                         from,
                         port: DEAD_LETTER_PORT,
                         route: Route::Here,
                     })
                     .collect();
-                one(Box::new(Union(rejected_schema())))
+                single_operator(Box::new(Union(rejected_schema())))
             }
         };
         let vertex = Vertex {
@@ -321,26 +323,26 @@ impl Lowering {
             outputs,
             body,
         };
-        self.vertex_of[place] = self.vertices.len();
+        self.vertex_of[index] = self.vertices.len();
         self.vertices.push((vertex, has_dead_letters));
     }
 
-    fn query(&mut self, place: usize, planned: PlannedQuery) {
-        let before = self.vertices.len();
+    fn query(&mut self, index: usize, planned: PlannedQuery) {
+        let previous = self.vertices.len();
         self.timeless.extend(planned.timeless);
         self.look_ups.extend(planned.look_ups);
         for mut vertex in planned.vertices {
-            vertex.inputs.iter_mut().for_each(|edge| edge.from += before);
-            let reads = matches!(vertex.body, Body::Source { .. });
-            self.vertices.push((vertex, reads));
+            vertex.inputs.iter_mut().for_each(|edge| edge.from += previous);
+            let is_source = matches!(vertex.body, Body::Source { .. });
+            self.vertices.push((vertex, is_source));
         }
-        self.vertex_of[place] = before + planned.rows.from;
+        self.vertex_of[index] = previous + planned.rows.from;
     }
 
     /// Chains an operator into its input's vertex if it is the only consumer. Otherwise returns the operator.
     fn fuse(
         &mut self,
-        place: usize,
+        index: usize,
         input: StepOutput,
         (schema, event_time): (&SchemaRef, Option<usize>),
         operator: Box<dyn Operator>,
@@ -348,8 +350,8 @@ impl Lowering {
     ) -> Option<Box<dyn Operator>> {
         let number = self.vertex_of[input.node];
         let (vertex, has_dead_letters) = &mut self.vertices[number];
-        let may_tell = !rejects || *has_dead_letters || vertex.outputs.len() == DEAD_LETTER_PORT;
-        if input.port > 0 || self.users[&input] > 1 || !may_tell {
+        let can_emit_dead_letters = !rejects || *has_dead_letters || vertex.outputs.len() == DEAD_LETTER_PORT;
+        if input.port > 0 || self.consumers[&input] > 1 || !can_emit_dead_letters {
             return Some(operator);
         }
         if rejects && !*has_dead_letters {
@@ -363,22 +365,22 @@ impl Lowering {
                 event_times: event_times @ None,
                 tail,
                 ..
-            } if event_time.is_some() && self.orders.contains_key(&number) => {
+            } if event_time.is_some() && self.time_settings.contains_key(&number) => {
                 head.append(tail);
                 head.push(operator);
-                *event_times = event_time.map(|column| self.orders[&number].by(column));
+                *event_times = event_time.map(|column| self.time_settings[&number].for_column(column));
             }
             Body::Source { tail, .. } => tail.push(operator),
             Body::Operator { operators } => operators.push(operator),
             Body::Sink { .. } => unreachable!("a sink has no output"),
         }
         vertex.outputs[0] = Arc::clone(schema);
-        self.vertex_of[place] = number;
+        self.vertex_of[index] = number;
         None
     }
 }
 
-fn one(operator: Box<dyn Operator>) -> Body {
+fn single_operator(operator: Box<dyn Operator>) -> Body {
     Body::Operator {
         operators: vec![operator],
     }

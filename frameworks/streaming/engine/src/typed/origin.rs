@@ -18,13 +18,13 @@ use crate::dataflow::OpenSource;
 /// The event time is that of the first record type with a `#[record(event_time)]` field: the source's own, or one that
 /// stateless steps derive from it.
 pub struct Origin<T> {
-    from: From,
+    from: SourceKind,
     disorder: Duration,
     idle: Option<Duration>,
-    of: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
-enum From {
+enum SourceKind {
     Connector(BTreeMap<String, String>),
     Open(OpenSource, Option<OptionError>),
 }
@@ -32,8 +32,8 @@ enum From {
 impl<T> fmt::Debug for Origin<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.from {
-            From::Connector(options) => f.debug_tuple("Origin").field(options).finish(),
-            From::Open(..) => f.write_str("Origin"),
+            SourceKind::Connector(options) => f.debug_tuple("Origin").field(options).finish(),
+            SourceKind::Open(..) => f.write_str("Origin"),
         }
     }
 }
@@ -42,30 +42,32 @@ pub(super) fn with(options: &mut BTreeMap<String, String>, key: &str, value: &dy
     options.insert(key.to_owned(), value.to_string());
 }
 
-pub(super) fn no_option(key: &str) -> OptionError {
+pub(super) fn unexpected_option(key: &str) -> OptionError {
     OptionError::new(key, "no options, because only built-in connectors have them")
 }
 
 impl<T: Record> Origin<T> {
-    fn new(from: From) -> Origin<T> {
+    fn new(from: SourceKind) -> Origin<T> {
         Origin {
             from,
             disorder: Duration::from_secs(1),
             idle: None,
-            of: PhantomData,
+            marker: PhantomData,
         }
     }
 
     /// A built-in connector, as in SQL's `WITH (connector = '...')`. Its records have the columns of a `T`.
     pub fn connector(name: &str) -> Origin<T> {
-        Origin::new(From::Connector([("connector".to_owned(), name.to_owned())].into()))
+        Origin::new(SourceKind::Connector(
+            [("connector".to_owned(), name.to_owned())].into(),
+        ))
     }
 
     /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Origin<T> {
         match &mut self.from {
-            From::Connector(options) => with(options, key, &value),
-            From::Open(_, wrong) => *wrong = Some(no_option(key)),
+            SourceKind::Connector(options) => with(options, key, &value),
+            SourceKind::Open(_, invalid) => *invalid = Some(unexpected_option(key)),
         }
         self
     }
@@ -90,8 +92,8 @@ impl<T: Record> Origin<T> {
         let batches = batches(records);
         Origin::splits(["rows"], move |_: &str, position: Option<u64>| {
             let read = position.unwrap_or(0);
-            let left = batches.clone().into_iter().zip(1_u64..).skip(read as usize);
-            Ok(Batches(left))
+            let remaining = batches.clone().into_iter().zip(1_u64..).skip(read as usize);
+            Ok(Batches(remaining))
         })
     }
 
@@ -125,35 +127,35 @@ impl<T: Record> Origin<T> {
         let splits = Splits {
             names: names.into_iter().map(Into::into).collect(),
             open,
-            of: PhantomData::<fn() -> (T, P)>,
+            marker: PhantomData::<fn() -> (T, P)>,
         };
         Origin::custom(move |_| Ok(Box::new(splits)))
     }
 
     /// A custom source whose batches have the columns of a `T`. [`batches`](super::batches) builds such batches.
     pub fn custom(open: impl FnOnce(&SourceContext) -> Result<Box<dyn Source>, ConnectError> + 'static) -> Origin<T> {
-        Origin::new(From::Open(Box::new(open), None))
+        Origin::new(SourceKind::Open(Box::new(open), None))
     }
 
     pub(super) fn open(self, name: &str) -> Result<(OpenSource, TimeSettings), JobError> {
-        let wrong = |source| JobError::Options {
+        let invalid = |source| JobError::Options {
             name: name.to_owned(),
             source,
         };
         let schema = schema::<T>();
         let open: OpenSource = match self.from {
-            From::Open(_, Some(error)) => return Err(wrong(error)),
-            From::Open(open, None) => open,
-            From::Connector(options) => {
-                connect::check_source(&schema, &options).map_err(wrong)?;
+            SourceKind::Open(_, Some(error)) => return Err(invalid(error)),
+            SourceKind::Open(open, None) => open,
+            SourceKind::Connector(options) => {
+                connect::check_source(&schema, &options).map_err(invalid)?;
                 Box::new(move |context| connect::open_source(&schema, &options, context))
             }
         };
-        let order = TimeSettings {
+        let settings = TimeSettings {
             disorder_ms: millis(self.disorder),
             idle: self.idle,
         };
-        Ok((open, order))
+        Ok((open, settings))
     }
 }
 
@@ -168,7 +170,7 @@ pub trait Records<T, P> {
     }
 
     /// Reads up to about `rows_max` records. Returns the position after them, or `None` at the end.
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Option<P>;
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Option<P>;
 }
 
 impl<T: Record, P, I: Iterator<Item = (T, P)>> Records<T, P> for I {
@@ -176,16 +178,16 @@ impl<T: Record, P, I: Iterator<Item = (T, P)>> Records<T, P> for I {
         self.size_hint().0 == usize::MAX
     }
 
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Option<P> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Option<P> {
         let (mut rows, mut position) = (Rows::new(), None);
-        for (record, behind) in self.take(rows_max) {
+        for (record, next_position) in self.take(rows_max) {
             rows.push(&record);
-            position = Some(behind);
+            position = Some(next_position);
             if rows.is_full() {
                 break;
             }
         }
-        intake.batches.extend(rows.take());
+        result.batches.extend(rows.take());
         position
     }
 }
@@ -196,17 +198,17 @@ struct Batches<I>(I);
 impl<T, I: Iterator<Item = (RecordBatch, u64)>> Records<T, u64> for Batches<I> {
     const WHOLE: bool = true;
 
-    fn read(&mut self, _: usize, intake: &mut ReadResult) -> Option<u64> {
-        let (batch, behind) = self.0.next()?;
-        intake.batches.push(batch);
-        Some(behind)
+    fn read(&mut self, _: usize, result: &mut ReadResult) -> Option<u64> {
+        let (batch, next_position) = self.0.next()?;
+        result.batches.push(batch);
+        Some(next_position)
     }
 }
 
 struct Splits<F, O> {
     names: Vec<String>,
     open: F,
-    of: PhantomData<O>,
+    marker: PhantomData<O>,
 }
 
 impl<F, O> fmt::Debug for Splits<F, O> {
@@ -236,34 +238,34 @@ where
             })
         };
         let records = (self.open)(split, position.map(read).transpose()?);
-        Ok(Box::new(Reading {
+        Ok(Box::new(IteratorSplit {
             records: records.map_err(|error| ConnectError::again(format!("failed to open split {split}"), error))?,
             position: position.map(<[u8]>::to_vec).unwrap_or_default(),
             drained: false,
-            of: PhantomData::<fn() -> (T, P)>,
+            marker: PhantomData::<fn() -> (T, P)>,
         }))
     }
 }
 
-struct Reading<I, O> {
+struct IteratorSplit<I, O> {
     records: I,
     position: Vec<u8>,
     drained: bool,
-    of: PhantomData<O>,
+    marker: PhantomData<O>,
 }
 
-impl<I, O> fmt::Debug for Reading<I, O> {
+impl<I, O> fmt::Debug for IteratorSplit<I, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Reading").field(&self.position).finish()
     }
 }
 
-impl<T, P: State, I: Records<T, P> + Send> Split for Reading<I, fn() -> (T, P)> {
-    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+impl<T, P: State, I: Records<T, P> + Send> Split for IteratorSplit<I, fn() -> (T, P)> {
+    fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.drained {
             return Ok(Progress::End);
         }
-        let Some(position) = self.records.read(rows_max, intake) else {
+        let Some(position) = self.records.read(rows_max, result) else {
             return Ok(Progress::End);
         };
         self.position.clear();

@@ -108,7 +108,7 @@ pub struct Context<'call, K, O: Record> {
 pub(super) struct Effects<O: Record> {
     pub(super) rows: Rows<O>,
     pub(super) sides: Rc<Sides>,
-    pub(super) letters: DeadLetters,
+    pub(super) dead_letters: DeadLetters,
     /// Timers to set (true) or cancel (false).
     pub(super) timers: Vec<(Timer, bool)>,
     pub(super) rejected: Option<String>,
@@ -144,7 +144,7 @@ impl<K, O: Record> Context<'_, K, O> {
     /// Emits a record to a side output, which [`Stream::side_output`](super::Stream::side_output) reads. It is dropped if there is no
     /// reader.
     pub fn emit_to<S: Record>(&mut self, side: Side<S>, record: &S) {
-        self.effects.sides.give(side, record, self.output);
+        self.effects.sides.emit(side, record, self.output);
     }
 
     /// The former name of [`Context::emit`].

@@ -15,7 +15,7 @@ use hashbrown::HashTable;
 
 use super::dead_letters::DeadLetters;
 use super::process::{Context, Effects, Process, Timer};
-use super::record::{Rows, kind};
+use super::record::{Rows, type_fingerprint};
 use super::side_output::Sides;
 use super::stateless::for_each;
 use super::timestamp::millis;
@@ -46,7 +46,7 @@ struct Entries<K, S> {
     entries: Vec<Option<Entry<K, S>>>,
     free: Vec<u32>,
     changed: Vec<u32>,
-    gone: Vec<(u64, K)>,
+    removed: Vec<(u64, K)>,
     /// The pending timers, each with the slot of its key.
     event_timers: BTreeSet<(Timestamp, u32)>,
     clock_timers: BTreeSet<(Timestamp, u32)>,
@@ -59,7 +59,7 @@ impl<K: Key, S: State> Entries<K, S> {
             entries: Vec::new(),
             free: Vec::new(),
             changed: Vec::new(),
-            gone: Vec::new(),
+            removed: Vec::new(),
             event_timers: BTreeSet::new(),
             clock_timers: BTreeSet::new(),
         }
@@ -72,12 +72,12 @@ impl<K: Key, S: State> Entries<K, S> {
     }
 
     fn find(&self, hash: u64, key: &K) -> Option<u32> {
-        let same = |&slot: &u32| {
+        let has_key = |&slot: &u32| {
             self.entries[slot as usize]
                 .as_ref()
                 .is_some_and(|entry| entry.key == *key)
         };
-        self.table.find(hash, same).copied()
+        self.table.find(hash, has_key).copied()
     }
 
     fn slot(&mut self, hash: u64, key: &K) -> u32 {
@@ -116,7 +116,7 @@ impl<K: Key, S: State> Entries<K, S> {
             found.remove();
         }
         self.free.push(slot);
-        self.gone.push((entry.hash, entry.key));
+        self.removed.push((entry.hash, entry.key));
     }
 
     fn timers(&mut self, timer: Timer) -> (&mut BTreeSet<(Timestamp, u32)>, Timestamp) {
@@ -140,7 +140,7 @@ impl<K: Key, S: State> Entries<K, S> {
         }
     }
 
-    fn change(&mut self, slot: u32) {
+    fn mark_changed(&mut self, slot: u32) {
         if !std::mem::replace(&mut self.get(slot).changed, true) {
             self.changed.push(slot);
         }
@@ -170,9 +170,9 @@ impl<K: Key, S: State> Entries<K, S> {
 
     /// Restores an entry, replacing any earlier one for its key.
     fn read(&mut self, reader: &mut Reader<'_>) -> Result<(), String> {
-        let cut = || "an entry is truncated".to_owned();
-        let hash = reader.u64().ok_or_else(cut)?;
-        let is = reader.u8().ok_or_else(cut)? == 1;
+        let truncated = || "an entry is truncated".to_owned();
+        let hash = reader.u64().ok_or_else(truncated)?;
+        let is_present = reader.u8().ok_or_else(truncated)? == 1;
         let key = K::get(reader).ok_or(KEY_TYPE_CHANGED)?;
         if let Some(slot) = self.find(hash, &key) {
             for timer in std::mem::take(&mut self.get(slot).timers) {
@@ -181,16 +181,16 @@ impl<K: Key, S: State> Entries<K, S> {
             }
             self.remove(slot);
         }
-        if is {
+        if is_present {
             let slot = self.slot(hash, &key);
-            self.get(slot).state = S::get(reader.bytes().ok_or_else(cut)?)?;
-            for _ in 0..reader.u32().ok_or_else(cut)? {
-                let clock = reader.u8().ok_or_else(cut)? == 1;
-                let time = Timestamp::from_millis(reader.i64().ok_or_else(cut)?);
+            self.get(slot).state = S::get(reader.bytes().ok_or_else(truncated)?)?;
+            for _ in 0..reader.u32().ok_or_else(truncated)? {
+                let clock = reader.u8().ok_or_else(truncated)? == 1;
+                let time = Timestamp::from_millis(reader.i64().ok_or_else(truncated)?);
                 self.set(slot, if clock { Timer::Clock(time) } else { Timer::Event(time) });
             }
         }
-        self.gone.clear();
+        self.removed.clear();
         Ok(())
     }
 }
@@ -201,11 +201,11 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
     effects: Effects<P::Output>,
     watermark: EventTime,
     now_ms: i64,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     base_bytes: usize,
-    key_kind: u32,
-    of: PhantomData<fn() -> T>,
+    key_fingerprint: u32,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
@@ -216,18 +216,18 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             effects: Effects {
                 rows: Rows::new(),
                 sides,
-                letters: DeadLetters::new(step),
+                dead_letters: DeadLetters::new(step),
                 timers: Vec::new(),
                 rejected: None,
                 forget: false,
             },
             watermark: BEGINNING,
             now_ms: 0,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
             base_bytes: 0,
-            key_kind: kind::<K>(),
-            of: PhantomData,
+            key_fingerprint: type_fingerprint::<K>(),
+            marker: PhantomData,
         }
     }
 
@@ -240,7 +240,10 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         rejected: impl FnOnce(&K) -> String,
     ) {
         let entry = self.entries.get(slot);
-        let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(entry.hash));
+        let floor = self
+            .restored_watermarks
+            .as_ref()
+            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(entry.hash));
         let mut context = Context {
             key: &entry.key,
             watermark: self.watermark.max(floor),
@@ -250,7 +253,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         };
         call(&mut self.process, &mut entry.state, &mut context);
         if let Some(reason) = self.effects.rejected.take() {
-            self.effects.letters.reject(reason, rejected(&entry.key));
+            self.effects.dead_letters.reject(reason, rejected(&entry.key));
         }
         let forget = std::mem::take(&mut self.effects.forget);
         if forget {
@@ -266,7 +269,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         if forget && self.entries.get(slot).timers.is_empty() {
             self.entries.remove(slot);
         } else {
-            self.entries.change(slot);
+            self.entries.mark_changed(slot);
         }
     }
 
@@ -290,7 +293,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             .into_iter()
             .for_each(|batch| output.emit(batch));
         self.effects.sides.flush(output);
-        self.effects.letters.flush(output);
+        self.effects.dead_letters.flush(output);
     }
 }
 
@@ -315,8 +318,12 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         let set = self.entries.event_timers.len() as u64;
         let mut fired = 0;
@@ -326,9 +333,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             self.fire(slot, Timer::Event(time), output);
             fired += 1;
             if watermark == END && fired > set + TIMERS_AFTER_END_MAX {
-                let fault = "timers keep setting new timers after the end of the input; check Context::is_end before \
+                let message = "timers keep setting new timers after the end of the input; check Context::is_end before \
                      setting one";
-                return Err(OperatorError(fault.to_owned()));
+                return Err(OperatorError(message.to_owned()));
             }
         }
         self.flush(output);
@@ -347,8 +354,8 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         for &(time, slot) in &due {
             debug_assert!(time <= now);
             // An earlier timer may have cancelled this one.
-            let there = self.entries.entries[slot as usize].as_ref();
-            if there.is_some_and(|entry| entry.timers.contains(&Timer::Clock(time))) {
+            let current = self.entries.entries[slot as usize].as_ref();
+            if current.is_some_and(|entry| entry.timers.contains(&Timer::Clock(time))) {
                 self.entries.clock_timers.insert((time, slot));
                 self.fire(slot, Timer::Clock(time), output);
             }
@@ -376,9 +383,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let changed = std::mem::take(&mut self.entries.changed);
-        let mut gone = std::mem::take(&mut self.entries.gone);
+        let mut removed = std::mem::take(&mut self.entries.removed);
         let mut slots: Vec<(u16, u32)> = Vec::new();
         for slot in changed {
             if let Some(entry) = &mut self.entries.entries[slot as usize]
@@ -388,55 +395,56 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             }
         }
         if writer.is_base() {
-            gone.clear();
+            removed.clear();
             let entries = self.entries.entries.iter().enumerate();
             let all = entries.filter_map(|(slot, entry)| Some((key::group(entry.as_ref()?.hash), slot as u32)));
             slots = all.collect();
         }
         // Write deletions first, because a deleted key may have been created again.
-        for (hash, key) in gone {
+        for (hash, key) in removed {
             writer.block(key::group(hash), |bytes| {
-                bytes.extend_from_slice(&self.key_kind.to_le_bytes());
+                bytes.extend_from_slice(&self.key_fingerprint.to_le_bytes());
                 bytes.extend_from_slice(&hash.to_le_bytes());
                 bytes.push(0);
                 key.put(bytes);
             });
         }
         slots.sort_unstable();
-        let (mut written, mut wrong) = (0, None);
-        for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
+        let (mut written, mut failure) = (0, None);
+        for slots in slots.chunk_by(|(left, _), (other, _)| left == other) {
             writer.block(slots[0].0, |bytes| {
-                let before = bytes.len();
-                bytes.extend_from_slice(&self.key_kind.to_le_bytes());
+                let len_before = bytes.len();
+                bytes.extend_from_slice(&self.key_fingerprint.to_le_bytes());
                 for (_, slot) in slots {
-                    wrong = wrong.take().or(self.entries.put(*slot, bytes).err());
+                    failure = failure.take().or(self.entries.put(*slot, bytes).err());
                 }
-                written += bytes.len() - before;
+                written += bytes.len() - len_before;
             });
         }
         if writer.is_base() {
             self.base_bytes = written;
         }
-        wrong.map_or(Ok(()), |error| {
+        failure.map_or(Ok(()), |error| {
             Err(OperatorError(format!("failed to serialize state: {error}")))
         })
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let broken = |what: String| OperatorError(format!("failed to restore state from the snapshot: {what}"));
-        let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
+        let restore_error =
+            |reason: String| OperatorError(format!("failed to restore state from the snapshot: {reason}"));
+        let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
-            floors
+            restored_watermarks
                 .get(block)
-                .ok_or_else(|| broken("the watermark is truncated".to_owned()))?;
+                .ok_or_else(|| restore_error("the watermark is truncated".to_owned()))?;
         }
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);
-            if reader.u32() != Some(self.key_kind) {
-                return Err(broken(KEY_TYPE_CHANGED.to_owned()));
+            if reader.u32() != Some(self.key_fingerprint) {
+                return Err(restore_error(KEY_TYPE_CHANGED.to_owned()));
             }
             while !reader.is_empty() {
-                self.entries.read(&mut reader).map_err(broken)?;
+                self.entries.read(&mut reader).map_err(restore_error)?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use arrow_buffer::BooleanBuffer;
 use arrow_select::filter::filter_record_batch;
 
 use super::dead_letters::DeadLetters;
-use super::record::{assembled, schema};
+use super::record::{build_batch, schema};
 use super::{JobError, Record};
 use crate::batch::{Schema, SchemaRef, row_text};
 use crate::dataflow::{Edge, Graph, Vertex};
@@ -26,24 +26,24 @@ pub(super) struct PlannedQuery {
 
 /// Plans a query whose rows are `T`s. Its steps are prefixed with `name`.
 pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery, ColumnMapping), JobError> {
-    let wrong = |what: String| JobError::Query {
+    let query_error = |what: String| JobError::Query {
         name: name.to_owned(),
         what,
     };
-    let (mut plan, node) = sql::query(script).map_err(|error| wrong(error.to_string()))?;
-    let gives = plan.nodes[node].schema.clone();
-    let fit = ColumnMapping::new(&gives, schema::<T>()).map_err(wrong)?;
+    let (mut plan, node) = sql::query(script).map_err(|error| query_error(error.to_string()))?;
+    let query_schema = plan.nodes[node].schema.clone();
+    let mapping = ColumnMapping::new(&query_schema, schema::<T>()).map_err(query_error)?;
     // A placeholder sink marks the query's output. It is removed below.
-    let end = "the program";
+    let sink_name = "the program";
     plan.nodes.push(Node {
-        name: end.to_owned(),
+        name: sink_name.to_owned(),
         inputs: vec![node],
-        schema: gives.clone(),
+        schema: query_schema.clone(),
         event_time: None,
         kind: Kind::Sink(SinkSpec {
-            name: end.to_owned(),
+            name: sink_name.to_owned(),
             options: [("connector".to_owned(), "blackhole".to_owned())].into(),
-            schema: gives,
+            schema: query_schema,
         }),
     });
     let Graph {
@@ -51,15 +51,15 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
         timeless,
         look_ups,
         triggers: _,
-    } = plan.graph().map_err(|error| wrong(error.to_string()))?;
+    } = plan.graph().map_err(|error| query_error(error.to_string()))?;
     let mut last = vertices.pop().expect("the placeholder sink is the last vertex");
     let rows = last.inputs.remove(0);
-    let within = |step: &str| format!("{name}/{step}");
+    let prefixed = |step: &str| format!("{name}/{step}");
     vertices
         .iter_mut()
-        .for_each(|vertex| vertex.name = within(&vertex.name));
-    let timeless = timeless.iter().map(|source| within(source)).collect();
-    let look_ups = look_ups.iter().map(|step| within(step)).collect();
+        .for_each(|vertex| vertex.name = prefixed(&vertex.name));
+    let timeless = timeless.iter().map(|source| prefixed(source)).collect();
+    let look_ups = look_ups.iter().map(|step| prefixed(step)).collect();
     Ok((
         PlannedQuery {
             vertices,
@@ -67,7 +67,7 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
             timeless,
             look_ups,
         },
-        fit,
+        mapping,
     ))
 }
 
@@ -76,91 +76,95 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
 pub(super) struct ColumnMapping {
     columns: Vec<usize>,
     /// The nullable columns whose fields are required.
-    needed: Vec<usize>,
+    required: Vec<usize>,
     schema: SchemaRef,
 }
 
 impl ColumnMapping {
-    fn new(gives: &Schema, schema: SchemaRef) -> Result<ColumnMapping, String> {
-        let (mut columns, mut needed) = (Vec::new(), Vec::new());
+    fn new(query_schema: &Schema, schema: SchemaRef) -> Result<ColumnMapping, String> {
+        let (mut columns, mut required) = (Vec::new(), Vec::new());
         for field in schema.fields() {
             let (name, expected) = (field.name(), type_name(field.data_type()));
-            let Some((column, given)) = gives.column_with_name(name) else {
-                let given: Vec<_> = gives.fields().iter().map(|field| field.name().as_str()).collect();
-                let given = given.join(", ");
+            let Some((column, found)) = query_schema.column_with_name(name) else {
+                let found: Vec<_> = query_schema
+                    .fields()
+                    .iter()
+                    .map(|field| field.name().as_str())
+                    .collect();
+                let found = found.join(", ");
                 return Err(format!(
-                    "the query has no column `{name}` of type {expected}; its columns are: {given}"
+                    "the query has no column `{name}` of type {expected}; its columns are: {found}"
                 ));
             };
-            if given.data_type() != field.data_type() {
-                let given = type_name(given.data_type());
+            if found.data_type() != field.data_type() {
+                let found = type_name(found.data_type());
                 return Err(format!(
-                    "column `{name}` has type {given}, but the record expects {expected}; use CAST"
+                    "column `{name}` has type {found}, but the record expects {expected}; use CAST"
                 ));
             }
-            if given.is_nullable() && !field.is_nullable() {
-                needed.push(column);
+            if found.is_nullable() && !field.is_nullable() {
+                required.push(column);
             }
             columns.push(column);
         }
         Ok(ColumnMapping {
             columns,
-            needed,
+            required,
             schema,
         })
     }
 
     pub(super) fn operator(self, step: &str) -> Box<dyn Operator> {
         Box::new(MapColumns {
-            fit: self,
-            letters: DeadLetters::new(step),
+            mapping: self,
+            dead_letters: DeadLetters::new(step),
         })
     }
 }
 
 struct MapColumns {
-    fit: ColumnMapping,
-    letters: DeadLetters,
+    mapping: ColumnMapping,
+    dead_letters: DeadLetters,
 }
 
 impl std::fmt::Debug for MapColumns {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.fit.fmt(f)
+        self.mapping.fmt(f)
     }
 }
 
 impl MapColumns {
     fn reject(&mut self, batch: &RecordBatch) -> Result<RecordBatch, OperatorError> {
-        let mut good = BooleanBuffer::new_set(batch.num_rows());
-        for &column in &self.fit.needed {
+        let mut keep = BooleanBuffer::new_set(batch.num_rows());
+        for &column in &self.mapping.required {
             let Some(valid) = batch.column(column).nulls() else {
                 continue;
             };
-            for row in (&good & &!valid.inner()).set_indices() {
+            for row in (&keep & &!valid.inner()).set_indices() {
                 let name = batch.schema_ref().field(column).name();
                 let columns = 0..batch.num_columns();
-                self.letters
+                self.dead_letters
                     .reject(format!("{name} is NULL"), row_text(batch, columns, row));
             }
-            good = &good & valid.inner();
+            keep = &keep & valid.inner();
         }
-        filter_record_batch(batch, &BooleanArray::new(good, None)).map_err(|error| OperatorError(error.to_string()))
+        filter_record_batch(batch, &BooleanArray::new(keep, None)).map_err(|error| OperatorError(error.to_string()))
     }
 }
 
 impl Operator for MapColumns {
     fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if self
-            .fit
-            .needed
+            .mapping
+            .required
             .iter()
             .any(|&column| batch.column(column).null_count() > 0)
         {
             batch = self.reject(&batch)?;
-            self.letters.flush(output);
+            self.dead_letters.flush(output);
         }
-        let columns = self.fit.columns.iter().map(|&column| batch.column(column).clone());
-        output.emit(assembled(&self.fit.schema, columns.collect(), batch.num_rows()));
+        let columns = self.mapping.columns.iter().map(|&column| batch.column(column).clone());
+        output.emit(build_batch(&self.mapping.schema, columns.collect(), batch.num_rows()));
         Ok(())
     }
 }

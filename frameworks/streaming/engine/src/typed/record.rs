@@ -75,7 +75,7 @@ pub fn schema<T: Record>() -> SchemaRef {
 }
 
 /// A fingerprint of a record type in stored state. It covers the column types, but not their names.
-pub(super) fn kind<T: Record>() -> u32 {
+pub(super) fn type_fingerprint<T: Record>() -> u32 {
     let schema = schema::<T>();
     let kinds = schema
         .fields()
@@ -141,13 +141,13 @@ impl<T: Record> Rows<T> {
         let count = self.count;
         (count > 0).then(|| {
             let columns = self.columns();
-            assembled(&self.schema, columns, count)
+            build_batch(&self.schema, columns, count)
         })
     }
 }
 
 /// Builds a batch from columns that match its schema.
-pub(super) fn assembled(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> RecordBatch {
+pub(super) fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> RecordBatch {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)
         .expect("records have the columns of their schema")

@@ -21,13 +21,16 @@ use crate::operators::aggregate::LATE;
 /// ```
 pub struct Side<T> {
     name: &'static str,
-    of: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl<T> Side<T> {
     /// Creates a side output. The name distinguishes it from others of the same step.
     pub const fn named(name: &'static str) -> Side<T> {
-        Side { name, of: PhantomData }
+        Side {
+            name,
+            marker: PhantomData,
+        }
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -85,7 +88,7 @@ pub(super) enum Sides {
     Late {
         schema: SchemaRef,
         side: Option<(&'static str, TypeId)>,
-        made: usize,
+        prefix_columns: usize,
     },
 }
 
@@ -123,17 +126,21 @@ impl Sides {
     pub(super) fn read<T: Record>(&self, side: Side<T>) -> Option<SidePort> {
         match self {
             Sides::Nothing => None,
-            Sides::Late { side: late, made, .. } => {
-                let place = SidePort {
+            Sides::Late {
+                side: late,
+                prefix_columns,
+                ..
+            } => {
+                let port = SidePort {
                     port: LATE,
-                    skip: *made,
+                    skip: *prefix_columns,
                 };
-                (*late == Some((side.name, TypeId::of::<T>()))).then_some(place)
+                (*late == Some((side.name, TypeId::of::<T>()))).then_some(port)
             }
             Sides::Named(named) => {
                 let mut named = named.borrow_mut();
-                let place = match named.iter().position(|other| other.name == side.name) {
-                    Some(place) => place,
+                let index = match named.iter().position(|other| other.name == side.name) {
+                    Some(index) => index,
                     None => {
                         named.push(Named {
                             name: side.name,
@@ -142,8 +149,8 @@ impl Sides {
                         named.len() - 1
                     }
                 };
-                named[place].rows.as_any().is::<Rows<T>>().then_some(SidePort {
-                    port: 2 + place,
+                named[index].rows.as_any().is::<Rows<T>>().then_some(SidePort {
+                    port: 2 + index,
                     skip: 0,
                 })
             }
@@ -151,9 +158,9 @@ impl Sides {
     }
 
     /// Emits a row, if the side output has a reader.
-    pub(super) fn give<T: Record>(&self, side: Side<T>, row: &T, output: &mut Output) {
+    pub(super) fn emit<T: Record>(&self, side: Side<T>, row: &T, output: &mut Output) {
         let Sides::Named(named) = self else { return };
-        for (place, named) in named.borrow_mut().iter_mut().enumerate() {
+        for (index, named) in named.borrow_mut().iter_mut().enumerate() {
             if named.name != side.name {
                 continue;
             }
@@ -162,7 +169,7 @@ impl Sides {
                 if rows.is_full() {
                     rows.take()
                         .into_iter()
-                        .for_each(|batch| output.emit_to(2 + place, batch));
+                        .for_each(|batch| output.emit_to(2 + index, batch));
                 }
             }
         }
@@ -170,12 +177,12 @@ impl Sides {
 
     pub(super) fn flush(&self, output: &mut Output) {
         let Sides::Named(named) = self else { return };
-        for (place, named) in named.borrow_mut().iter_mut().enumerate() {
+        for (index, named) in named.borrow_mut().iter_mut().enumerate() {
             named
                 .rows
                 .take()
                 .into_iter()
-                .for_each(|batch| output.emit_to(2 + place, batch));
+                .for_each(|batch| output.emit_to(2 + index, batch));
         }
     }
 }
@@ -184,7 +191,7 @@ impl Sides {
     /// The late rows of a window. `input` ends with the columns of a `T` if `side` is read.
     pub(super) fn late<T: Record>(side: Option<Side<T>>, input: SchemaRef) -> Sides {
         Sides::Late {
-            made: input.fields().len() - if side.is_some() { T::WIDTH } else { 0 },
+            prefix_columns: input.fields().len() - if side.is_some() { T::WIDTH } else { 0 },
             schema: input,
             side: side.map(|side| (side.name, TypeId::of::<T>())),
         }

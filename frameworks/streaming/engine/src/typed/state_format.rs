@@ -63,7 +63,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> 
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {
-    fn number(&mut self, mut number: u64) {
+    fn varint(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.0.push(number as u8 | 0x80);
             number >>= 7;
@@ -71,15 +71,15 @@ impl Writer<'_> {
         self.0.push(number as u8);
     }
 
-    fn counted(&mut self, tag: u8, bytes: &[u8]) {
+    fn length_prefixed(&mut self, tag: u8, bytes: &[u8]) {
         self.0.push(tag);
-        self.number(bytes.len() as u64);
+        self.varint(bytes.len() as u64);
         self.0.extend_from_slice(bytes);
     }
 
     fn variant(&mut self, name: &str) {
         self.0.push(VARIANT);
-        self.counted(TEXT, name.as_bytes());
+        self.length_prefixed(TEXT, name.as_bytes());
     }
 }
 
@@ -120,7 +120,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     fn serialize_i64(self, value: i64) -> Written {
         let negative = value < 0;
         self.0.push(if negative { NEGATIVE } else { UNSIGNED });
-        self.number(if negative { !value } else { value } as u64);
+        self.varint(if negative { !value } else { value } as u64);
         Ok(())
     }
 
@@ -138,7 +138,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 
     fn serialize_u64(self, value: u64) -> Written {
         self.0.push(UNSIGNED);
-        self.number(value);
+        self.varint(value);
         Ok(())
     }
 
@@ -157,12 +157,12 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     }
 
     fn serialize_str(self, value: &str) -> Written {
-        self.counted(TEXT, value.as_bytes());
+        self.length_prefixed(TEXT, value.as_bytes());
         Ok(())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Written {
-        self.counted(BYTES, value);
+        self.length_prefixed(BYTES, value);
         Ok(())
     }
 
@@ -239,8 +239,8 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 }
 
 macro_rules! values {
-    ($($of:ident $add:ident;)*) => {
-        $(impl ser::$of for &mut Writer<'_> {
+    ($($trait_name:ident $add:ident;)*) => {
+        $(impl ser::$trait_name for &mut Writer<'_> {
             type Ok = ();
             type Error = FormatError;
 
@@ -282,13 +282,13 @@ impl ser::SerializeMap for &mut Writer<'_> {
 }
 
 macro_rules! fields {
-    ($($of:ident)*) => {
-        $(impl ser::$of for &mut Writer<'_> {
+    ($($trait_name:ident)*) => {
+        $(impl ser::$trait_name for &mut Writer<'_> {
             type Ok = ();
             type Error = FormatError;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Written {
-                self.counted(TEXT, key.as_bytes());
+                self.length_prefixed(TEXT, key.as_bytes());
                 value.serialize(&mut **self)
             }
 
@@ -304,22 +304,22 @@ fields!(SerializeStruct SerializeStructVariant);
 
 struct Reader<'a>(&'a [u8]);
 
-fn cut() -> FormatError {
+fn truncated() -> FormatError {
     FormatError("the value is truncated".to_owned())
 }
 
 impl<'a> Reader<'a> {
     fn peek(&self) -> Result<u8, FormatError> {
-        self.0.first().copied().ok_or_else(cut)
+        self.0.first().copied().ok_or_else(truncated)
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], FormatError> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or_else(cut)?;
+        let (taken, rest) = self.0.split_at_checked(count).ok_or_else(truncated)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn number(&mut self) -> Result<u64, FormatError> {
+    fn varint(&mut self) -> Result<u64, FormatError> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.take(1)?[0];
@@ -331,13 +331,13 @@ impl<'a> Reader<'a> {
         Err(FormatError("a number has more than 64 bits".to_owned()))
     }
 
-    fn counted(&mut self) -> Result<&'a [u8], FormatError> {
-        let length = self.number()?;
-        self.take(usize::try_from(length).map_err(|_| cut())?)
+    fn length_prefixed(&mut self) -> Result<&'a [u8], FormatError> {
+        let length = self.varint()?;
+        self.take(usize::try_from(length).map_err(|_| truncated())?)
     }
 
     fn text(&mut self) -> Result<&'a str, FormatError> {
-        std::str::from_utf8(self.counted()?).map_err(|error| FormatError(error.to_string()))
+        std::str::from_utf8(self.length_prefixed()?).map_err(|error| FormatError(error.to_string()))
     }
 
     /// Fails if the visitor of a collection left elements unread.
@@ -363,14 +363,14 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             UNIT => visitor.visit_unit(),
             FALSE => visitor.visit_bool(false),
             TRUE => visitor.visit_bool(true),
-            UNSIGNED => visitor.visit_u64(self.number()?),
-            NEGATIVE => visitor.visit_i64(!(self.number()? as i64)),
+            UNSIGNED => visitor.visit_u64(self.varint()?),
+            NEGATIVE => visitor.visit_i64(!(self.varint()? as i64)),
             FLOAT => {
-                let bytes = self.take(8)?.try_into().map_err(|_| cut())?;
+                let bytes = self.take(8)?.try_into().map_err(|_| truncated())?;
                 visitor.visit_f64(f64::from_le_bytes(bytes))
             }
             TEXT => visitor.visit_borrowed_str(self.text()?),
-            BYTES => visitor.visit_borrowed_bytes(self.counted()?),
+            BYTES => visitor.visit_borrowed_bytes(self.length_prefixed()?),
             NONE => visitor.visit_none(),
             SOME => visitor.visit_some(self),
             SEQUENCE => {
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn what_json_cannot_say_is_kept() {
+    fn nan_and_non_string_keys_round_trip() {
         let mut bytes = Vec::new();
         write(&(f64::INFINITY, f64::NAN), &mut bytes).unwrap();
         let (one, other): (f64, f64) = read(&bytes).unwrap();

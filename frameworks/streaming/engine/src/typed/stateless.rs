@@ -9,29 +9,29 @@ use arrow_select::filter::filter_record_batch;
 
 use super::Record;
 use super::dead_letters::DeadLetters;
-use super::record::{Rows, assembled};
+use super::record::{Rows, build_batch};
 use crate::batch::{RecordBatch, SchemaRef, row_text};
 use crate::operators::{Operator, OperatorError, Output};
 
-/// Calls `each` with every row and its index, reusing the memory of the previous row.
+/// Calls `visit` with every row and its index, reusing the memory of the previous row.
 #[inline]
-pub(super) fn for_each<T: Record>(columns: &[ArrayRef], rows: usize, mut each: impl FnMut(usize, &T)) {
+pub(super) fn for_each<T: Record>(columns: &[ArrayRef], rows: usize, mut visit: impl FnMut(usize, &T)) {
     if rows == 0 {
         return;
     }
     let reader = T::reader(columns);
     let mut value = T::read(&reader, 0);
-    each(0, &value);
+    visit(0, &value);
     for row in 1..rows {
         value.read_into(&reader, row);
-        each(row, &value);
+        visit(row, &value);
     }
 }
 
 /// Keeps the rows for which a closure returns true.
 pub(super) struct Filter<T, F> {
     pub(super) keep: F,
-    pub(super) of: PhantomData<fn() -> T>,
+    pub(super) marker: PhantomData<fn() -> T>,
 }
 
 impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
@@ -54,8 +54,8 @@ impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
 pub(super) struct Each<T: Record, U: Record, F> {
     pub(super) make: F,
     pub(super) rows: Rows<U>,
-    pub(super) letters: DeadLetters,
-    pub(super) of: PhantomData<fn() -> T>,
+    pub(super) dead_letters: DeadLetters,
+    pub(super) marker: PhantomData<fn() -> T>,
 }
 
 impl<T: Record, U: Record, F> Each<T, U, F>
@@ -66,8 +66,8 @@ where
         Each {
             make,
             rows: Rows::new(),
-            letters: DeadLetters::new(step),
-            of: PhantomData,
+            dead_letters: DeadLetters::new(step),
+            marker: PhantomData,
         }
     }
 }
@@ -77,13 +77,13 @@ where
     F: FnMut(&T, &mut Rows<U>, &mut Output) -> Result<(), String>,
 {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        for_each(batch.columns(), batch.num_rows(), |place, row: &T| {
+        for_each(batch.columns(), batch.num_rows(), |index, row: &T| {
             if let Err(reason) = (self.make)(row, &mut self.rows, output) {
-                self.letters.reject(reason, row_text(&batch, 0..T::WIDTH, place));
+                self.dead_letters.reject(reason, row_text(&batch, 0..T::WIDTH, index));
             }
         });
         self.rows.take().into_iter().for_each(|batch| output.emit(batch));
-        self.letters.flush(output);
+        self.dead_letters.flush(output);
         Ok(())
     }
 }
@@ -93,7 +93,7 @@ pub(super) struct Prepare<T, U: Record, F> {
     make: F,
     rows: Rows<U>,
     schema: SchemaRef,
-    of: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl<T: Record, U: Record, F: FnMut(&T) -> U> Prepare<T, U, F> {
@@ -103,7 +103,7 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Prepare<T, U, F> {
             make,
             rows: Rows::new(),
             schema,
-            of: PhantomData,
+            marker: PhantomData,
         }
     }
 }
@@ -117,7 +117,7 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Operator for Prepare<T, U, F> {
         if self.schema.fields().len() > U::WIDTH {
             columns.extend_from_slice(batch.columns());
         }
-        output.emit(assembled(&self.schema, columns, batch.num_rows()));
+        output.emit(build_batch(&self.schema, columns, batch.num_rows()));
         Ok(())
     }
 }
@@ -136,7 +136,7 @@ impl Operator for SelectColumns {
             .iter()
             .map(|&column| batch.column(column).clone())
             .collect();
-        output.emit(assembled(&self.schema, columns, batch.num_rows()));
+        output.emit(build_batch(&self.schema, columns, batch.num_rows()));
         Ok(())
     }
 }
@@ -152,12 +152,12 @@ impl Operator for CheckSchema {
             return Ok(());
         }
         let rows = batch.num_rows();
-        let remade = RecordBatch::try_new_with_options(
+        let checked = RecordBatch::try_new_with_options(
             self.0.clone(),
             batch.columns().to_vec(),
             &arrow_array::RecordBatchOptions::new().with_row_count(Some(rows)),
         );
-        output.emit(remade.map_err(|error| {
+        output.emit(checked.map_err(|error| {
             OperatorError(format!(
                 "the source returned a batch that does not match its record type: {error}"
             ))

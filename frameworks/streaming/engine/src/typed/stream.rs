@@ -20,28 +20,28 @@ use crate::operators::{Operator, Output};
 #[must_use = "a stream has no effect unless it is consumed"]
 pub struct Stream<T> {
     pub(super) nodes: Shared,
-    pub(super) place: StepOutput,
-    of: PhantomData<fn() -> T>,
+    pub(super) output: StepOutput,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl<T> Clone for Stream<T> {
     fn clone(&self) -> Stream<T> {
-        Stream::at(&self.nodes, self.place)
+        Stream::at(&self.nodes, self.output)
     }
 }
 
 impl<T> fmt::Debug for Stream<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Stream").field(&self.place).finish()
+        f.debug_tuple("Stream").field(&self.output).finish()
     }
 }
 
 impl<T> Stream<T> {
-    pub(super) fn at(nodes: &Shared, place: StepOutput) -> Stream<T> {
+    pub(super) fn at(nodes: &Shared, output: StepOutput) -> Stream<T> {
         Stream {
             nodes: Rc::clone(nodes),
-            place,
-            of: PhantomData,
+            output,
+            marker: PhantomData,
         }
     }
 }
@@ -53,10 +53,10 @@ impl<T: Record> Stream<T> {
         rejects: bool,
         make: impl FnOnce(&str) -> Box<dyn Operator> + 'static,
     ) -> Stream<U> {
-        let place = self.nodes.borrow_mut().add(Node {
+        let output = self.nodes.borrow_mut().add(Node {
             kind,
             name: None,
-            inputs: vec![(self.place, Route::Here)],
+            inputs: vec![(self.output, Route::Here)],
             schema: schema::<U>(),
             event_time: U::event_time(),
             step: Step::Stateless {
@@ -64,7 +64,7 @@ impl<T: Record> Stream<T> {
                 rejects,
             },
         });
-        Stream::at(&self.nodes, place)
+        Stream::at(&self.nodes, output)
     }
 
     /// Maps each record to a new one.
@@ -80,7 +80,12 @@ impl<T: Record> Stream<T> {
 
     /// Keeps the records for which `keep` returns true.
     pub fn filter(self, keep: impl FnMut(&T) -> bool + 'static) -> Stream<T> {
-        self.stateless("filter", false, |_| Box::new(Filter { keep, of: PhantomData }))
+        self.stateless("filter", false, |_| {
+            Box::new(Filter {
+                keep,
+                marker: PhantomData,
+            })
+        })
     }
 
     /// Maps each record to any number of records: `make` returns an `Option`, a `Vec` or any other iterable.
@@ -108,15 +113,15 @@ impl<T: Record> Stream<T> {
 
     /// All records of this stream and another one.
     pub fn union(self, other: Stream<T>) -> Stream<T> {
-        let place = self.nodes.borrow_mut().add(Node {
+        let output = self.nodes.borrow_mut().add(Node {
             kind: "union",
             name: None,
-            inputs: vec![(self.place, Route::Here), (other.place, Route::Here)],
+            inputs: vec![(self.output, Route::Here), (other.output, Route::Here)],
             schema: schema::<T>(),
             event_time: T::event_time(),
             step: Step::Union,
         });
-        Stream::at(&self.nodes, place)
+        Stream::at(&self.nodes, output)
     }
 
     /// Partitions the stream by `key`: records with the same key go to the same worker, in order.
@@ -127,29 +132,29 @@ impl<T: Record> Stream<T> {
     /// Names the step that produces this stream. The name identifies its state across restarts, so the program around a
     /// named step can change. Names must be unique.
     pub fn named(self, name: &str) -> Stream<T> {
-        self.nodes.borrow_mut().name(self.place.node, name);
+        self.nodes.borrow_mut().name(self.output.node, name);
         self
     }
 
     /// Reads a side output of the step that produces this stream, or of the last stateful step before it.
     pub fn side<S: Record>(&self, side: Side<S>) -> Stream<S> {
-        let found = self.nodes.borrow().sides(self.place.node);
+        let found = self.nodes.borrow().sides(self.output.node);
         let found = found.and_then(|(node, sides)| Some((node, sides.read(side)?)));
-        let Some((node, place)) = found else {
-            self.nodes.borrow_mut().wrong(JobError::Side(side.name().to_owned()));
-            let lost = self.clone().filter(|_| false);
-            return Stream::at(&lost.nodes, lost.place);
+        let Some((node, side_port)) = found else {
+            self.nodes.borrow_mut().fail(JobError::Side(side.name().to_owned()));
+            let empty = self.clone().filter(|_| false);
+            return Stream::at(&empty.nodes, empty.output);
         };
-        let port = place.port;
+        let port = side_port.port;
         let raw = Stream::<S>::at(&self.nodes, StepOutput { node, port });
-        if place.skip == 0 {
+        if side_port.skip == 0 {
             return raw;
         }
-        let part = SelectColumns {
-            columns: (place.skip..place.skip + S::WIDTH).collect(),
+        let select = SelectColumns {
+            columns: (side_port.skip..output.skip + S::WIDTH).collect(),
             schema: schema::<S>(),
         };
-        raw.stateless("late", false, move |_| Box::new(part))
+        raw.stateless("late", false, move |_| Box::new(select))
     }
 
     /// Writes the stream to a sink. `name` identifies the sink's staged data across restarts.
@@ -160,20 +165,20 @@ impl<T: Record> Stream<T> {
                 nodes.add(Node {
                     kind: "sink",
                     name: Some(name.to_owned()),
-                    inputs: vec![(self.place, Route::Here)],
+                    inputs: vec![(self.output, Route::Here)],
                     schema: schema::<T>(),
                     event_time: None,
                     step: Step::Sink(open),
                 });
             }
-            Err(error) => nodes.wrong(error),
+            Err(error) => nodes.fail(error),
         }
     }
 }
 
 /// Appends records, and emits each batch that becomes full.
-fn push_all<U: Record>(made: impl IntoIterator<Item = U>, rows: &mut Rows<U>, output: &mut Output) {
-    for row in made {
+fn push_all<U: Record>(records: impl IntoIterator<Item = U>, rows: &mut Rows<U>, output: &mut Output) {
+    for row in records {
         rows.push(&row);
         if rows.is_full() {
             rows.take().into_iter().for_each(|batch| output.emit(batch));

@@ -147,7 +147,7 @@ number!(
     Timestamp::millis
 );
 
-macro_rules! summed {
+macro_rules! impl_number {
     ($($number:ty: $sum:ty, $mean:ty;)*) => {
         $(impl Number for $number {
             type Sum = $sum;
@@ -156,7 +156,7 @@ macro_rules! summed {
     };
 }
 
-summed! {
+impl_number! {
     i32: Option<i64>, f64;
     i64: Option<i64>, f64;
     f64: f64, f64;
@@ -337,7 +337,7 @@ impl<T: Record> Record for Option<T> {
 }
 
 macro_rules! tuple {
-    ($($part:ident $place:tt),*) => {
+    ($($part:ident $index:tt),*) => {
         #[allow(unused_variables, non_snake_case, clippy::unused_unit, reason = "a tuple may be empty")]
         impl<$($part: Record),*> Record for ($($part,)*) {
             type Reader<'columns> = ($($part::Reader<'columns>,)*);
@@ -345,7 +345,7 @@ macro_rules! tuple {
             const WIDTH: usize = 0 $(+ $part::WIDTH)*;
 
             fn fields(name: &str, nullable: bool, fields: &mut Vec<Field>) {
-                $($part::fields(&join(name, stringify!($place)), nullable, fields);)*
+                $($part::fields(&join(name, stringify!($index)), nullable, fields);)*
             }
 
             fn reader(columns: &[ArrayRef]) -> Self::Reader<'_> {
@@ -355,38 +355,38 @@ macro_rules! tuple {
 
             #[inline]
             fn read(reader: &Self::Reader<'_>, row: usize) -> Self {
-                ($($part::read(&reader.$place, row),)*)
+                ($($part::read(&reader.$index, row),)*)
             }
 
             #[inline]
             fn read_into(&mut self, reader: &Self::Reader<'_>, row: usize) {
-                $(self.$place.read_into(&reader.$place, row);)*
+                $(self.$index.read_into(&reader.$index, row);)*
             }
 
             fn is_none(reader: &Self::Reader<'_>, row: usize) -> bool {
-                true $(&& $part::is_none(&reader.$place, row))*
+                true $(&& $part::is_none(&reader.$index, row))*
             }
 
             #[inline]
             fn write(&self, writer: &mut Self::Writer) {
-                $(self.$place.write(&mut writer.$place);)*
+                $(self.$index.write(&mut writer.$index);)*
             }
 
             fn write_none(writer: &mut Self::Writer) {
-                $($part::write_none(&mut writer.$place);)*
+                $($part::write_none(&mut writer.$index);)*
             }
 
             #[inline]
             fn text_bytes(writer: &Self::Writer) -> usize {
-                0 $(+ $part::text_bytes(&writer.$place))*
+                0 $(+ $part::text_bytes(&writer.$index))*
             }
 
             fn finish(writer: &mut Self::Writer, columns: &mut Vec<ArrayRef>) {
-                $($part::finish(&mut writer.$place, columns);)*
+                $($part::finish(&mut writer.$index, columns);)*
             }
 
             fn put(&self, bytes: &mut Vec<u8>) {
-                $(self.$place.put(bytes);)*
+                $(self.$index.put(bytes);)*
             }
 
             fn get(bytes: &mut Bytes<'_>) -> Option<Self> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::aggregate::{Aggregates, Count, Of};
 use super::event_time_check::TimeRequirement;
-use super::fold::{Fold, Reduced};
+use super::fold::{Fold, FoldProcess};
 use super::keyed::{Keyed, key_columns, stateful};
 use super::nodes::OperatorFactory;
 use super::process::Process;
@@ -51,11 +51,11 @@ impl Window {
     }
 
     fn check(self) -> Result<(), &'static str> {
-        let fine = match self.0 {
+        let is_valid = match self.0 {
             Kind::Hop { size_ms, slide_ms } => size_ms > 0 && slide_ms > 0,
             Kind::Session { gap_ms } => gap_ms > 0,
         };
-        if fine {
+        if is_valid {
             Ok(())
         } else {
             Err("a window's size, slide and gap must be at least one millisecond")
@@ -106,8 +106,8 @@ impl<K, T, F> fmt::Debug for Windowed<K, T, F> {
 
 impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
     pub(super) fn new(keyed: Keyed<K, T, F>, window: Window) -> Windowed<K, T, F> {
-        if let Err(what) = window.check() {
-            keyed.stream.nodes.borrow_mut().wrong(JobError::Window(what));
+        if let Err(message) = window.check() {
+            keyed.stream.nodes.borrow_mut().fail(JobError::Window(message));
         }
         Windowed {
             keyed,
@@ -133,7 +133,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
 
     /// Counts the records.
     pub fn count(self) -> Stream<InWindow<K, i64>> {
-        self.computed("count", Count)
+        self.add_aggregate("count", Count)
     }
 
     /// Computes one or more built-in aggregates, which is the fastest way to aggregate.
@@ -150,10 +150,10 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
     /// }
     /// ```
     pub fn aggregate<A: Aggregates<T>>(self, aggregates: impl FnOnce(&Of<T>) -> A) -> Stream<InWindow<K, A::Results>> {
-        self.computed("aggregate", aggregates(&Of::new()))
+        self.add_aggregate("aggregate", aggregates(&Of::new()))
     }
 
-    fn computed<A: Aggregates<T>>(self, kind: &'static str, mut aggregates: A) -> Stream<InWindow<K, A::Results>> {
+    fn add_aggregate<A: Aggregates<T>>(self, kind: &'static str, mut aggregates: A) -> Stream<InWindow<K, A::Results>> {
         let Windowed {
             keyed: Keyed { stream, mut key, .. },
             window,
@@ -161,11 +161,11 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
             late,
         } = self;
         if lateness > Duration::ZERO && matches!(window.0, Kind::Session { .. }) {
-            stream.nodes.borrow_mut().wrong(JobError::Window(NO_LATENESS));
+            stream.nodes.borrow_mut().fail(JobError::Window(NO_LATENESS));
         }
         let lateness_ms = millis(lateness);
-        let mut planned = Vec::new();
-        aggregates.plan(K::WIDTH + 1, &mut planned);
+        let mut calls = Vec::new();
+        aggregates.plan(K::WIDTH + 1, &mut calls);
         let input = match late {
             Some(_) => schema::<(K, Timestamp, A::Arguments, T)>(),
             None => schema::<(K, Timestamp, A::Arguments)>(),
@@ -175,11 +175,11 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
             let prepare = move |row: &T| (key(row), row.time(), aggregates.arguments(row));
             Box::new(Prepare::new(prepare, prepared))
         });
-        keyed.nodes.borrow_mut().widen(keyed.place.node, input.clone());
+        keyed.nodes.borrow_mut().widen(keyed.output.node, input.clone());
         let sides = Rc::new(Sides::late(late, input.clone()));
-        let result = output.clone();
-        let make: OperatorFactory = Box::new(move |_| operator::<K>(window, &input, result, planned, lateness_ms));
-        let inputs = vec![(keyed.place, key_columns::<K>())];
+        let output_schema = output.clone();
+        let make: OperatorFactory = Box::new(move |_| operator::<K>(window, &input, output_schema, calls, lateness_ms));
+        let inputs = vec![(keyed.output, key_columns::<K>())];
         stateful(&keyed.nodes, kind, inputs, output, sides, TimeRequirement::Time, make)
     }
 
@@ -190,52 +190,50 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         T: Clone,
     {
         let (mut add, mut merge) = (combine.clone(), combine);
-        let put = move |kept: &mut OptionalRecord<T>, record: &T| {
-            kept.0 = Some(match &kept.0 {
-                Some(before) => add(before, record),
+        let accumulate = move |state: &mut OptionalRecord<T>, record: &T| {
+            state.0 = Some(match &state.0 {
+                Some(previous) => add(previous, record),
                 None => record.clone(),
             });
         };
-        let merge = move |kept: &mut OptionalRecord<T>, other: &OptionalRecord<T>| {
-            kept.0 = match (&kept.0, &other.0) {
-                (Some(one), Some(other)) => Some(merge(one, other)),
-                (one, other) => one.as_ref().or(other.as_ref()).cloned(),
+        let merge = move |state: &mut OptionalRecord<T>, other: &OptionalRecord<T>| {
+            state.0 = match (&state.0, &other.0) {
+                (Some(left), Some(other)) => Some(merge(left, other)),
+                (left, other) => left.as_ref().or(other.as_ref()).cloned(),
             };
         };
-        let give = |kept: &OptionalRecord<T>| kept.0.clone();
-        let fold = Fold::new(self.window, self.late, put, merge, give);
-        self.folded("reduce", Reduced(fold))
+        let finish = |state: &OptionalRecord<T>| state.0.clone();
+        let fold = Fold::new(self.window, self.late, accumulate, merge, finish);
+        self.add_fold("reduce", FoldProcess(fold))
     }
 
-    fn folded<P: Process<K, T>>(self, kind: &'static str, fold: P) -> Stream<P::Output>
+    fn add_fold<P: Process<K, T>>(self, kind: &'static str, fold: P) -> Stream<P::Output>
     where
         K: Key,
     {
         if self.lateness > Duration::ZERO {
-            self.keyed
-                .stream
-                .nodes
-                .borrow_mut()
-                .wrong(JobError::Window(NO_LATENESS));
+            self.keyed.stream.nodes.borrow_mut().fail(JobError::Window(NO_LATENESS));
         }
-        self.keyed.processed(kind, TimeRequirement::Time, fold)
+        self.keyed.add_process(kind, TimeRequirement::Time, fold)
     }
 
     /// Computes a custom aggregate. `add` adds a record to an accumulator, which starts as the default. `merge`
-    /// combines accumulators when sessions merge. `give` computes the result.
+    /// combines accumulators when sessions merge. `finish` computes the result.
     ///
     /// [`Windowed::aggregate`] is several times cheaper where it suffices.
     pub fn fold<A: State, V: Record>(
         self,
         add: impl FnMut(&mut A, &T) + 'static,
         merge: impl FnMut(&mut A, &A) + 'static,
-        mut give: impl FnMut(&A) -> V + 'static,
+        mut finish: impl FnMut(&A) -> V + 'static,
     ) -> Stream<InWindow<K, V>>
     where
         K: Key,
     {
-        let fold = Fold::new(self.window, self.late, add, merge, move |folded: &A| Some(give(folded)));
-        self.folded("fold", Reduced(fold))
+        let fold = Fold::new(self.window, self.late, add, merge, move |accumulator: &A| {
+            Some(finish(accumulator))
+        });
+        self.add_fold("fold", FoldProcess(fold))
     }
 }
 

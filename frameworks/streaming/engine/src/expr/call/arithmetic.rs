@@ -14,24 +14,24 @@ impl Expr {
     /// # Errors
     /// The types are incompatible, or a constant result overflows or divides by zero.
     pub fn arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
-        let constant = |side: &Expr| side.as_literal().is_some_and(|value| *value != Value::Null);
-        if !constant(&left) || !constant(&right) {
-            return Expr::calculation(function, left, right);
+        let is_constant = |side: &Expr| side.as_literal().is_some_and(|value| *value != Value::Null);
+        if !is_constant(&left) || !is_constant(&right) {
+            return Expr::bind_arithmetic(function, left, right);
         }
-        let ints = left.data_type == DataType::Int32 && right.data_type == DataType::Int32;
-        let (one, other) = match ints {
+        let are_ints = left.data_type == DataType::Int32 && right.data_type == DataType::Int32;
+        let (lhs, rhs) = match are_ints {
             true => (
                 left.clone().cast_to(&DataType::Int64),
                 right.clone().cast_to(&DataType::Int64),
             ),
             false => (left.clone(), right.clone()),
         };
-        let result = Expr::calculation(function.clone(), one, other)?;
+        let result = Expr::bind_arithmetic(function.clone(), lhs, rhs)?;
         match result.as_literal() {
-            Some(Value::BigInt(value)) if ints => Ok(Expr::literal(whole(*value))),
+            Some(Value::BigInt(value)) if are_ints => Ok(Expr::literal(integer_value(*value))),
             Some(Value::Null) if !compat::is_stored_v1_job() => {
-                let what = format!("{left} {} {right}", function.sign());
-                let message = format!("numeric overflow or division by zero in {what}");
+                let operation = format!("{left} {} {right}", function.sql_name());
+                let message = format!("numeric overflow or division by zero in {operation}");
                 Err(CallError::new(message))
             }
             _ => Ok(result),
@@ -47,41 +47,41 @@ impl Expr {
         let (left, right) = (&left.clone().day(), &right.clone().day());
         if is_date(left) && is_date(right) && *function == Function::Subtract {
             let number = |side: &Expr| side.clone().cast_to(&DataType::Int32);
-            return Some(Expr::calculation(Function::Subtract, number(left), number(right)));
+            return Some(Expr::bind_arithmetic(Function::Subtract, number(left), number(right)));
         }
-        let (day, span) = match (is_date(left), is_date(right)) {
+        let (day, offset) = match (is_date(left), is_date(right)) {
             (true, _) => (left, right),
             (_, true) => (right, left),
             _ => return None,
         };
-        let moves = *function == Function::Add || (*function == Function::Subtract && is_date(left));
-        if moves && is_integer(&span.data_type) {
-            let days = Expr::calculation(function.clone(), day.clone().cast_to(&DataType::Int32), span.clone());
+        let is_shift = *function == Function::Add || (*function == Function::Subtract && is_date(left));
+        if is_shift && is_integer(&offset.data_type) {
+            let days = Expr::bind_arithmetic(function.clone(), day.clone().cast_to(&DataType::Int32), offset.clone());
             return Some(days.map(|days| days.cast_to(&DataType::Int32).cast_to(&DataType::Date32)));
         }
-        let whole_days = matches!(span.as_literal(), Some(Value::Interval(ms)) if ms % 86_400_000 == 0);
-        let moment = |side: &Expr| match is_date(side) {
+        let whole_days = matches!(offset.as_literal(), Some(Value::Interval(ms)) if ms % 86_400_000 == 0);
+        let timestamp = |side: &Expr| match is_date(side) {
             true => side.clone().cast_to(&EVENT_TIME),
             false => side.clone(),
         };
-        let made = (day.data_type == DataType::Date32 && span.data_type != DataType::Null)
-            .then(|| Expr::calculation(function.clone(), moment(left), moment(right)))?;
-        Some(made.map(|made| {
+        let result = (day.data_type == DataType::Date32 && offset.data_type != DataType::Null)
+            .then(|| Expr::bind_arithmetic(function.clone(), timestamp(left), timestamp(right)))?;
+        Some(result.map(|result| {
             if whole_days {
-                made.cast_to(&DataType::Date32)
+                result.cast_to(&DataType::Date32)
             } else {
-                made
+                result
             }
         }))
     }
 
-    fn calculation(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+    fn bind_arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
         use Function::{Add, Divide, Multiply, Subtract};
         if left.data_type == TIME || right.data_type == TIME {
             return time_of_day::arithmetic(function, left, right);
         }
-        if let Some(made) = Expr::date_arithmetic(&function, &left, &right) {
-            return made;
+        if let Some(result) = Expr::date_arithmetic(&function, &left, &right) {
+            return result;
         }
         let (mut left, mut right) = (left, right);
         if left.data_type == DataType::Null {
@@ -92,25 +92,27 @@ impl Expr {
         }
         let data_type = match (&function, &left.data_type, &right.data_type) {
             (_, left, right) if is_integer(left) && is_integer(right) => common_type(left, right),
-            (_, one, other) if is_number(one) && is_number(other) => {
-                if *one == DataType::Float64 || *other == DataType::Float64 {
+            (_, lhs, rhs) if is_number(lhs) && is_number(rhs) => {
+                if *lhs == DataType::Float64 || *rhs == DataType::Float64 {
                     Some(DataType::Float64)
                 } else {
                     decimal_result(&function, &left, &right)
                 }
             }
-            (Add | Subtract, moment, interval) if *moment == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
-            (Add, interval, moment) if *moment == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
-            (Subtract, one, other) if *one == EVENT_TIME && *other == EVENT_TIME => Some(INTERVAL),
-            (Add | Subtract, one, other) if *one == INTERVAL && *other == INTERVAL => Some(INTERVAL),
-            (Multiply | Divide, interval, whole) if *interval == INTERVAL && is_integer(whole) => Some(INTERVAL),
-            (Multiply, whole, interval) if *interval == INTERVAL && is_integer(whole) => Some(INTERVAL),
+            (Add | Subtract, timestamp, interval) if *timestamp == EVENT_TIME && *interval == INTERVAL => {
+                Some(EVENT_TIME)
+            }
+            (Add, interval, timestamp) if *timestamp == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
+            (Subtract, lhs, rhs) if *lhs == EVENT_TIME && *rhs == EVENT_TIME => Some(INTERVAL),
+            (Add | Subtract, lhs, rhs) if *lhs == INTERVAL && *rhs == INTERVAL => Some(INTERVAL),
+            (Multiply | Divide, interval, factor) if *interval == INTERVAL && is_integer(factor) => Some(INTERVAL),
+            (Multiply, factor, interval) if *interval == INTERVAL && is_integer(factor) => Some(INTERVAL),
             _ => None,
         };
         let Some(data_type) = data_type else {
             let message = format!(
                 "operator {} expects two numbers, or a TIMESTAMP or INTERVAL and an INTERVAL, found {} and {}",
-                function.sign(),
+                function.sql_name(),
                 type_name(&left.data_type),
                 type_name(&right.data_type)
             );
@@ -120,7 +122,7 @@ impl Expr {
             left = left.cast_to(&data_type);
             right = right.cast_to(&data_type);
         }
-        Ok(Expr::typed(function, vec![left, right], data_type, true))
+        Ok(Expr::new_call(function, vec![left, right], data_type, true))
     }
 
     /// `-self`.
@@ -130,14 +132,14 @@ impl Expr {
     pub fn negated(self) -> Result<Expr, CallError> {
         // The negation of the smallest INT needs a BIGINT.
         if let Some(Value::Int(value)) = self.as_literal() {
-            return Ok(Expr::literal(whole(-i64::from(*value))));
+            return Ok(Expr::literal(integer_value(-i64::from(*value))));
         }
         if !is_number(&self.data_type) && self.data_type != INTERVAL {
             let message = format!("unary minus expects a number, found {}", type_name(&self.data_type));
             return Err(CallError::at(0, message));
         }
         let data_type = self.data_type.clone();
-        Ok(Expr::typed(Function::Negate, vec![self], data_type, true))
+        Ok(Expr::new_call(Function::Negate, vec![self], data_type, true))
     }
 }
 
@@ -156,23 +158,23 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         return Err(CallError::at(0, message));
     }
     // Rounding up may add a digit.
-    let carried = |places: i32| match number.data_type {
+    let with_carry = |places: i32| match number.data_type {
         DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
             DataType::Decimal128((precision + 1).min(DIGITS_MAX), scale)
         }
-        ref other => other.clone(),
+        ref rhs => rhs.clone(),
     };
     let (function, data_type) = match name {
         "ABS" => (Function::Abs, number.data_type.clone()),
         "SIGN" => (Function::Sign, DataType::Int32),
-        "ROUND" => (Function::Round(places), carried(places)),
+        "ROUND" => (Function::Round(places), with_carry(places)),
         "TRUNCATE" => (Function::Truncate(places), number.data_type.clone()),
-        "FLOOR" => (Function::Floor, carried(0)),
-        _ => (Function::Ceil, carried(0)),
+        "FLOOR" => (Function::Floor, with_carry(0)),
+        _ => (Function::Ceil, with_carry(0)),
     };
-    Ok(Expr::typed(function, vec![number], data_type, true))
+    Ok(Expr::new_call(function, vec![number], data_type, true))
 }
 
-pub(crate) fn whole(value: i64) -> Value {
+pub(crate) fn integer_value(value: i64) -> Value {
     i32::try_from(value).map_or(Value::BigInt(value), Value::Int)
 }

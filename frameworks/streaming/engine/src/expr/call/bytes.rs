@@ -7,7 +7,7 @@ use crate::expr::{CallError, Expr, Value};
 
 /// Binds a function of BYTES. Returns `None` if no argument is BYTES, or if the function has no form for them.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
-    let place = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
+    let index = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
     match name {
         "CONCAT" => {
             let empty = || Expr::literal(Value::Bytes(Vec::new()));
@@ -19,7 +19,7 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
         }
         // These would silently omit values that are not UTF-8.
         "CONCAT_WS" | "ARRAY_JOIN" | "ARRAY_TO_STRING" => Some(Err(CallError::at(
-            place,
+            index,
             format!("{name} does not support BYTES; convert it with TO_BASE64 or CAST(... AS VARCHAR)"),
         ))),
         _ => bytes_function(name, arguments).map(Ok),
@@ -60,11 +60,11 @@ fn bytes_function(name: &str, arguments: &[Expr]) -> Option<Expr> {
     };
     let numbers = numbers.iter().map(|number| number.clone().cast_to(&DataType::Int64));
     let arguments = std::iter::once(bytes.clone()).chain(numbers).collect();
-    Some(Expr::typed(function, arguments, data_type, true))
+    Some(Expr::new_call(function, arguments, data_type, true))
 }
 
 /// `left || right`, where one of them is BYTES. A VARCHAR is converted to its UTF-8.
 pub(in crate::expr) fn concatenated(left: Expr, right: Expr) -> Result<Expr, CallError> {
     let both = vec![left.cast(&DataType::Binary)?, right.cast(&DataType::Binary)?];
-    Ok(Expr::typed(Function::Join, both, DataType::Binary, true))
+    Ok(Expr::new_call(Function::Join, both, DataType::Binary, true))
 }

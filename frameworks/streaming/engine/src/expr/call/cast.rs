@@ -17,24 +17,24 @@ impl Expr {
     pub fn cast(self, data_type: &DataType) -> Result<Expr, CallError> {
         bytes::check_cast(&self, data_type)?;
         let from = &self.data_type;
-        let text = |one: &DataType| *one == DataType::Utf8;
-        let time = |one: &DataType| *one == EVENT_TIME;
-        let day = |one: &DataType| *one == DataType::Date32;
-        let alike = matches!(
+        let is_text = |ty: &DataType| *ty == DataType::Utf8;
+        let is_timestamp = |ty: &DataType| *ty == EVENT_TIME;
+        let is_date = |ty: &DataType| *ty == DataType::Date32;
+        let same_nesting = matches!(
             (from, data_type),
             (DataType::List(_), DataType::List(_)) | (DataType::Struct(_), DataType::Struct(_))
         );
-        let possible = from == data_type
-            || (time(from) && (day(data_type) || *data_type == TIME))
-            || (day(from) && time(data_type))
-            || (alike && can_cast_types(from, data_type))
+        let is_allowed = from == data_type
+            || (is_timestamp(from) && (is_date(data_type) || *data_type == TIME))
+            || (is_date(from) && is_timestamp(data_type))
+            || (same_nesting && can_cast_types(from, data_type))
             || *from == DataType::Null
-            || (text(from) && *data_type != INTERVAL)
-            || (text(data_type) && *from != INTERVAL)
+            || (is_text(from) && *data_type != INTERVAL)
+            || (is_text(data_type) && *from != INTERVAL)
             || (is_number(from) && is_number(data_type))
-            || (is_integer(from) && (time(data_type) || *data_type == DataType::Boolean))
-            || ((time(from) || *from == DataType::Boolean) && is_integer(data_type));
-        if possible {
+            || (is_integer(from) && (is_timestamp(data_type) || *data_type == DataType::Boolean))
+            || ((is_timestamp(from) || *from == DataType::Boolean) && is_integer(data_type));
+        if is_allowed {
             return Ok(self.cast_to(data_type));
         }
         let message = format!("cannot cast {} to {}", type_name(from), type_name(data_type));
@@ -48,11 +48,11 @@ impl Expr {
         if self.as_literal() == Some(&Value::Null) {
             return Expr::null(data_type.clone());
         }
-        let wider = matches!(
+        let is_widening = matches!(
             (&self.data_type, data_type),
             (DataType::Int32, DataType::Int64 | DataType::Float64) | (DataType::Int64, DataType::Float64)
         );
-        let nullable = self.nullable || !wider;
-        Expr::typed(Function::Cast, vec![self], data_type.clone(), nullable)
+        let nullable = self.nullable || !is_widening;
+        Expr::new_call(Function::Cast, vec![self], data_type.clone(), nullable)
     }
 }

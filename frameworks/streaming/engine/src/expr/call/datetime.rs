@@ -10,34 +10,34 @@ use crate::expr::zone::Zone;
 use crate::expr::{Expr, compat};
 
 /// Binds a date or time function. The number of arguments is already checked.
-pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
-    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
+pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
+    let mut next = || args.next().unwrap_or_else(|| Expr::literal(Value::Null));
     match name {
         "DATE_PART" => {
             let part = constant_text(&next(), 0, "the date part")?;
-            let known = Part::ALL.iter().find(|(known, _)| part.eq_ignore_ascii_case(known));
-            let known = known.ok_or_else(|| {
+            let entry = Part::ALL.iter().find(|(entry, _)| part.eq_ignore_ascii_case(entry));
+            let entry = entry.ok_or_else(|| {
                 let names = Part::ALL.map(|(name, _)| name).join(", ");
                 CallError::at(0, format!("unknown date part '{part}'; supported parts: {names}"))
             })?;
-            next().part(known.1)
+            next().part(entry.1)
         }
         "DATE_TRUNC" => {
             let unit = constant_unit(&next(), name)?;
-            let moment = next();
-            match given.next() {
-                None => moment.floored(unit),
-                Some(zone) => moment.local_time(&zone, 2)?.floored(unit)?.utc_time(&zone, 2),
+            let timestamp = next();
+            match args.next() {
+                None => timestamp.truncate_to(unit),
+                Some(zone) => timestamp.local_time(&zone, 2)?.truncate_to(unit)?.utc_time(&zone, 2),
             }
         }
         "CONVERT_TZ" => {
-            let moment = next();
-            let is_text = moment.data_type == DataType::Utf8;
-            let moment = moment.cast(&EVENT_TIME)?;
-            let made = moment.utc_time(&next(), 1)?.local_time(&next(), 2)?;
+            let timestamp = next();
+            let is_text = timestamp.data_type == DataType::Utf8;
+            let timestamp = timestamp.cast(&EVENT_TIME)?;
+            let result = timestamp.utc_time(&next(), 1)?.local_time(&next(), 2)?;
             match is_text {
-                true => formatted(made, "yyyy-MM-dd HH:mm:ss"),
-                false => Ok(made),
+                true => formatted(result, "yyyy-MM-dd HH:mm:ss"),
+                false => Ok(result),
             }
         }
         "CURRENT_DATE" => Ok(Expr::call("NOW", Vec::new())?.cast_to(&DataType::Date32)),
@@ -54,23 +54,23 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
         "FROM_UNIXTIME" => {
             let seconds = ArgumentType::Integer.take(next(), 0, name)?;
             let ms = Expr::arithmetic(Function::Multiply, seconds, Expr::literal(Value::BigInt(1_000)))?;
-            let pattern = match given.next() {
+            let pattern = match args.next() {
                 Some(pattern) => constant_text(&pattern, 1, "the pattern")?,
                 None => "yyyy-MM-dd HH:mm:ss".to_owned(),
             };
             formatted(ms.cast_to(&EVENT_TIME), &pattern)
         }
         "UNIX_TIMESTAMP" => {
-            let moment = match (given.next(), given.next()) {
+            let timestamp = match (args.next(), args.next()) {
                 (None, _) => Expr::call("NOW", Vec::new())?,
                 (Some(text), None) => text.cast(&EVENT_TIME)?,
                 (Some(text), Some(pattern)) => Expr::call("TO_TIMESTAMP", vec![text, pattern])?,
             };
-            moment.part(Part::Epoch)
+            timestamp.part(Part::Epoch)
         }
         "TO_DATE" => {
             let text = next();
-            match given.next() {
+            match args.next() {
                 None => text.cast(&DataType::Date32),
                 Some(pattern) => Ok(Expr::call("TO_TIMESTAMP", vec![text, pattern])?.cast_to(&DataType::Date32)),
             }
@@ -78,8 +78,8 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
         "TIMESTAMPADD" => {
             let unit = constant_unit(&next(), name)?;
             let count = ArgumentType::Integer.take(next(), 1, name)?;
-            let moment = ArgumentType::Time.take(next(), 2, name)?;
-            moment.plus(count, unit)
+            let timestamp = ArgumentType::Time.take(next(), 2, name)?;
+            timestamp.plus(count, unit)
         }
         "TIMESTAMPDIFF" => {
             let unit = constant_unit(&next(), name)?;
@@ -87,7 +87,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
                 ArgumentType::Time.take(next(), 1, name)?,
                 ArgumentType::Time.take(next(), 2, name)?,
             );
-            Ok(Expr::typed(
+            Ok(Expr::new_call(
                 Function::Between(unit),
                 vec![from, to],
                 DataType::Int64,
@@ -95,27 +95,27 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             ))
         }
         "DATE_FORMAT" => {
-            let moment = ArgumentType::Time.take(next(), 0, name)?;
+            let timestamp = ArgumentType::Time.take(next(), 0, name)?;
             let pattern = time_pattern(&next())?;
-            Ok(Expr::typed(
+            Ok(Expr::new_call(
                 Function::Format(pattern),
-                vec![moment],
+                vec![timestamp],
                 DataType::Utf8,
                 true,
             ))
         }
         "TO_TIMESTAMP" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
-            let Some(pattern) = given.next() else {
+            let Some(pattern) = args.next() else {
                 return text.cast(&EVENT_TIME);
             };
             let pattern = time_pattern(&pattern)?;
             pattern.check_reading().map_err(|message| CallError::at(1, message))?;
-            Ok(Expr::typed(Function::Parse(pattern), vec![text], EVENT_TIME, true))
+            Ok(Expr::new_call(Function::Parse(pattern), vec![text], EVENT_TIME, true))
         }
         "TO_TIMESTAMP_LTZ" => {
             let number = ArgumentType::Integer.take(next(), 0, name)?;
-            let places = given
+            let places = args
                 .next()
                 .map_or(Ok(3), |places| constant_integer(&places, 1, "the precision"))?;
             let factor = match places {
@@ -131,32 +131,37 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             let ms = Expr::arithmetic(Function::Multiply, number, Expr::literal(Value::BigInt(factor)))?;
             Ok(ms.cast_to(&EVENT_TIME))
         }
-        _ => unreachable!("`special` dispatches only these names"),
+        _ => unreachable!("`bind_special` dispatches only these names"),
     }
 }
 
 impl Expr {
-    pub(crate) fn in_zone(self, zone: Zone) -> Result<Expr, CallError> {
-        let moment = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
+    pub(crate) fn into_local_time(self, zone: Zone) -> Result<Expr, CallError> {
+        let timestamp = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
         if zone.is_utc() {
-            return Ok(moment);
+            return Ok(timestamp);
         }
-        Ok(Expr::typed(Function::Clock(zone), vec![moment], EVENT_TIME, true))
+        Ok(Expr::new_call(Function::Clock(zone), vec![timestamp], EVENT_TIME, true))
     }
 
-    pub(crate) fn out_of_zone(self, zone: Zone) -> Expr {
+    pub(crate) fn into_utc(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
         }
-        Expr::typed(Function::Moment(zone), vec![self], EVENT_TIME, true)
+        Expr::new_call(Function::Moment(zone), vec![self], EVENT_TIME, true)
     }
 
-    pub(crate) fn floored(self, unit: Unit) -> Result<Expr, CallError> {
+    pub(crate) fn truncate_to(self, unit: Unit) -> Result<Expr, CallError> {
         if self.data_type == TIME {
             return time_of_day::truncated(self, unit);
         }
-        let moment = ArgumentType::Time.take(self, 1, "DATE_TRUNC")?;
-        Ok(Expr::typed(Function::Floored(unit), vec![moment], EVENT_TIME, true))
+        let timestamp = ArgumentType::Time.take(self, 1, "DATE_TRUNC")?;
+        Ok(Expr::new_call(
+            Function::Floored(unit),
+            vec![timestamp],
+            EVENT_TIME,
+            true,
+        ))
     }
 
     /// Converts a TIMESTAMP literal at midnight to a DATE. Only planner version 1 needs this, because its DATE literals
@@ -174,23 +179,32 @@ impl Expr {
         if self.data_type == TIME {
             return time_of_day::part(self, part);
         }
-        let moment = ArgumentType::Time.take(self, 0, "EXTRACT")?;
-        Ok(Expr::typed(Function::Part(part), vec![moment], DataType::Int64, true))
+        let timestamp = ArgumentType::Time.take(self, 0, "EXTRACT")?;
+        Ok(Expr::new_call(
+            Function::Part(part),
+            vec![timestamp],
+            DataType::Int64,
+            true,
+        ))
     }
 
     pub(crate) fn plus(self, count: Expr, unit: Unit) -> Result<Expr, CallError> {
-        let times = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
+        let scaled = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
         match unit.length() {
             Ok(ms) => {
-                let span = Expr::typed(Function::Cast, vec![times(ms)?], INTERVAL, true);
-                Expr::arithmetic(Function::Add, self, span)
+                let interval = Expr::new_call(Function::Cast, vec![scaled(ms)?], INTERVAL, true);
+                Expr::arithmetic(Function::Add, self, interval)
             }
             Err(months) => {
                 let is_date = self.data_type == DataType::Date32;
-                let moment = ArgumentType::Time.take(self, 0, "+ INTERVAL")?;
-                let months = times(months)?.cast_to(&DataType::Int64);
-                let made = Expr::typed(Function::AddMonths, vec![moment, months], EVENT_TIME, true);
-                Ok(if is_date { made.cast_to(&DataType::Date32) } else { made })
+                let timestamp = ArgumentType::Time.take(self, 0, "+ INTERVAL")?;
+                let months = scaled(months)?.cast_to(&DataType::Int64);
+                let result = Expr::new_call(Function::AddMonths, vec![timestamp, months], EVENT_TIME, true);
+                Ok(if is_date {
+                    result.cast_to(&DataType::Date32)
+                } else {
+                    result
+                })
             }
         }
     }
@@ -201,7 +215,7 @@ pub(crate) fn unit(name: &str) -> Option<Unit> {
     let name = name.strip_suffix('S').unwrap_or(&name);
     Unit::ALL
         .iter()
-        .find(|(known, _)| *known == name)
+        .find(|(entry, _)| *entry == name)
         .map(|(_, unit)| *unit)
 }
 
@@ -219,9 +233,9 @@ fn constant_unit(expr: &Expr, name: &str) -> Result<Unit, CallError> {
     })
 }
 
-fn formatted(moment: Expr, pattern: &str) -> Result<Expr, CallError> {
+fn formatted(timestamp: Expr, pattern: &str) -> Result<Expr, CallError> {
     let pattern = Expr::literal(Value::Text(pattern.to_owned()));
-    Expr::call("DATE_FORMAT", vec![moment, pattern])
+    Expr::call("DATE_FORMAT", vec![timestamp, pattern])
 }
 
 fn time_pattern(expr: &Expr) -> Result<TimePattern, CallError> {

@@ -19,26 +19,26 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     let mut rest = mode.unwrap_or(path).trim_start().strip_prefix('$')?;
     let mut steps = Vec::new();
     while !rest.is_empty() {
-        let (step, behind) = match (rest.strip_prefix('.'), rest.strip_prefix('[')) {
+        let (step, tail) = match (rest.strip_prefix('.'), rest.strip_prefix('[')) {
             (Some(member), _) if member.starts_with(['"', '\'']) => quoted(member)?,
             (Some(member), _) => {
-                let (name, behind) = member.split_at(member.find(['.', '[']).unwrap_or(member.len()));
-                (Step::Key((!name.is_empty()).then(|| name.to_owned())?), behind)
+                let (name, tail) = member.split_at(member.find(['.', '[']).unwrap_or(member.len()));
+                (Step::Key((!name.is_empty()).then(|| name.to_owned())?), tail)
             }
             (None, inner) => {
                 let inner = inner?.trim_start();
-                let (step, behind) = match inner.starts_with(['"', '\'']) {
+                let (step, tail) = match inner.starts_with(['"', '\'']) {
                     true => quoted(inner)?,
                     false => {
-                        let (place, behind) = inner.split_at(inner.find(']')?);
-                        (Step::Index(place.trim().parse().ok()?), behind)
+                        let (index, tail) = inner.split_at(inner.find(']')?);
+                        (Step::Index(index.trim().parse().ok()?), tail)
                     }
                 };
-                (step, behind.trim_start().strip_prefix(']')?)
+                (step, tail.trim_start().strip_prefix(']')?)
             }
         };
         steps.push(step);
-        rest = behind;
+        rest = tail;
     }
     Some(steps)
 }

@@ -87,8 +87,8 @@ impl UrlPart {
 
     fn named(argument: &Expr) -> Result<UrlPart, CallError> {
         let name = constant_text(argument, 1, "the part of a URL")?;
-        let known = UrlPart::ALL.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
-        known.map(|(_, part)| *part).ok_or_else(|| {
+        let entry = UrlPart::ALL.iter().find(|(entry, _)| name.eq_ignore_ascii_case(entry));
+        entry.map(|(_, part)| *part).ok_or_else(|| {
             let names = UrlPart::ALL.map(|(name, _)| name).join(", ");
             CallError::at(1, format!("unknown URL part '{name}'; supported parts: {names}"))
         })
@@ -118,12 +118,12 @@ pub(in crate::expr) fn names() -> impl Iterator<Item = &'static str> {
 
 /// Binds a function, if it belongs to this module.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
-    let (_, least, most, takes) = SIGNATURES.iter().find(|(known, ..)| *known == name)?;
-    Some(match (least..=most).contains(&&arguments.len()) {
-        true => typed(name, arguments),
+    let (_, min, max, usage) = SIGNATURES.iter().find(|(entry, ..)| *entry == name)?;
+    Some(match (min..=max).contains(&&arguments.len()) {
+        true => bind(name, arguments),
         false => {
             let message = format!(
-                "wrong number of arguments for {name}({takes}): found {}",
+                "wrong number of arguments for {name}({usage}): found {}",
                 arguments.len()
             );
             Err(CallError::new(message))
@@ -131,9 +131,9 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
     })
 }
 
-fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
-    let text = |place: usize| ArgumentType::Text.take(arguments[place].clone(), place, name);
-    let of_text = |function: Library, data_type: DataType| Ok(library(function, vec![text(0)?], data_type));
+fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
+    let text = |index: usize| ArgumentType::Text.take(arguments[index].clone(), index, name);
+    let text_call = |function: Library, data_type: DataType| Ok(library(function, vec![text(0)?], data_type));
     let first = arguments[0].clone();
     match name {
         "ARRAY_DISTINCT" => {
@@ -141,14 +141,14 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             Ok(library(Library::ArrayDistinct, vec![first], data_type))
         }
         "DECODE" => match constant_text(&arguments[1], 1, "the format")? {
-            format if format.eq_ignore_ascii_case("base64") => of_text(Library::FromBase64, DataType::Binary),
+            format if format.eq_ignore_ascii_case("base64") => text_call(Library::FromBase64, DataType::Binary),
             _ => Err(CallError::at(1, "DECODE only supports the format 'base64'")),
         },
-        "FROM_BASE64" => Ok(of_text(Library::FromBase64, DataType::Binary)?.cast_to(&DataType::Utf8)),
-        "JSON" => of_text(Library::Json, DataType::Utf8),
+        "FROM_BASE64" => Ok(text_call(Library::FromBase64, DataType::Binary)?.cast_to(&DataType::Utf8)),
+        "JSON" => text_call(Library::Json, DataType::Utf8),
         "JSON_EXISTS" => {
             let steps = json_path::of_argument(&arguments[1], name)?;
-            of_text(Library::JsonExists(steps), DataType::Boolean)
+            text_call(Library::JsonExists(steps), DataType::Boolean)
         }
         "JSON_STRING" if first.data_type == INTERVAL => Err(CallError::at(
             0,
@@ -156,10 +156,10 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
         )),
         "JSON_STRING" if first.data_type == DataType::Null => Ok(Expr::null(DataType::Utf8)),
         "JSON_STRING" => Ok(library(Library::JsonString, vec![first], DataType::Utf8)),
-        "MAP_KEYS" => of_text(Library::MapKeys, list_of(DataType::Utf8)),
-        "MAP_VALUES" => of_text(Library::MapValues, list_of(DataType::Utf8)),
+        "MAP_KEYS" => text_call(Library::MapKeys, list_of(DataType::Utf8)),
+        "MAP_VALUES" => text_call(Library::MapValues, list_of(DataType::Utf8)),
         "PARSE_URL" => match (UrlPart::named(&arguments[1])?, arguments.len()) {
-            (part, 2) => of_text(Library::ParseUrl(part), DataType::Utf8),
+            (part, 2) => text_call(Library::ParseUrl(part), DataType::Utf8),
             (UrlPart::Query, _) => {
                 let function = Library::ParseUrl(UrlPart::Query);
                 Ok(library(function, vec![text(0)?, text(2)?], DataType::Utf8))
@@ -171,7 +171,7 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
         },
         "STR_TO_MAP" => {
             let function = Library::StrToMap(delimiter(arguments, 1, ",")?, delimiter(arguments, 2, "=")?);
-            of_text(function, DataType::Utf8)
+            text_call(function, DataType::Utf8)
         }
         "TO_BASE64" => {
             let bytes = if first.data_type == DataType::Binary {
@@ -185,29 +185,29 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
                 DataType::Utf8,
             ))
         }
-        "URL_DECODE" => of_text(Library::UrlDecode, DataType::Utf8),
-        _ => of_text(Library::UrlEncode, DataType::Utf8),
+        "URL_DECODE" => text_call(Library::UrlDecode, DataType::Utf8),
+        _ => text_call(Library::UrlEncode, DataType::Utf8),
     }
 }
 
-fn delimiter(arguments: &[Expr], place: usize, default: &str) -> Result<Matcher, CallError> {
-    let pattern = match arguments.get(place) {
-        Some(argument) => constant_text(argument, place, "a delimiter of STR_TO_MAP")?,
+fn delimiter(arguments: &[Expr], index: usize, default: &str) -> Result<Matcher, CallError> {
+    let pattern = match arguments.get(index) {
+        Some(argument) => constant_text(argument, index, "a delimiter of STR_TO_MAP")?,
         None => default.to_owned(),
     };
-    let matcher = Matcher::regex(&pattern).map_err(|message| CallError::at(place, message))?;
+    let matcher = Matcher::regex(&pattern).map_err(|message| CallError::at(index, message))?;
     if matcher.matches("") {
         let message = format!(
             "the delimiter '{pattern}' is a regular expression that matches the empty string; escape special \
              characters, as in '\\|'"
         );
-        return Err(CallError::at(place, message));
+        return Err(CallError::at(index, message));
     }
     Ok(matcher)
 }
 
 fn library(function: Library, arguments: Vec<Expr>, data_type: DataType) -> Expr {
-    Expr::typed(Function::Library(function), arguments, data_type, true)
+    Expr::new_call(Function::Library(function), arguments, data_type, true)
 }
 
 impl Expr {
@@ -216,30 +216,30 @@ impl Expr {
         library(function, texts, DataType::Utf8)
     }
 
-    /// The local time of a timestamp in a zone, which is the argument `place`.
-    pub(crate) fn local_time(self, zone: &Expr, place: usize) -> Result<Expr, CallError> {
-        match constant_zone(zone, place)? {
-            Some(zone) => self.in_zone(zone),
-            None => self.by_zone(Library::ToLocalTime, zone, place),
+    /// The local time of a timestamp in a zone, which is the argument `index`.
+    pub(crate) fn local_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
+        match constant_zone(zone, index)? {
+            Some(zone) => self.into_local_time(zone),
+            None => self.by_zone(Library::ToLocalTime, zone, index),
         }
     }
 
-    /// The timestamp of a local time in a zone, which is the argument `place`.
-    pub(in crate::expr) fn utc_time(self, zone: &Expr, place: usize) -> Result<Expr, CallError> {
-        match constant_zone(zone, place)? {
-            Some(zone) => Ok(self.out_of_zone(zone)),
-            None => self.by_zone(Library::FromLocalTime, zone, place),
+    /// The timestamp of a local time in a zone, which is the argument `index`.
+    pub(in crate::expr) fn utc_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
+        match constant_zone(zone, index)? {
+            Some(zone) => Ok(self.into_utc(zone)),
+            None => self.by_zone(Library::FromLocalTime, zone, index),
         }
     }
 
-    fn by_zone(self, function: Library, zone: &Expr, place: usize) -> Result<Expr, CallError> {
+    fn by_zone(self, function: Library, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         let time = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
-        let zone = ArgumentType::Text.take(zone.clone(), place, "time zone")?;
+        let zone = ArgumentType::Text.take(zone.clone(), index, "time zone")?;
         Ok(library(function, vec![time, zone], EVENT_TIME))
     }
 
     /// A condition that makes its filter fail with a message where it is not TRUE.
-    pub(crate) fn asserted(self, message: String) -> Expr {
+    pub(crate) fn with_assertion(self, message: String) -> Expr {
         library(Library::Assert(message), vec![self], DataType::Boolean)
     }
 
@@ -257,17 +257,17 @@ impl Expr {
 }
 
 /// Resolves the zone of a string literal. Returns `None` for other expressions.
-fn constant_zone(zone: &Expr, place: usize) -> Result<Option<Zone>, CallError> {
+fn constant_zone(zone: &Expr, index: usize) -> Result<Option<Zone>, CallError> {
     match zone.as_literal() {
         Some(Value::Text(name)) => Zone::new(name)
             .map(Some)
-            .map_err(|message| CallError::at(place, message)),
+            .map_err(|message| CallError::at(index, message)),
         _ => Ok(None),
     }
 }
 
 impl Library {
-    pub(in crate::expr) fn sign(&self) -> &'static str {
+    pub(in crate::expr) fn sql_name(&self) -> &'static str {
         match self {
             Library::Assert(_) => "ASSERT",
             Library::JsonObject { .. } => "JSON_OBJECT",
@@ -294,7 +294,7 @@ impl Library {
         match self {
             Library::StrToMap(pairs, keys) => vec![&pairs.text, &keys.text],
             Library::ParseUrl(part) => {
-                let names = UrlPart::ALL.iter().filter(|(_, known)| known == part);
+                let names = UrlPart::ALL.iter().filter(|(_, entry)| entry == part);
                 names.map(|(name, _)| *name).collect()
             }
             _ => Vec::new(),

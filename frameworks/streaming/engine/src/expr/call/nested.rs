@@ -71,30 +71,30 @@ pub(crate) fn list_of(element: DataType) -> DataType {
 
 /// Binds a function, if it belongs to this module.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
-    NAMES.contains(&name).then(|| made(name, arguments))
+    NAMES.contains(&name).then(|| bind(name, arguments))
 }
 
-fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
+fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
     let count = arguments.len();
-    let mut given = arguments.iter().cloned();
-    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
-    let takes = |expected: usize, what: &str| match count == expected {
+    let mut args = arguments.iter().cloned();
+    let mut next = || args.next().unwrap_or_else(|| Expr::literal(Value::Null));
+    let check_count = |expected: usize, usage: &str| match count == expected {
         true => Ok(()),
         false => Err(CallError::new(format!(
-            "wrong number of arguments for {name}({what}): found {count}"
+            "wrong number of arguments for {name}({usage}): found {count}"
         ))),
     };
     match name {
-        "ARRAY" => Expr::array(given.collect()),
-        "ROW" | "STRUCT" => Ok(Expr::row(given.map(|value| (String::new(), value)).collect())),
+        "ARRAY" => Expr::array(args.collect()),
+        "ROW" | "STRUCT" => Ok(Expr::row(args.map(|value| (String::new(), value)).collect())),
         "CARDINALITY" | "ARRAY_LENGTH" => {
-            takes(1, "ARRAY")?;
+            check_count(1, "ARRAY")?;
             let list = next();
             element_type(&list, name)?;
             Ok(nested(Nested::Cardinality, vec![list], DataType::Int32))
         }
         "ARRAY_CONTAINS" => {
-            takes(2, "ARRAY, value")?;
+            check_count(2, "ARRAY, value")?;
             let (list, value) = (next(), next());
             let element = element_type(&list, name)?;
             if is_nested(&element) || common_type(&element, &value.data_type).as_ref() != Some(&element) {
@@ -112,21 +112,21 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             ))
         }
         "ELEMENT_AT" => {
-            takes(2, "ARRAY, index")?;
+            check_count(2, "ARRAY, index")?;
             Expr::element(next(), next())
         }
         "ARRAY_JOIN" | "ARRAY_TO_STRING" => {
-            takes(2, "ARRAY, separator")?;
-            let (list, between) = (next(), next());
+            check_count(2, "ARRAY, separator")?;
+            let (list, separator) = (next(), next());
             element_type(&list, name)?;
             Ok(nested(
                 Nested::Joined,
-                vec![list, between.cast(&DataType::Utf8)?],
+                vec![list, separator.cast(&DataType::Utf8)?],
                 DataType::Utf8,
             ))
         }
         "ARRAY_SUM" => {
-            takes(1, "ARRAY")?;
+            check_count(1, "ARRAY")?;
             let list = next();
             let element = element_type(&list, name)?;
             let sum = match element {
@@ -138,7 +138,7 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             Ok(nested(Nested::Sum, vec![list], sum))
         }
         "ARRAY_PERCENTILE" => {
-            takes(2, "ARRAY, fraction")?;
+            check_count(2, "ARRAY, fraction")?;
             let (list, fraction) = (next(), next().cast_to(&DataType::Float64));
             let Some(Value::Double(fraction)) = fraction.as_literal() else {
                 return Err(CallError::at(1, "the fraction must be a constant between 0 and 1"));
@@ -146,9 +146,9 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             percentile(list, *fraction)
         }
         _ => {
-            takes(2, "VARCHAR, separator")?;
-            let (text, between) = (next(), next());
-            let parts = vec![text.cast(&DataType::Utf8)?, between.cast(&DataType::Utf8)?];
+            check_count(2, "VARCHAR, separator")?;
+            let (text, separator) = (next(), next());
+            let parts = vec![text.cast(&DataType::Utf8)?, separator.cast(&DataType::Utf8)?];
             Ok(nested(Nested::Split, parts, list_of(DataType::Utf8)))
         }
     }
@@ -175,19 +175,19 @@ pub(in crate::expr) fn element_type(list: &Expr, name: &str) -> Result<DataType,
 }
 
 fn nested(function: Nested, arguments: Vec<Expr>, data_type: DataType) -> Expr {
-    Expr::typed(Function::Nested(function), arguments, data_type, true)
+    Expr::new_call(Function::Nested(function), arguments, data_type, true)
 }
 
 impl Expr {
     /// `ARRAY[a, b, ...]`
     pub(crate) fn array(elements: Vec<Expr>) -> Result<Expr, CallError> {
         let mut common = DataType::Null;
-        for (place, element) in elements.iter().enumerate() {
+        for (index, element) in elements.iter().enumerate() {
             common = common_type(&common, element.data_type()).ok_or_else(|| {
-                let (one, other) = (type_name(&common), type_name(element.data_type()));
+                let (left, other) = (type_name(&common), type_name(element.data_type()));
                 CallError::at(
-                    place,
-                    format!("the elements of an ARRAY must have a common type, found {one} and {other}"),
+                    index,
+                    format!("the elements of an ARRAY must have a common type, found {left} and {other}"),
                 )
             })?;
         }
@@ -201,13 +201,13 @@ impl Expr {
     /// `ROW(a, b, ...)`. Fields are named after their columns, or f0, f1 and so on.
     pub(crate) fn row(fields: Vec<(String, Expr)>) -> Expr {
         let mut names: Vec<Field> = Vec::with_capacity(fields.len());
-        for (place, (name, value)) in fields.iter().enumerate() {
+        for (index, (name, value)) in fields.iter().enumerate() {
             let column = match (&value.kind, name.as_str()) {
                 (crate::expr::Kind::Column { name, .. }, "") => name.clone(),
                 (_, name) => name.to_owned(),
             };
-            let taken = column.is_empty() || names.iter().any(|known| *known.name() == column);
-            let name = if taken { format!("f{place}") } else { column };
+            let needs_name = column.is_empty() || names.iter().any(|existing| *existing.name() == column);
+            let name = if needs_name { format!("f{index}") } else { column };
             let data_type = match value.data_type() {
                 DataType::Null => DataType::Utf8,
                 other => other.clone(),
@@ -219,18 +219,18 @@ impl Expr {
             .map(|((_, value), field)| value.cast_to(field.data_type()))
             .collect();
         let data_type = DataType::Struct(Fields::from(names));
-        Expr::typed(Function::Nested(Nested::Row), values, data_type, false)
+        Expr::new_call(Function::Nested(Nested::Row), values, data_type, false)
     }
 
     /// `list[n]`, from 1. NULL where there is no such element.
-    pub(crate) fn element(list: Expr, place: Expr) -> Result<Expr, CallError> {
+    pub(crate) fn element(list: Expr, index: Expr) -> Result<Expr, CallError> {
         let element = element_type(&list, "[...]")?;
-        if !matches!(place.data_type(), DataType::Int32 | DataType::Int64) {
+        if !matches!(index.data_type(), DataType::Int32 | DataType::Int64) {
             return Err(CallError::at(1, "an array index must be an integer, starting at 1"));
         }
         Ok(nested(
             Nested::Element,
-            vec![list, place.cast_to(&DataType::Int64)],
+            vec![list, index.cast_to(&DataType::Int64)],
             element,
         ))
     }
@@ -239,10 +239,10 @@ impl Expr {
         let DataType::Struct(fields) = self.data_type() else {
             return None;
         };
-        let same = |known: &&str| *known == name || (!exact && known.eq_ignore_ascii_case(name));
-        let place = fields.iter().position(|field| same(&field.name().as_str()))?;
-        let data_type = fields[place].data_type().clone();
-        Some(nested(Nested::Field(place), vec![self], data_type))
+        let matches_name = |existing: &&str| *existing == name || (!exact && existing.eq_ignore_ascii_case(name));
+        let index = fields.iter().position(|field| matches_name(&field.name().as_str()))?;
+        let data_type = fields[index].data_type().clone();
+        Some(nested(Nested::Field(index), vec![self], data_type))
     }
 
     /// Returns the start and the ends of the CUMULATE windows that contain a timestamp.
@@ -255,7 +255,7 @@ impl Expr {
 }
 
 impl Nested {
-    pub(in crate::expr) fn sign(self) -> &'static str {
+    pub(in crate::expr) fn sql_name(self) -> &'static str {
         match self {
             Nested::Array => "ARRAY",
             Nested::Row => "ROW",

@@ -15,7 +15,7 @@ impl Expr {
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         let nullable = left.nullable || right.nullable;
-        Ok(Expr::typed(
+        Ok(Expr::new_call(
             Function::Compare(comparison),
             vec![left, right],
             DataType::Boolean,
@@ -26,7 +26,7 @@ impl Expr {
     /// `left IS DISTINCT FROM right` or, with `not`, IS NOT DISTINCT FROM. NULL equals NULL.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
-        Ok(Expr::typed(
+        Ok(Expr::new_call(
             Function::Distinct { not },
             vec![left, right],
             DataType::Boolean,
@@ -36,33 +36,38 @@ impl Expr {
 
     /// `left AND right`.
     pub fn and(left: Expr, right: Expr) -> Result<Expr, CallError> {
-        Expr::both(Function::And, left, right)
+        Expr::connective(Function::And, left, right)
     }
 
     /// `left OR right`.
     pub fn or(left: Expr, right: Expr) -> Result<Expr, CallError> {
-        Expr::both(Function::Or, left, right)
+        Expr::connective(Function::Or, left, right)
     }
 
-    pub(in crate::expr) fn both(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+    pub(in crate::expr) fn connective(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = (left.condition(0, &function)?, right.condition(1, &function)?);
-        let decides = Value::Boolean(function == Function::Or);
-        for (one, other) in [(&left, &right), (&right, &left)] {
-            match one.as_literal() {
-                Some(value) if *value == decides => return Ok(one.clone()),
+        let absorbing = Value::Boolean(function == Function::Or);
+        for (operand, other) in [(&left, &right), (&right, &left)] {
+            match operand.as_literal() {
+                Some(value) if *value == absorbing => return Ok(operand.clone()),
                 Some(Value::Boolean(_)) => return Ok(other.clone()),
                 _ => {}
             }
         }
         let nullable = left.nullable || right.nullable;
-        Ok(Expr::typed(function, vec![left, right], DataType::Boolean, nullable))
+        Ok(Expr::new_call(function, vec![left, right], DataType::Boolean, nullable))
     }
 
     /// `NOT self`.
     pub fn opposite(self) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Not)?;
         let nullable = condition.nullable;
-        Ok(Expr::typed(Function::Not, vec![condition], DataType::Boolean, nullable))
+        Ok(Expr::new_call(
+            Function::Not,
+            vec![condition],
+            DataType::Boolean,
+            nullable,
+        ))
     }
 
     fn condition(self, argument: usize, function: &Function) -> Result<Expr, CallError> {
@@ -70,7 +75,7 @@ impl Expr {
             DataType::Boolean => Ok(self),
             DataType::Null => Ok(Expr::null(DataType::Boolean)),
             other => {
-                let message = format!("{} expects a BOOLEAN, found {}", function.sign(), type_name(&other));
+                let message = format!("{} expects a BOOLEAN, found {}", function.sql_name(), type_name(&other));
                 Err(CallError::at(argument, message))
             }
         }
@@ -78,13 +83,13 @@ impl Expr {
 
     /// `self IS NULL`.
     pub fn is_null(self) -> Expr {
-        Expr::typed(Function::IsNull, vec![self], DataType::Boolean, false)
+        Expr::new_call(Function::IsNull, vec![self], DataType::Boolean, false)
     }
 
     /// `self IS TRUE`, or `self IS FALSE`.
     pub fn is(self, truth: bool) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Is(truth))?;
-        Ok(Expr::typed(
+        Ok(Expr::new_call(
             Function::Is(truth),
             vec![condition],
             DataType::Boolean,
@@ -95,22 +100,22 @@ impl Expr {
     /// `self IN (list)`.
     pub fn in_list(self, list: Vec<Expr>) -> Result<Expr, CallError> {
         let mut common = self.data_type.clone();
-        for (place, item) in list.iter().enumerate() {
+        for (index, item) in list.iter().enumerate() {
             let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
             if text && item.as_literal().is_some() && !compat::is_stored_v1_job() {
-                comparable(self.clone(), item.clone()).map_err(|error| CallError::at(place + 1, error.message))?;
+                comparable(self.clone(), item.clone()).map_err(|error| CallError::at(index + 1, error.message))?;
             }
             common = match common_type(&common, &item.data_type) {
                 Some(common) => common,
                 None if text => common,
-                None => return Err(CallError::at(place + 1, incomparable(&self.data_type, &item.data_type))),
+                None => return Err(CallError::at(index + 1, incomparable(&self.data_type, &item.data_type))),
             };
         }
         if list.iter().all(|item| item.as_literal().is_some()) {
             let list = list.into_iter().map(|item| item.cast_to(&common));
             let values: Vec<Value> = list.filter_map(|item| item.as_literal().cloned()).collect();
             if let Some(set) = Set::new(values) {
-                return Ok(Expr::typed(
+                return Ok(Expr::new_call(
                     Function::In(set),
                     vec![self.cast_to(&common)],
                     DataType::Boolean,
@@ -139,19 +144,19 @@ impl Expr {
             arguments.push(result.cast_to(&common));
         }
         arguments.push(otherwise.cast_to(&common));
-        Ok(Expr::typed(Function::Case, arguments, common, nullable))
+        Ok(Expr::new_call(Function::Case, arguments, common, nullable))
     }
 }
 
 impl Set {
     /// Returns `None` if all values are NULL.
     fn new(values: Vec<Value>) -> Option<Set> {
-        let some = || values.iter().filter(|value| **value != Value::Null);
-        let keys = match some().next()? {
-            Value::Text(_) => Keys::Texts(some().filter_map(text_of).collect()),
-            Value::Bytes(_) => Keys::Bytes(some().filter_map(bytes_of).collect()),
-            Value::Double(_) => Keys::Floats(sorted(some().filter_map(float_bits_of))),
-            _ => Keys::Numbers(sorted(some().filter_map(number_of))),
+        let non_null = || values.iter().filter(|value| **value != Value::Null);
+        let keys = match non_null().next()? {
+            Value::Text(_) => Keys::Texts(non_null().filter_map(text_of).collect()),
+            Value::Bytes(_) => Keys::Bytes(non_null().filter_map(bytes_of).collect()),
+            Value::Double(_) => Keys::Floats(sorted(non_null().filter_map(float_bits_of))),
+            _ => Keys::Numbers(sorted(non_null().filter_map(number_of))),
         };
         Some(Set {
             keys: Arc::new(keys),
@@ -231,24 +236,24 @@ fn example_literal(data_type: &DataType) -> Option<&'static str> {
 /// Coerces two expressions to a common type. A string literal next to a TIMESTAMP, DATE, TIME or BYTES is cast to that
 /// type.
 pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
-    for (text, moment, place) in [(&left, &right, 0), (&right, &left, 1)] {
+    for (text, typed, index) in [(&left, &right, 0), (&right, &left, 1)] {
         let literal = matches!(text.as_literal(), Some(Value::Text(_)));
-        if literal && let Some(example) = example_literal(&moment.data_type) {
-            let read = text
+        if literal && let Some(example) = example_literal(&typed.data_type) {
+            let parsed = text
                 .clone()
-                .cast(&moment.data_type)
-                .map_err(|error| CallError::at(place, error.message))?;
-            if read.as_literal() == Some(&Value::Null) {
+                .cast(&typed.data_type)
+                .map_err(|error| CallError::at(index, error.message))?;
+            if parsed.as_literal() == Some(&Value::Null) {
                 let message = format!(
                     "{text} is not a valid {}; expected a form such as {example}",
-                    type_name(&moment.data_type)
+                    type_name(&typed.data_type)
                 );
-                return Err(CallError::at(place, message));
+                return Err(CallError::at(index, message));
             }
-            return Ok(if place == 0 {
-                (read, right.clone())
+            return Ok(if index == 0 {
+                (parsed, right.clone())
             } else {
-                (left.clone(), read)
+                (left.clone(), parsed)
             });
         }
     }
@@ -265,15 +270,20 @@ pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallEr
     }
 }
 
-pub(super) fn common<'a>(exprs: impl Iterator<Item = &'a Expr> + Clone, what: &str) -> Result<DataType, CallError> {
+pub(super) fn common<'a>(
+    exprs: impl Iterator<Item = &'a Expr> + Clone,
+    description: &str,
+) -> Result<DataType, CallError> {
     let mut common = DataType::Null;
-    let has_days = exprs.clone().any(|expr| expr.data_type == DataType::Date32);
+    let has_dates = exprs.clone().any(|expr| expr.data_type == DataType::Date32);
     for expr in exprs {
         let day = expr.clone().day();
-        let data_type = if has_days { &day.data_type } else { &expr.data_type };
+        let data_type = if has_dates { &day.data_type } else { &expr.data_type };
         common = common_type(&common, data_type).ok_or_else(|| {
-            let (one, other) = (type_name(&common), type_name(data_type));
-            CallError::new(format!("{what} must have a common type, found {one} and {other}"))
+            let (operand, other) = (type_name(&common), type_name(data_type));
+            CallError::new(format!(
+                "{description} must have a common type, found {operand} and {other}"
+            ))
         })?;
     }
     Ok(common)

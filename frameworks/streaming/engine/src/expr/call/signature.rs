@@ -103,7 +103,7 @@ const fn with_optional(
 }
 
 /// A signature with any number of arguments, which are cast to VARCHAR.
-const fn many(name: &'static str, arguments_min: usize, function: Function) -> Signature {
+const fn variadic_text(name: &'static str, arguments_min: usize, function: Function) -> Signature {
     Signature {
         name,
         parameters: &[ArgumentType::Any],
@@ -128,7 +128,7 @@ const fn trim(name: &'static str, start: bool, end: bool) -> Signature {
     )
 }
 
-const fn of_time(name: &'static str, part: Part) -> Signature {
+const fn extract(name: &'static str, part: Part) -> Signature {
     fixed(name, &[Time], Function::Part(part), DataType::Int64)
 }
 
@@ -169,8 +169,8 @@ pub(super) static SIGNATURES: &[Signature] = &[
     ),
     fixed("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
     fixed("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
-    many("CONCAT", 1, Function::Concat),
-    many("CONCAT_WS", 2, Function::ConcatWith),
+    variadic_text("CONCAT", 1, Function::Concat),
+    variadic_text("CONCAT_WS", 2, Function::ConcatWith),
     fixed("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
     fixed("POSITION", &[Text, Text], Function::Position, DataType::Int32),
     fixed(
@@ -203,16 +203,16 @@ pub(super) static SIGNATURES: &[Signature] = &[
     math("ATAN", Math::Atan),
     math("DEGREES", Math::Degrees),
     math("RADIANS", Math::Radians),
-    of_time("EPOCH_MS", Part::EpochMs),
-    of_time("YEAR", Part::Of(Unit::Year)),
-    of_time("MONTH", Part::Of(Unit::Month)),
-    of_time("HOUR", Part::Of(Unit::Hour)),
-    of_time("MINUTE", Part::Of(Unit::Minute)),
-    of_time("SECOND", Part::Of(Unit::Second)),
-    of_time("QUARTER", Part::Of(Unit::Quarter)),
-    of_time("WEEK", Part::Of(Unit::Week)),
-    of_time("DAYOFMONTH", Part::Of(Unit::Day)),
-    of_time("DAYOFYEAR", Part::DayOfYear),
+    extract("EPOCH_MS", Part::EpochMs),
+    extract("YEAR", Part::Of(Unit::Year)),
+    extract("MONTH", Part::Of(Unit::Month)),
+    extract("HOUR", Part::Of(Unit::Hour)),
+    extract("MINUTE", Part::Of(Unit::Minute)),
+    extract("SECOND", Part::Of(Unit::Second)),
+    extract("QUARTER", Part::Of(Unit::Quarter)),
+    extract("WEEK", Part::Of(Unit::Week)),
+    extract("DAYOFMONTH", Part::Of(Unit::Day)),
+    extract("DAYOFYEAR", Part::DayOfYear),
     fixed("NOW", &[], Function::Now, EVENT_TIME),
     fixed("PROCTIME", &[], Function::Now, EVENT_TIME),
     fixed("CURRENT_TIMESTAMP", &[], Function::Now, EVENT_TIME),
@@ -221,12 +221,12 @@ pub(super) static SIGNATURES: &[Signature] = &[
 
 impl Signature {
     pub(super) fn call(&self, arguments: Vec<Expr>) -> Result<Expr, CallError> {
-        let most = if self.variadic {
+        let arguments_max = if self.variadic {
             usize::MAX
         } else {
             self.parameters.len()
         };
-        if !(self.arguments_min..=most).contains(&arguments.len()) {
+        if !(self.arguments_min..=arguments_max).contains(&arguments.len()) {
             let parameters: Vec<&str> = self.parameters.iter().map(|parameters| parameters.name()).collect();
             let variadic = if self.variadic { ", ..." } else { "" };
             let message = format!(
@@ -240,11 +240,11 @@ impl Signature {
         let last = self.parameters.last().copied().unwrap_or(ArgumentType::Any);
         let parameters = self.parameters.iter().copied().chain(std::iter::repeat(last));
         let mut typed = Vec::with_capacity(arguments.len());
-        for (place, (argument, parameter)) in arguments.into_iter().zip(parameters).enumerate() {
-            typed.push(parameter.take(argument, place, self.name)?);
+        for (index, (argument, parameter)) in arguments.into_iter().zip(parameters).enumerate() {
+            typed.push(parameter.take(argument, index, self.name)?);
         }
         let nullable = self.function != Function::Now;
-        Ok(Expr::typed(
+        Ok(Expr::new_call(
             self.function.clone(),
             typed,
             self.returns.clone(),

@@ -10,8 +10,8 @@ use crate::expr::value::Value;
 use crate::expr::{Expr, compat};
 
 /// Binds a string function. The number of arguments is already checked.
-pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
-    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
+pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
+    let mut next = || args.next().unwrap_or_else(|| Expr::literal(Value::Null));
     match name {
         "REGEXP_LIKE" => {
             let text = next();
@@ -20,9 +20,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
         "REGEXP_EXTRACT" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
-            let group = given
-                .next()
-                .map(|group| constant_integer(&group, 2, "the group number"));
+            let group = args.next().map(|group| constant_integer(&group, 2, "the group number"));
             let groups = pattern.as_regex().map_or(1, regex::Regex::captures_len);
             let group = group.transpose()?.unwrap_or(i64::from(groups > 1));
             let group = usize::try_from(group).ok().filter(|group| *group < groups);
@@ -32,7 +30,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
                     format!("the pattern has no such group; its groups are 0 to {}", groups - 1),
                 )
             })?;
-            Ok(Expr::typed(
+            Ok(Expr::new_call(
                 Function::Extract(pattern, group),
                 vec![text],
                 DataType::Utf8,
@@ -42,15 +40,15 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
         "REGEXP_REPLACE" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
-            let by = ArgumentType::Text.take(next(), 2, name)?;
-            if let (Some(Value::Text(by)), Some(regex), false) =
-                (by.as_literal(), pattern.as_regex(), compat::is_stored_v1_job())
+            let replacement = ArgumentType::Text.take(next(), 2, name)?;
+            if let (Some(Value::Text(replacement)), Some(regex), false) =
+                (replacement.as_literal(), pattern.as_regex(), compat::is_stored_v1_job())
             {
-                Replacement::check(by, regex).map_err(|message| CallError::at(2, message))?;
+                Replacement::check(replacement, regex).map_err(|message| CallError::at(2, message))?;
             }
-            Ok(Expr::typed(
+            Ok(Expr::new_call(
                 Function::ReplaceMatches(pattern),
-                vec![text, by],
+                vec![text, replacement],
                 DataType::Utf8,
                 true,
             ))
@@ -59,7 +57,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             let text = ArgumentType::Text.take(next(), 0, name)?;
             let steps = json_path::of_argument(&next(), name)?;
             let whole = name == "JSON_QUERY";
-            Ok(Expr::typed(
+            Ok(Expr::new_call(
                 Function::Json { steps, whole },
                 vec![text],
                 DataType::Utf8,
@@ -71,7 +69,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             Expr::call("POSITION", vec![part, text])
         }
         "LOCATE" => Expr::call("POSITION", vec![next(), next()]),
-        _ => unreachable!("`special` dispatches only these names"),
+        _ => unreachable!("`bind_special` dispatches only these names"),
     }
 }
 
@@ -87,7 +85,7 @@ impl Expr {
     }
 
     /// `left || right`.
-    pub(crate) fn joined(left: Expr, right: Expr) -> Result<Expr, CallError> {
+    pub(crate) fn concat(left: Expr, right: Expr) -> Result<Expr, CallError> {
         if left.data_type == DataType::Binary || right.data_type == DataType::Binary {
             return bytes::concatenated(left, right);
         }
@@ -96,17 +94,17 @@ impl Expr {
         let mut parts = Vec::new();
         for side in [left, right] {
             match side.as_call() {
-                Some((Function::Join, before)) => parts.extend(before.iter().cloned()),
+                Some((Function::Join, operands)) => parts.extend(operands.iter().cloned()),
                 _ => parts.push(side),
             }
         }
-        Ok(Expr::typed(Function::Join, parts, DataType::Utf8, true))
+        Ok(Expr::new_call(Function::Join, parts, DataType::Utf8, true))
     }
 }
 
 pub(super) fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
-    let text = ArgumentType::Text.take(text, 0, matcher.word)?;
-    Ok(Expr::typed(
+    let text = ArgumentType::Text.take(text, 0, matcher.operator)?;
+    Ok(Expr::new_call(
         Function::Matches(matcher),
         vec![text],
         DataType::Boolean,

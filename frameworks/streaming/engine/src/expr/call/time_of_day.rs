@@ -38,11 +38,11 @@ fn as_timestamp(value: Expr) -> Expr {
 fn check_unit(unit: Unit, argument: usize) -> Result<(), CallError> {
     match unit {
         Unit::Millisecond | Unit::Second | Unit::Minute | Unit::Hour => Ok(()),
-        _ => Err(no_date(argument)),
+        _ => Err(unsupported_unit(argument)),
     }
 }
 
-fn no_date(argument: usize) -> CallError {
+fn unsupported_unit(argument: usize) -> CallError {
     CallError::at(
         argument,
         "a TIME only supports the units HOUR, MINUTE, SECOND and MILLISECOND",
@@ -54,7 +54,7 @@ pub(in crate::expr) fn part(time: Expr, part: Part) -> Result<Expr, CallError> {
     match part {
         Part::Of(unit) => check_unit(unit, 0)?,
         Part::Epoch | Part::EpochMs => {}
-        Part::DayOfWeek | Part::IsoDayOfWeek | Part::DayOfYear => return Err(no_date(0)),
+        Part::DayOfWeek | Part::IsoDayOfWeek | Part::DayOfYear => return Err(unsupported_unit(0)),
     }
     as_timestamp(time).part(part)
 }
@@ -62,7 +62,7 @@ pub(in crate::expr) fn part(time: Expr, part: Part) -> Result<Expr, CallError> {
 /// `DATE_TRUNC(unit, time)`.
 pub(in crate::expr) fn truncated(time: Expr, unit: Unit) -> Result<Expr, CallError> {
     check_unit(unit, 1)?;
-    Ok(as_timestamp(time).floored(unit)?.cast_to(&TIME))
+    Ok(as_timestamp(time).truncate_to(unit)?.cast_to(&TIME))
 }
 
 /// `left + right` or `left - right`, where one of them is a TIME.
@@ -81,10 +81,10 @@ pub(in crate::expr) fn arithmetic(function: Function, left: Expr, right: Expr) -
                 "unsupported operation {} {} {}; TIME supports TIME + INTERVAL, TIME - INTERVAL, TIME - TIME \
                  and DATE + TIME",
                 type_name(left),
-                function.sign(),
+                function.sql_name(),
                 type_name(right)
             )));
         }
     };
-    Ok(Expr::typed(function, vec![left, right], data_type, true))
+    Ok(Expr::new_call(function, vec![left, right], data_type, true))
 }

@@ -30,14 +30,22 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
 }
 
 fn value(operand: &Operand, row: usize) -> Option<&[u8]> {
-    let (array, row) = (operand.array.as_binary::<i32>(), if operand.one { 0 } else { row });
+    let (array, row) = (
+        operand.array.as_binary::<i32>(),
+        if operand.is_scalar { 0 } else { row },
+    );
     array.is_valid(row).then(|| array.value(row))
 }
 
 /// A column of values. Those that would overflow its 32-bit offsets are NULL.
 fn binaries<T: AsRef<[u8]>>(values: impl Iterator<Item = Option<T>>) -> ArrayRef {
-    let mut room = i32::MAX as usize;
-    let mut fits = |value: &T| room.checked_sub(value.as_ref().len()).map(|left| room = left).is_some();
+    let mut remaining = i32::MAX as usize;
+    let mut fits = |value: &T| {
+        remaining
+            .checked_sub(value.as_ref().len())
+            .map(|left| remaining = left)
+            .is_some()
+    };
     Arc::new(values.map(|value| value.filter(&mut fits)).collect::<BinaryArray>())
 }
 

@@ -13,19 +13,19 @@ pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
         safe: true,
         ..CastOptions::default()
     };
-    let made = |array: &ArrayRef, data_type: &DataType| {
+    let convert = |array: &ArrayRef, data_type: &DataType| {
         cast_with_options(array, data_type, &options).unwrap_or_else(|_| new_null_array(data_type, array.len()))
     };
     match (array.data_type(), data_type) {
         (from, DataType::Utf8) if is_nested(from) => nested_texts(array),
         (DataType::Utf8, to) if is_nested(to) => nested_of(array.as_string::<i32>().iter(), to),
         (from, DataType::Utf8) if *from == EVENT_TIME => time::texts(array),
-        (from, DataType::Int32) if *from == EVENT_TIME => made(&made(array, &DataType::Int64), data_type),
-        (DataType::Int32, to) if *to == EVENT_TIME => made(&made(array, &DataType::Int64), data_type),
+        (from, DataType::Int32) if *from == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),
+        (DataType::Int32, to) if *to == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),
         (DataType::Utf8, &TIME) => time_of_day::parsed(array),
         (&TIME, DataType::Utf8) => time_of_day::texts(array),
         (&EVENT_TIME, &TIME) => time_of_day::of_timestamps(array),
         (&TIME, &EVENT_TIME) => time_of_day::as_timestamps(array),
-        _ => made(array, data_type),
+        _ => convert(array, data_type),
     }
 }

@@ -17,47 +17,47 @@ use crate::expr::{Matcher, Step};
 
 /// Builds objects from alternating keys and JSON values. An object with a NULL key is NULL.
 pub(super) fn objects(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
-    texts(rows, |row, into| {
-        into.push('{');
+    texts(rows, |row, out| {
+        out.push('{');
         for member in operands.chunks_exact(2) {
             let key = member[0].texts().get(row)?;
             if let Some(value) = member[1].texts().get(row).or(keeps_nulls.then_some("null")) {
-                push_key(key, into)?;
-                into.push_str(value);
+                push_key(key, out)?;
+                out.push_str(value);
             }
         }
-        into.push('}');
+        out.push('}');
         Some(())
     })
 }
 
 /// Arrays of JSON values.
 pub(super) fn arrays(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
-    texts(rows, |row, into| {
-        into.push('[');
+    texts(rows, |row, out| {
+        out.push('[');
         for element in operands {
             if let Some(value) = element.texts().get(row).or(keeps_nulls.then_some("null")) {
-                push_comma(into)?;
-                into.push_str(value);
+                push_comma(out)?;
+                out.push_str(value);
             }
         }
-        into.push(']');
+        out.push(']');
         Some(())
     })
 }
 
 /// Starts the next entry of an object or array. Returns `None` once the text is too long.
-fn push_comma(into: &mut String) -> Option<()> {
-    if into.len() > 1 {
-        into.push(',');
+fn push_comma(out: &mut String) -> Option<()> {
+    if out.len() > 1 {
+        out.push(',');
     }
-    (into.len() <= BYTES_MAX).then_some(())
+    (out.len() <= BYTES_MAX).then_some(())
 }
 
-fn push_key(key: &str, into: &mut String) -> Option<()> {
-    push_comma(into)?;
-    into.push_str(&serde_json::to_string(key).ok()?);
-    into.push(':');
+fn push_key(key: &str, out: &mut String) -> Option<()> {
+    push_comma(out)?;
+    out.push_str(&serde_json::to_string(key).ok()?);
+    out.push(':');
     Some(())
 }
 
@@ -67,9 +67,9 @@ pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
     let arrays = json_nested::nested_texts(&ListArray::new(item, offsets, Arc::clone(values), None));
     let arrays = arrays.as_string::<i32>();
-    texts(values.len(), |row, into| {
+    texts(values.len(), |row, out| {
         let element = arrays.value(row).strip_prefix('[')?.strip_suffix(']')?;
-        values.is_valid(row).then(|| into.push_str(element))
+        values.is_valid(row).then(|| out.push_str(element))
     })
 }
 
@@ -79,18 +79,18 @@ pub(super) fn exists(json: Texts<'_>, steps: &[Step], rows: usize) -> ArrayRef {
 }
 
 /// Appends the map of a text like `a=1,b=2`. A key without a delimiter has the value NULL, and empty pairs are skipped.
-pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, into: &mut String) -> Option<()> {
+pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, out: &mut String) -> Option<()> {
     let (pairs, keys) = (pairs.as_regex()?, keys.as_regex()?);
     let entries = pairs.split(text).filter(|pair| !pair.is_empty()).map(|pair| {
         let mut parts = keys.splitn(pair, 2);
         (parts.next().unwrap_or_default(), parts.next())
     });
-    into.push('{');
-    for (key, value) in last_of_each(entries) {
-        push_key(key, into)?;
-        into.push_str(&serde_json::to_string(&value).ok()?);
+    out.push('{');
+    for (key, value) in deduplicate_keys(entries) {
+        push_key(key, out)?;
+        out.push_str(&serde_json::to_string(&value).ok()?);
     }
-    into.push('}');
+    out.push('}');
     Some(())
 }
 
@@ -98,7 +98,7 @@ pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, into: &mut Str
 pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
     let mut builder = ListBuilder::new(StringBuilder::new());
     for row in 0..rows {
-        let entries = maps.get(row).and_then(json_path::json_members).map(last_of_each);
+        let entries = maps.get(row).and_then(json_path::json_members).map(deduplicate_keys);
         let part = |(key, value)| if wants_keys { Some(key) } else { value };
         builder.append_option(entries.map(|entries| entries.into_iter().map(part)));
     }
@@ -106,14 +106,14 @@ pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> Arr
 }
 
 /// Deduplicates entries: each key keeps its first position and its last value.
-fn last_of_each<K: Clone + Eq + Hash, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
-    let (mut kept, mut places) = (Vec::<(K, V)>::new(), HashMap::new());
+fn deduplicate_keys<K: Clone + Eq + Hash, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
+    let (mut unique, mut indices) = (Vec::<(K, V)>::new(), HashMap::new());
     for (key, value) in entries {
-        let place = *places.entry(key.clone()).or_insert(kept.len());
-        match kept.get_mut(place) {
-            Some(known) => known.1 = value,
-            None => kept.push((key, value)),
+        let index = *indices.entry(key.clone()).or_insert(unique.len());
+        match unique.get_mut(index) {
+            Some(entry) => entry.1 = value,
+            None => unique.push((key, value)),
         }
     }
-    kept
+    unique
 }

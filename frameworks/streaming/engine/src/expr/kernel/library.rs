@@ -22,48 +22,48 @@ use crate::expr::call::library::Library;
 use crate::expr::zone::Zone;
 
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
-    let text = |place: usize, row: usize| operands[place].texts().get(row);
+    let text = |index: usize, row: usize| operands[index].texts().get(row);
     match function {
         Library::Assert(_) => operands[0].to_array(rows),
         Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
         Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),
         Library::JsonString => json::serialized(&operands[0].to_array(rows)),
-        Library::Json => texts(rows, |row, into| {
+        Library::Json => texts(rows, |row, out| {
             let text = text(0, row)?;
-            json_path::json_exists(text, &[]).then(|| into.push_str(text.trim()))
+            json_path::json_exists(text, &[]).then(|| out.push_str(text.trim()))
         }),
         Library::JsonExists(steps) => json::exists(operands[0].texts(), steps, rows),
-        Library::StrToMap(pairs, keys) => texts(rows, |row, into| json::map_of(text(0, row)?, pairs, keys, into)),
+        Library::StrToMap(pairs, keys) => texts(rows, |row, out| json::map_of(text(0, row)?, pairs, keys, out)),
         Library::MapKeys => json::map_entries(operands[0].texts(), true, rows),
         Library::MapValues => json::map_entries(operands[0].texts(), false, rows),
         Library::ArrayDistinct => {
             distinct(operands[0].to_array(rows).as_list()).unwrap_or_else(|_| new_null_array(data_type, rows))
         }
-        Library::ParseUrl(part) => texts(rows, |row, into| {
+        Library::ParseUrl(part) => texts(rows, |row, out| {
             let found = url::part(text(0, row)?, *part)?;
-            into.push_str(match operands.len() {
+            out.push_str(match operands.len() {
                 1 => found,
                 _ => url::parameter(found, text(1, row)?)?,
             });
             Some(())
         }),
-        Library::UrlEncode => texts(rows, |row, into| text(0, row).map(|text| url::encode(text, into))),
-        Library::UrlDecode => texts(rows, |row, into| url::decode(text(0, row)?, into)),
+        Library::UrlEncode => texts(rows, |row, out| text(0, row).map(|text| url::encode(text, out))),
+        Library::UrlDecode => texts(rows, |row, out| url::decode(text(0, row)?, out)),
         Library::ToBase64 => {
             let bytes = operands[0].to_array(rows);
             let bytes = bytes.as_binary::<i32>();
-            texts(rows, |row, into| {
+            texts(rows, |row, out| {
                 bytes
                     .is_valid(row)
-                    .then(|| STANDARD.encode_string(bytes.value(row), into))
+                    .then(|| STANDARD.encode_string(bytes.value(row), out))
             })
         }
         Library::FromBase64 => {
             let decoded = (0..rows).map(|row| base64(text(0, row)?.as_bytes()));
             Arc::new(decoded.collect::<BinaryArray>())
         }
-        Library::ToLocalTime => by_zone(operands, rows, Zone::clock),
-        Library::FromLocalTime => by_zone(operands, rows, Zone::moment),
+        Library::ToLocalTime => by_zone(operands, rows, Zone::to_local),
+        Library::FromLocalTime => by_zone(operands, rows, Zone::to_utc),
     }
 }
 
@@ -86,8 +86,8 @@ fn distinct(lists: &ListArray) -> Result<ArrayRef, ArrowError> {
     let elements = converter.convert_columns(std::slice::from_ref(&values))?;
     let (mut kept, mut lengths, mut seen) = (Vec::new(), Vec::with_capacity(lists.len()), HashSet::new());
     for range in offsets.windows(2) {
-        let places = range[0] as u32..range[1] as u32;
-        kept.extend(places.filter(|place| seen.insert(elements.row(*place as usize))));
+        let indices = range[0] as u32..range[1] as u32;
+        kept.extend(indices.filter(|index| seen.insert(elements.row(*index as usize))));
         lengths.push(seen.len());
         seen.clear();
     }

@@ -30,7 +30,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
         Function::Not => truths(Ok(not(&operands[0].truths(rows)))),
         Function::IsNull => truths(Ok((!&is_known(&operands[0].array)).into())),
         Function::Is(truth) => truths(Ok(is(&operands[0].truths(rows), *truth).into())),
-        Function::In(set) => Ok(Arc::new(within(set, &operands[0], rows)) as ArrayRef),
+        Function::In(set) => Ok(Arc::new(in_set(set, &operands[0], rows)) as ArrayRef),
         Function::Case => case(operands, rows),
         Function::Coalesce => coalesce(operands, rows),
         Function::NullIf => compare(Comparison::Equal, &operands[1], &operands[2], rows)
@@ -65,36 +65,36 @@ fn compare(comparison: Comparison, left: &Operand, right: &Operand, rows: usize)
 
 /// NaN equals itself and is greater than all numbers. Negative zero equals zero.
 fn compare_floats(comparison: Comparison, left: &Operand, right: &Operand, rows: usize) -> BooleanArray {
-    let (one, other) = (left.values::<Float64Type>(), right.values::<Float64Type>());
-    let value = |side: &Values<'_, Float64Type>, row: usize| side.array.value(if side.one { 0 } else { row });
-    let each =
-        |of: fn(f64, f64) -> bool| BooleanBuffer::collect_bool(rows, |row| of(value(&one, row), value(&other, row)));
+    let (lhs, rhs) = (left.values::<Float64Type>(), right.values::<Float64Type>());
+    let value = |side: &Values<'_, Float64Type>, row: usize| side.array.value(if side.is_scalar { 0 } else { row });
+    let test_rows =
+        |op: fn(f64, f64) -> bool| BooleanBuffer::collect_bool(rows, |row| op(value(&lhs, row), value(&rhs, row)));
     let values = match comparison {
-        Comparison::Equal => each(floats_equal),
-        Comparison::NotEqual => each(|one, other| !floats_equal(one, other)),
-        Comparison::Less => each(float_less),
-        Comparison::LessEqual => each(|one, other| !float_less(other, one)),
-        Comparison::Greater => each(|one, other| float_less(other, one)),
-        Comparison::GreaterEqual => each(|one, other| !float_less(one, other)),
+        Comparison::Equal => test_rows(floats_equal),
+        Comparison::NotEqual => test_rows(|lhs, rhs| !floats_equal(lhs, rhs)),
+        Comparison::Less => test_rows(float_less),
+        Comparison::LessEqual => test_rows(|lhs, rhs| !float_less(rhs, lhs)),
+        Comparison::Greater => test_rows(|lhs, rhs| float_less(rhs, lhs)),
+        Comparison::GreaterEqual => test_rows(|lhs, rhs| !float_less(lhs, rhs)),
     };
-    let nulls = |side: &Operand| side.array.nulls().filter(|_| !side.one).cloned();
+    let nulls = |side: &Operand| side.array.nulls().filter(|_| !side.is_scalar).cloned();
     BooleanArray::new(values, NullBuffer::union(nulls(left).as_ref(), nulls(right).as_ref()))
 }
 
-fn floats_equal(one: f64, other: f64) -> bool {
-    one == other || (one.is_nan() && other.is_nan())
+fn floats_equal(lhs: f64, rhs: f64) -> bool {
+    lhs == rhs || (lhs.is_nan() && rhs.is_nan())
 }
 
-fn float_less(one: f64, other: f64) -> bool {
-    one < other || (other.is_nan() && !one.is_nan())
+fn float_less(lhs: f64, rhs: f64) -> bool {
+    lhs < rhs || (rhs.is_nan() && !lhs.is_nan())
 }
 
 fn distinct(not: bool, left: &Operand, right: &Operand, rows: usize) -> Result<BooleanArray, ArrowError> {
     if *left.array.data_type() == DataType::Float64 {
-        let (one, other) = (left.values::<Float64Type>(), right.values::<Float64Type>());
-        let same = |row| match (one.get(row), other.get(row)) {
-            (Some(one), Some(other)) => floats_equal(one, other),
-            (one, other) => one.is_none() && other.is_none(),
+        let (lhs, rhs) = (left.values::<Float64Type>(), right.values::<Float64Type>());
+        let same = |row| match (lhs.get(row), rhs.get(row)) {
+            (Some(lhs), Some(rhs)) => floats_equal(lhs, rhs),
+            (lhs, rhs) => lhs.is_none() && rhs.is_none(),
         };
         return Ok(BooleanArray::new(
             BooleanBuffer::collect_bool(rows, |row| same(row) == not),
@@ -106,18 +106,18 @@ fn distinct(not: bool, left: &Operand, right: &Operand, rows: usize) -> Result<B
     Ok(if not { (!differ.values()).into() } else { differ })
 }
 
-fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
+fn in_set(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
     let array = &operand.array;
-    let numbers = |of: &dyn Fn(usize) -> i128| {
+    let numbers = |op: &dyn Fn(usize) -> i128| {
         let Keys::Numbers(keys) = &*set.keys else {
             return BooleanBuffer::new_unset(rows);
         };
         match keys.len() {
-            0..=8 => BooleanBuffer::collect_bool(rows, |row| keys.contains(&of(row))),
-            _ => BooleanBuffer::collect_bool(rows, |row| keys.binary_search(&of(row)).is_ok()),
+            0..=8 => BooleanBuffer::collect_bool(rows, |row| keys.contains(&op(row))),
+            _ => BooleanBuffer::collect_bool(rows, |row| keys.binary_search(&op(row)).is_ok()),
         }
     };
-    macro_rules! whole {
+    macro_rules! integers {
         ($type:ty) => {{
             let values = array.as_primitive::<$type>().values();
             numbers(&|row| i128::from(values[row]))
@@ -136,13 +136,13 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
             let values = array.as_primitive::<Float64Type>().values();
             BooleanBuffer::collect_bool(rows, |row| keys.binary_search(&float_bits(values[row])).is_ok())
         }
-        (_, DataType::Int32) => whole!(Int32Type),
-        (_, DataType::Int64) => whole!(Int64Type),
-        (_, DataType::Timestamp(..)) => whole!(TimestampMillisecondType),
-        (_, DataType::Time64(_)) => whole!(Time64MicrosecondType),
-        (_, DataType::Date32) => whole!(Date32Type),
-        (_, DataType::Duration(..)) => whole!(DurationMillisecondType),
-        (_, DataType::Decimal128(..)) => whole!(Decimal128Type),
+        (_, DataType::Int32) => integers!(Int32Type),
+        (_, DataType::Int64) => integers!(Int64Type),
+        (_, DataType::Timestamp(..)) => integers!(TimestampMillisecondType),
+        (_, DataType::Time64(_)) => integers!(Time64MicrosecondType),
+        (_, DataType::Date32) => integers!(Date32Type),
+        (_, DataType::Duration(..)) => integers!(DurationMillisecondType),
+        (_, DataType::Decimal128(..)) => integers!(Decimal128Type),
         (_, DataType::Boolean) => {
             let values = array.as_boolean();
             numbers(&|row| i128::from(values.value(row)))
@@ -150,11 +150,11 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
         _ => BooleanBuffer::new_unset(rows),
     };
     // If the list contains NULL, a value that is not found yields NULL.
-    let unsure = set
+    let unknown = set
         .values
         .contains(&Value::Null)
         .then(|| NullBuffer::new(found.clone()));
-    let nulls = NullBuffer::union(array.nulls(), unsure.as_ref());
+    let nulls = NullBuffer::union(array.nulls(), unknown.as_ref());
     BooleanArray::new(found, nulls)
 }
 
@@ -171,17 +171,17 @@ fn case(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
 }
 
 fn coalesce(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
-    let Some((last, before)) = operands.split_last() else {
+    let Some((last, earlier)) = operands.split_last() else {
         return Err(ArrowError::ComputeError("COALESCE has no arguments".to_owned()));
     };
     let mut result = last.clone();
-    for operand in before.iter().rev() {
+    for operand in earlier.iter().rev() {
         if operand.array.null_count() == 0 {
             result = operand.clone();
             continue;
         }
-        let there = is_known(&operand.to_array(rows)).into();
-        result = Operand::rows(zip(&there, operand.datum().as_ref(), result.datum().as_ref())?);
+        let is_present = is_known(&operand.to_array(rows)).into();
+        result = Operand::rows(zip(&is_present, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.to_array(rows))
 }
@@ -194,9 +194,9 @@ fn greatest(greatest: bool, operands: &[Operand], rows: usize) -> Result<ArrayRe
     };
     let mut result = Operand::rows(operands[0].to_array(rows));
     for operand in &operands[1..] {
-        let beyond = is(&compare(comparison, operand, &result, rows)?, true);
-        let taken = (&beyond | &!&is_known(&result.array)).into();
-        result = Operand::rows(zip(&taken, operand.datum().as_ref(), result.datum().as_ref())?);
+        let is_better = is(&compare(comparison, operand, &result, rows)?, true);
+        let replace = (&is_better | &!&is_known(&result.array)).into();
+        result = Operand::rows(zip(&replace, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.array)
 }

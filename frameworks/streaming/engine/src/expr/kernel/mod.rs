@@ -31,20 +31,23 @@ use crate::expr::call::nested::Nested;
 #[derive(Debug, Clone)]
 pub(super) struct Operand {
     pub(super) array: ArrayRef,
-    pub(super) one: bool,
+    pub(super) is_scalar: bool,
 }
 
 impl Operand {
     pub(super) fn rows(array: ArrayRef) -> Operand {
-        Operand { array, one: false }
+        Operand {
+            array,
+            is_scalar: false,
+        }
     }
 
-    pub(super) fn one(array: ArrayRef) -> Operand {
-        Operand { array, one: true }
+    pub(super) fn scalar(array: ArrayRef) -> Operand {
+        Operand { array, is_scalar: true }
     }
 
     fn datum(&self) -> Box<dyn Datum> {
-        match self.one {
+        match self.is_scalar {
             true => Box::new(Scalar::new(Arc::clone(&self.array))),
             false => Box::new(Arc::clone(&self.array)),
         }
@@ -52,29 +55,29 @@ impl Operand {
 
     /// Returns an array with one value per row, repeating a scalar.
     fn to_array(&self, rows: usize) -> ArrayRef {
-        if !self.one || rows == 1 {
+        if !self.is_scalar || rows == 1 {
             return Arc::clone(&self.array);
         }
-        let same = arrow_array::UInt64Array::from(vec![0; rows]);
-        arrow_select::take::take(&self.array, &same, None)
+        let indices = arrow_array::UInt64Array::from(vec![0; rows]);
+        arrow_select::take::take(&self.array, &indices, None)
             .unwrap_or_else(|_| new_null_array(self.array.data_type(), rows))
     }
 
     fn is_null(&self) -> bool {
-        self.one && self.array.is_null(0)
+        self.is_scalar && self.array.is_null(0)
     }
 
     fn texts(&self) -> Texts<'_> {
         Texts {
             array: self.array.as_string::<i32>(),
-            one: self.one,
+            is_scalar: self.is_scalar,
         }
     }
 
     fn values<T: ArrowPrimitiveType>(&self) -> Values<'_, T> {
         Values {
             array: self.array.as_primitive::<T>(),
-            one: self.one,
+            is_scalar: self.is_scalar,
         }
     }
 
@@ -87,13 +90,13 @@ impl Operand {
 #[derive(Clone, Copy)]
 struct Texts<'a> {
     array: &'a StringArray,
-    one: bool,
+    is_scalar: bool,
 }
 
 impl<'a> Texts<'a> {
     #[inline]
     fn get(&self, row: usize) -> Option<&'a str> {
-        let row = if self.one { 0 } else { row };
+        let row = if self.is_scalar { 0 } else { row };
         self.array.is_valid(row).then(|| self.array.value(row))
     }
 }
@@ -102,13 +105,13 @@ impl<'a> Texts<'a> {
 #[derive(Clone, Copy)]
 struct Values<'a, T: ArrowPrimitiveType> {
     array: &'a PrimitiveArray<T>,
-    one: bool,
+    is_scalar: bool,
 }
 
 impl<T: ArrowPrimitiveType> Values<'_, T> {
     #[inline]
     fn get(&self, row: usize) -> Option<T::Native> {
-        let row = if self.one { 0 } else { row };
+        let row = if self.is_scalar { 0 } else { row };
         self.array.is_valid(row).then(|| self.array.value(row))
     }
 }
@@ -202,7 +205,7 @@ fn random(function: &Function, rows: usize) -> ArrayRef {
 }
 
 /// Builds a TIMESTAMP column from a function of the row index.
-fn timestamps(rows: usize, of: impl Fn(usize) -> Option<i64>) -> ArrayRef {
-    let values: PrimitiveArray<TimestampMillisecondType> = (0..rows).map(of).collect();
+fn timestamps(rows: usize, value_at: impl Fn(usize) -> Option<i64>) -> ArrayRef {
+    let values: PrimitiveArray<TimestampMillisecondType> = (0..rows).map(value_at).collect();
     Arc::new(values)
 }

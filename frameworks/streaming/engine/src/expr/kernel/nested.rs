@@ -26,14 +26,14 @@ pub(super) fn call(function: Nested, operands: &[Operand], rows: usize, data_typ
     let result = match function {
         Nested::Array => array(operands, rows, data_type),
         Nested::Row => row(operands, rows, data_type),
-        Nested::Field(place) => field(&operands[0].array, place),
+        Nested::Field(index) => field(&operands[0].array, index),
         Nested::Split => Ok(split(operands, rows)),
         Nested::Start { size_ms } => {
             let times = operands[0].values::<TimestampMillisecondType>();
             Ok(timestamps(rows, |row| Some(start(times.get(row)?, size_ms))))
         }
-        Nested::Ends { size_ms, step_ms } => Ok(ends(operands, rows, size_ms, step_ms, data_type)),
-        _ => of_list(function, operands, rows, data_type),
+        Nested::Ends { size_ms, step_ms } => Ok(cumulate_ends(operands, rows, size_ms, step_ms, data_type)),
+        _ => array_function(function, operands, rows, data_type),
     };
     result.unwrap_or_else(|_| new_null_array(data_type, rows))
 }
@@ -44,12 +44,12 @@ fn array(operands: &[Operand], rows: usize, data_type: &DataType) -> Result<Arra
     };
     let columns: Vec<ArrayRef> = operands.iter().map(|operand| operand.to_array(rows)).collect();
     let arrays: Vec<&dyn Array> = columns.iter().map(AsRef::as_ref).collect();
-    let places: Vec<(usize, usize)> = (0..rows)
+    let indices: Vec<(usize, usize)> = (0..rows)
         .flat_map(|row| (0..columns.len()).map(move |column| (column, row)))
         .collect();
     let values = match columns.is_empty() {
         true => new_null_array(item.data_type(), 0),
-        false => interleave(&arrays, &places)?,
+        false => interleave(&arrays, &indices)?,
     };
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(columns.len(), rows));
     Ok(Arc::new(ListArray::try_new(Arc::clone(item), offsets, values, None)?))
@@ -64,29 +64,29 @@ fn row(operands: &[Operand], rows: usize, data_type: &DataType) -> Result<ArrayR
     Ok(Arc::new(array))
 }
 
-fn field(array: &ArrayRef, place: usize) -> Result<ArrayRef, ArrowError> {
-    let structure = array.as_struct();
-    let column = structure.column(place);
-    if structure.null_count() == 0 {
+fn field(array: &ArrayRef, index: usize) -> Result<ArrayRef, ArrowError> {
+    let row_array = array.as_struct();
+    let column = row_array.column(index);
+    if row_array.null_count() == 0 {
         return Ok(Arc::clone(column));
     }
     // A field of a NULL row is NULL.
-    let rows = (0..structure.len()).map(|row| structure.is_valid(row).then_some(row as u32));
+    let rows = (0..row_array.len()).map(|row| row_array.is_valid(row).then_some(row as u32));
     take(column, &rows.collect::<UInt32Array>(), None)
 }
 
 fn split(operands: &[Operand], rows: usize) -> ArrayRef {
-    let (texts, between) = (operands[0].texts(), operands[1].texts());
+    let (texts, separator) = (operands[0].texts(), operands[1].texts());
     let mut builder = ListBuilder::new(StringBuilder::new());
     for row in 0..rows {
-        let (Some(text), Some(between)) = (texts.get(row), between.get(row)) else {
+        let (Some(text), Some(separator)) = (texts.get(row), separator.get(row)) else {
             builder.append(false);
             continue;
         };
-        match between {
+        match separator {
             "" => builder.values().append_value(text),
-            between => {
-                let parts = text.split(between).take(PARTS_MAX);
+            separator => {
+                let parts = text.split(separator).take(PARTS_MAX);
                 parts.for_each(|part| builder.values().append_value(part));
             }
         }
@@ -99,21 +99,21 @@ fn start(time: i64, size_ms: i64) -> i64 {
     time.saturating_sub(time.rem_euclid(size_ms))
 }
 
-fn ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, data_type: &DataType) -> ArrayRef {
+fn cumulate_ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, data_type: &DataType) -> ArrayRef {
     let DataType::List(item) = data_type else {
         return new_null_array(data_type, rows);
     };
     let times = operands[0].values::<TimestampMillisecondType>();
     let (mut values, mut lengths) = (Vec::new(), Vec::with_capacity(rows));
     for row in 0..rows {
-        let before = values.len();
+        let len_before = values.len();
         if let Some(time) = times.get(row) {
             let start = start(time, size_ms);
             let first = (time - start) / step_ms + 1;
             let steps = first..=(size_ms / step_ms);
             values.extend(steps.map(|step| start.saturating_add(step * step_ms)));
         }
-        lengths.push(values.len() - before);
+        lengths.push(values.len() - len_before);
     }
     let values = Arc::new(TimestampMillisecondArray::from(values));
     let list = ListArray::try_new(Arc::clone(item), OffsetBuffer::from_lengths(lengths), values, None);
@@ -121,9 +121,14 @@ fn ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, data_type
 }
 
 /// Evaluates a function whose first argument is an array.
-fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &DataType) -> Result<ArrayRef, ArrowError> {
-    let to_array = operands[0].to_array(rows);
-    let list = to_array.as_list::<i32>();
+fn array_function(
+    function: Nested,
+    operands: &[Operand],
+    rows: usize,
+    data_type: &DataType,
+) -> Result<ArrayRef, ArrowError> {
+    let array = operands[0].to_array(rows);
+    let list = array.as_list::<i32>();
     let range = |row: usize| {
         let offsets = list.value_offsets();
         list.is_valid(row)
@@ -136,39 +141,39 @@ fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &Data
             Arc::new(lengths.collect::<Int32Array>())
         }
         Nested::Element => {
-            let wanted = operands[1].values::<Int64Type>();
-            let place = |row: usize| {
-                let (range, wanted) = (range(row)?, wanted.get(row)?);
-                let place = range.start.checked_add(usize::try_from(wanted.checked_sub(1)?).ok()?)?;
-                range.contains(&place).then_some(place as u32)
+            let target = operands[1].values::<Int64Type>();
+            let index = |row: usize| {
+                let (range, target) = (range(row)?, target.get(row)?);
+                let index = range.start.checked_add(usize::try_from(target.checked_sub(1)?).ok()?)?;
+                range.contains(&index).then_some(index as u32)
             };
-            take(values, &(0..rows).map(place).collect::<UInt32Array>(), None)?
+            take(values, &(0..rows).map(index).collect::<UInt32Array>(), None)?
         }
         Nested::Contains => {
             let owners: Vec<u32> = (0..rows)
-                .flat_map(|row| range(row).into_iter().flatten().map(move |place| (place, row as u32)))
+                .flat_map(|row| range(row).into_iter().flatten().map(move |index| (index, row as u32)))
                 .map(|(_, row)| row)
                 .collect();
-            let places = (0..rows).flat_map(|row| range(row).into_iter().flatten().map(|place| place as u32));
-            let elements = take(values, &places.collect::<UInt32Array>(), None)?;
-            let wanted = operands[1].to_array(rows);
-            let of_owner = take(&wanted, &UInt32Array::from(owners.clone()), None)?;
-            let equal = crate::compare::equal(&elements, &of_owner)?;
+            let indices = (0..rows).flat_map(|row| range(row).into_iter().flatten().map(|index| index as u32));
+            let elements = take(values, &indices.collect::<UInt32Array>(), None)?;
+            let target = operands[1].to_array(rows);
+            let targets = take(&target, &UInt32Array::from(owners.clone()), None)?;
+            let equal = crate::compare::equal(&elements, &targets)?;
             let mut found = vec![false; rows];
-            for (place, owner) in owners.iter().enumerate() {
-                found[*owner as usize] |= equal.is_valid(place) && equal.value(place);
+            for (index, owner) in owners.iter().enumerate() {
+                found[*owner as usize] |= equal.is_valid(index) && equal.value(index);
             }
-            let there = |row: usize| (list.is_valid(row) && wanted.is_valid(row)).then_some(found[row]);
-            Arc::new((0..rows).map(there).collect::<BooleanArray>())
+            let valid = |row: usize| (list.is_valid(row) && target.is_valid(row)).then_some(found[row]);
+            Arc::new((0..rows).map(valid).collect::<BooleanArray>())
         }
         Nested::Joined => {
             let texts = super::cast::cast(values, &DataType::Utf8);
-            let (texts, between) = (texts.as_string::<i32>(), operands[1].texts());
-            super::text::texts(rows, |row, into| {
-                let (range, between) = (range(row)?, between.get(row)?);
-                for (place, element) in range.filter(|place| texts.is_valid(*place)).enumerate() {
-                    into.push_str(if place > 0 { between } else { "" });
-                    into.push_str(texts.value(element));
+            let (texts, separator) = (texts.as_string::<i32>(), operands[1].texts());
+            super::text::texts(rows, |row, out| {
+                let (range, separator) = (range(row)?, separator.get(row)?);
+                for (index, element) in range.filter(|index| texts.is_valid(*index)).enumerate() {
+                    out.push_str(if index > 0 { separator } else { "" });
+                    out.push_str(texts.value(element));
                 }
                 Some(())
             })
@@ -177,15 +182,15 @@ fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &Data
         Nested::Percentile(fraction) => {
             let numbers = cast(values, &DataType::Float64)?;
             let numbers = numbers.as_primitive::<Float64Type>();
-            let of = |row: usize| {
-                let there = range(row)?.filter(|place| numbers.is_valid(*place));
-                let mut sorted: Vec<f64> = there.map(|place| numbers.value(place)).collect();
+            let value_at = |row: usize| {
+                let valid = range(row)?.filter(|index| numbers.is_valid(*index));
+                let mut sorted: Vec<f64> = valid.map(|index| numbers.value(index)).collect();
                 sorted.sort_unstable_by(f64::total_cmp);
-                let place = fraction * sorted.len().checked_sub(1)? as f64;
-                let (below, above) = (sorted[place.floor() as usize], sorted[place.ceil() as usize]);
-                Some(below + (above - below) * place.fract())
+                let index = fraction * sorted.len().checked_sub(1)? as f64;
+                let (below, above) = (sorted[index.floor() as usize], sorted[index.ceil() as usize]);
+                Some(below + (above - below) * index.fract())
             };
-            Arc::new((0..rows).map(of).collect::<Float64Array>())
+            Arc::new((0..rows).map(value_at).collect::<Float64Array>())
         }
         other => unreachable!("{other:?} is not a function of an array"),
     })
@@ -200,19 +205,22 @@ fn sums(
     macro_rules! sum {
         ($array:expr, $zero:expr, $add:expr) => {{
             let numbers = $array;
-            let of = |row: usize| {
-                let there = range(row)?.filter(|place| numbers.is_valid(*place));
-                there.fold(None, |sum, place| {
-                    Some($add(sum.unwrap_or($zero), numbers.value(place)))
+            let value_at = |row: usize| {
+                let valid = range(row)?.filter(|index| numbers.is_valid(*index));
+                valid.fold(None, |sum, index| {
+                    Some($add(sum.unwrap_or($zero), numbers.value(index)))
                 })
             };
-            (0..rows).map(of)
+            (0..rows).map(value_at)
         }};
     }
     Ok(match data_type {
         DataType::Float64 => {
-            let sums = sum!(values.as_primitive::<Float64Type>(), 0.0, |one: f64, other: f64| one
-                + other);
+            let sums = sum!(
+                values.as_primitive::<Float64Type>(),
+                0.0,
+                |sum_so_far: f64, other: f64| sum_so_far + other
+            );
             Arc::new(sums.collect::<Float64Array>())
         }
         DataType::Decimal128(precision, scale) => {
@@ -222,8 +230,8 @@ fn sums(
         }
         _ => {
             let numbers = cast(values, &DataType::Int64)?;
-            let wide = |one: i128, other: i64| one + i128::from(other);
-            let sums = sum!(numbers.as_primitive::<Int64Type>(), 0_i128, wide);
+            let add_wide = |sum_so_far: i128, other: i64| sum_so_far + i128::from(other);
+            let sums = sum!(numbers.as_primitive::<Int64Type>(), 0_i128, add_wide);
             let sums = sums.map(|sum| sum.and_then(|sum| i64::try_from(sum).ok()));
             Arc::new(sums.collect::<Int64Array>())
         }

@@ -19,15 +19,15 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 /// Limit on the total length of a column, which stays below the range of its 32-bit offsets.
 const COLUMN_BYTES_MAX: usize = 1 << 30;
 
-/// Builds a string column. `of` appends the value of a row, or returns `None` for NULL.
-pub(super) fn texts(rows: usize, mut of: impl FnMut(usize, &mut String) -> Option<()>) -> ArrayRef {
+/// Builds a string column. `value_at` appends the value of a row, or returns `None` for NULL.
+pub(super) fn texts(rows: usize, mut value_at: impl FnMut(usize, &mut String) -> Option<()>) -> ArrayRef {
     let mut builder = StringBuilder::with_capacity(rows, rows * 16);
-    let (mut text, mut all) = (String::new(), 0);
+    let (mut text, mut total_bytes) = (String::new(), 0);
     for row in 0..rows {
         text.clear();
-        match of(row, &mut text) {
-            Some(()) if text.len() <= BYTES_MAX && all + text.len() <= COLUMN_BYTES_MAX => {
-                all += text.len();
+        match value_at(row, &mut text) {
+            Some(()) if text.len() <= BYTES_MAX && total_bytes + text.len() <= COLUMN_BYTES_MAX => {
+                total_bytes += text.len();
                 builder.append_value(&text);
             }
             _ => builder.append_null(),
@@ -36,114 +36,119 @@ pub(super) fn texts(rows: usize, mut of: impl FnMut(usize, &mut String) -> Optio
     Arc::new(builder.finish())
 }
 
-fn truths(rows: usize, of: impl Fn(usize) -> Option<bool>) -> ArrayRef {
-    Arc::new((0..rows).map(of).collect::<BooleanArray>())
+fn booleans(rows: usize, value_at: impl Fn(usize) -> Option<bool>) -> ArrayRef {
+    Arc::new((0..rows).map(value_at).collect::<BooleanArray>())
 }
 
-fn counts(rows: usize, of: impl Fn(usize) -> Option<usize>) -> ArrayRef {
-    let count = |row| of(row).and_then(|count| i32::try_from(count).ok());
+fn integers(rows: usize, value_at: impl Fn(usize) -> Option<usize>) -> ArrayRef {
+    let count = |row| value_at(row).and_then(|count| i32::try_from(count).ok());
     Arc::new((0..rows).map(count).collect::<Int32Array>())
 }
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     let first = operands[0].texts();
-    let text = |place: usize| operands[place].texts();
+    let text = |index: usize| operands[index].texts();
     let pair = |row: usize| Some((first.get(row)?, text(1).get(row)?));
     match function {
-        Function::Join | Function::Concat | Function::ConcatWith => joined(function, operands, rows),
-        Function::Change(change) => texts(rows, |row, into| changed(*change, first.get(row)?, into)),
-        Function::Length => counts(rows, |row| Some(characters(first.get(row)?))),
-        Function::Bytes => counts(rows, |row| Some(first.get(row)?.len())),
-        Function::Position => counts(rows, |row| {
+        Function::Join | Function::Concat | Function::ConcatWith => concat(function, operands, rows),
+        Function::Change(change) => texts(rows, |row, out| transform(*change, first.get(row)?, out)),
+        Function::Length => integers(rows, |row| Some(characters(first.get(row)?))),
+        Function::Bytes => integers(rows, |row| Some(first.get(row)?.len())),
+        Function::Position => integers(rows, |row| {
             let (part, text) = pair(row)?;
             Some(text.find(part).map_or(0, |at| characters(&text[..at]) + 1))
         }),
-        Function::StartsWith => truths(rows, |row| pair(row).map(|(text, start)| text.starts_with(start))),
-        Function::EndsWith => truths(rows, |row| pair(row).map(|(text, end)| text.ends_with(end))),
-        Function::Contains => truths(rows, |row| pair(row).map(|(text, part)| text.contains(part))),
-        Function::Matches(matcher) => truths(rows, |row| first.get(row).map(|text| matcher.matches(text))),
+        Function::StartsWith => booleans(rows, |row| pair(row).map(|(text, start)| text.starts_with(start))),
+        Function::EndsWith => booleans(rows, |row| pair(row).map(|(text, end)| text.ends_with(end))),
+        Function::Contains => booleans(rows, |row| pair(row).map(|(text, part)| text.contains(part))),
+        Function::Matches(matcher) => booleans(rows, |row| first.get(row).map(|text| matcher.matches(text))),
         Function::Substring => {
             let start = operands[1].values::<Int64Type>();
             let length = operands.get(2).map(Operand::values::<Int64Type>);
-            texts(rows, |row, into| {
+            texts(rows, |row, out| {
                 let length = match &length {
                     Some(length) => length.get(row)?,
                     None => i64::MAX,
                 };
                 let part = substring(first.get(row)?, start.get(row)?, length)?;
-                into.push_str(part);
+                out.push_str(part);
                 Some(())
             })
         }
         Function::Left(left) => {
             let count = operands[1].values::<Int64Type>();
-            texts(rows, |row, into| {
+            texts(rows, |row, out| {
                 let (text, count) = (first.get(row)?, count.get(row)?.max(0));
                 let skipped = if *left {
                     0
                 } else {
                     (characters(text) as i64 - count).max(0)
                 };
-                into.push_str(substring(text, skipped + 1, count)?);
+                out.push_str(substring(text, skipped + 1, count)?);
                 Some(())
             })
         }
-        Function::Replace => texts(rows, |row, into| {
-            let (text, what, by) = (first.get(row)?, text(1).get(row)?, text(2).get(row)?);
-            replaced(text, what, by, into)
+        Function::Replace => texts(rows, |row, out| {
+            let (text, pattern, replacement) = (first.get(row)?, text(1).get(row)?, text(2).get(row)?);
+            replace_all(text, pattern, replacement, out)
         }),
         Function::Split { from_zero } => {
             let number = operands[2].values::<Int64Type>();
-            texts(rows, |row, into| {
+            texts(rows, |row, out| {
                 let (text, separator) = pair(row)?;
-                into.push_str(part(text, separator, number.get(row)?, *from_zero)?);
+                out.push_str(part(text, separator, number.get(row)?, *from_zero)?);
                 Some(())
             })
         }
-        Function::Trim(ends) => texts(rows, |row, into| {
-            let ends_with = match operands.get(1) {
+        Function::Trim(ends) => texts(rows, |row, out| {
+            let trim_characters = match operands.get(1) {
                 Some(characters) => characters.texts().get(row)?,
                 None => " ",
             };
-            into.push_str(trimmed(first.get(row)?, ends_with, *ends));
+            out.push_str(trim(first.get(row)?, trim_characters, *ends));
             Some(())
         }),
-        Function::Extract(matcher, group) => texts(rows, |row, into| {
+        Function::Extract(matcher, group) => texts(rows, |row, out| {
             let found = matcher.as_regex()?.captures(first.get(row)?)?;
-            into.push_str(found.get(*group)?.as_str());
+            out.push_str(found.get(*group)?.as_str());
             Some(())
         }),
         Function::ReplaceMatches(matcher) => {
-            let by = text(1);
+            let replacement = text(1);
             let regex = matcher.as_regex();
             // A constant replacement is parsed once.
-            let same = by.one.then(|| by.get(0)).flatten().zip(regex);
-            let same = same.map(|(by, regex)| Replacement::new(by, regex));
-            texts(rows, |row, into| match &same {
-                Some(same) => matches_replaced(regex?, first.get(row)?, same, into),
-                None => matches_replaced(regex?, first.get(row)?, &Replacement::new(by.get(row)?, regex?), into),
+            let constant = replacement.is_scalar.then(|| replacement.get(0)).flatten().zip(regex);
+            let constant = constant.map(|(replacement, regex)| Replacement::new(replacement, regex));
+            texts(rows, |row, out| match &constant {
+                Some(constant) => replace_matches(regex?, first.get(row)?, constant, out),
+                None => replace_matches(
+                    regex?,
+                    first.get(row)?,
+                    &Replacement::new(replacement.get(row)?, regex?),
+                    out,
+                ),
             })
         }
-        Function::Json { steps, whole } => texts(rows, |row, into| {
-            json_path::json_value(first.get(row)?, steps, *whole, into)
+        Function::Json { steps, whole } => texts(rows, |row, out| {
+            json_path::json_value(first.get(row)?, steps, *whole, out)
         }),
         Function::Pad(left) => {
             let length = operands[1].values::<Int64Type>();
-            let with = operands.get(2).map(Operand::texts);
-            texts(rows, |row, into| {
-                let with = match &with {
-                    Some(with) => with.get(row)?,
+            let padding = operands.get(2).map(Operand::texts);
+            texts(rows, |row, out| {
+                let padding = match &padding {
+                    Some(padding) => padding.get(row)?,
                     None => " ",
                 };
-                padded(first.get(row)?, length.get(row)?, with, *left, into)
+                pad(first.get(row)?, length.get(row)?, padding, *left, out)
             })
         }
         Function::Repeat => {
             let times = operands[1].values::<Int64Type>();
-            texts(rows, |row, into| {
+            texts(rows, |row, out| {
                 let (text, times) = (first.get(row)?, usize::try_from(times.get(row)?).unwrap_or(0));
                 let fits = text.len().checked_mul(times).is_some_and(|length| length <= BYTES_MAX);
-                fits.then(|| (0..times).for_each(|_| into.push_str(text)))
+                fits.then(|| (0..times).for_each(|_| out.push_str(text)))
             })
         }
         other => unreachable!("{other:?} is not a string function"),
@@ -159,13 +164,13 @@ fn characters(text: &str) -> usize {
 }
 
 /// `CONCAT` skips NULLs, while `||` yields NULL.
-fn joined(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
-    let all: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
+fn concat(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
+    let total_bytes: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
     let (separators, parts) = match function {
-        Function::ConcatWith => (Some(all[0]), &all[1..]),
-        _ => (None, &all[..]),
+        Function::ConcatWith => (Some(total_bytes[0]), &total_bytes[1..]),
+        _ => (None, &total_bytes[..]),
     };
-    texts(rows, |row, into| {
+    texts(rows, |row, out| {
         let separator = match separators {
             Some(separators) => separators.get(row)?,
             None => "",
@@ -175,9 +180,9 @@ fn joined(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
             match part.get(row) {
                 Some(part) => {
                     if !std::mem::take(&mut first) {
-                        into.push_str(separator);
+                        out.push_str(separator);
                     }
-                    into.push_str(part);
+                    out.push_str(part);
                 }
                 None if *function == Function::Join => return None,
                 None => {}
@@ -187,46 +192,46 @@ fn joined(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     })
 }
 
-fn changed(change: Change, text: &str, into: &mut String) -> Option<()> {
+fn transform(change: Change, text: &str, out: &mut String) -> Option<()> {
     let ascii = text.is_ascii();
     match change {
-        Change::Reverse => into.extend(text.chars().rev()),
+        Change::Reverse => out.extend(text.chars().rev()),
         Change::Lower | Change::Upper if ascii => {
-            into.push_str(text);
+            out.push_str(text);
             match change {
-                Change::Lower => into.make_ascii_lowercase(),
-                _ => into.make_ascii_uppercase(),
+                Change::Lower => out.make_ascii_lowercase(),
+                _ => out.make_ascii_uppercase(),
             }
         }
-        Change::Lower => into.push_str(&text.to_lowercase()),
+        Change::Lower => out.push_str(&text.to_lowercase()),
         Change::Capital => {
-            let mut within = false;
+            let mut in_word = false;
             for character in text.chars() {
-                match within {
-                    true => into.extend(character.to_lowercase()),
-                    false => into.extend(character.to_uppercase()),
+                match in_word {
+                    true => out.extend(character.to_lowercase()),
+                    false => out.extend(character.to_uppercase()),
                 }
-                within = character.is_alphanumeric();
+                in_word = character.is_alphanumeric();
             }
         }
-        Change::Md5 => into.push_str(&hex(&md5::Md5::digest(text))),
-        Change::Sha256 => into.push_str(&hex(&sha2::Sha256::digest(text))),
-        Change::Upper => into.push_str(&text.to_uppercase()),
+        Change::Md5 => out.push_str(&hex(&md5::Md5::digest(text))),
+        Change::Sha256 => out.push_str(&hex(&sha2::Sha256::digest(text))),
+        Change::Upper => out.push_str(&text.to_uppercase()),
     }
     Some(())
 }
 
 /// Pads or truncates a string to exactly `length` characters.
-fn padded(text: &str, length: i64, with: &str, left: bool, into: &mut String) -> Option<()> {
+fn pad(text: &str, length: i64, padding: &str, left: bool, out: &mut String) -> Option<()> {
     let length = usize::try_from(length).ok().filter(|length| *length <= BYTES_MAX)?;
     let missing = length.saturating_sub(characters(text));
-    if missing > 0 && with.is_empty() {
+    if missing > 0 && padding.is_empty() {
         return None;
     }
-    let fill = with.chars().cycle().take(missing);
+    let fill = padding.chars().cycle().take(missing);
     match left {
-        true => into.extend(fill.chain(text.chars().take(length))),
-        false => into.extend(text.chars().take(length).chain(fill)),
+        true => out.extend(fill.chain(text.chars().take(length))),
+        false => out.extend(text.chars().take(length).chain(fill)),
     }
     Some(())
 }
@@ -248,64 +253,72 @@ fn substring(text: &str, start: i64, length: i64) -> Option<&str> {
     text.get(byte(start)..byte(end.max(start)))
 }
 
-fn replaced(text: &str, what: &str, by: &str, into: &mut String) -> Option<()> {
-    if what.is_empty() {
-        into.push_str(text);
+fn replace_all(text: &str, pattern: &str, replacement: &str, out: &mut String) -> Option<()> {
+    if pattern.is_empty() {
+        out.push_str(text);
         return Some(());
     }
     let mut rest = text;
-    while let Some(at) = rest.find(what) {
-        into.push_str(&rest[..at]);
-        into.push_str(by);
-        rest = &rest[at + what.len()..];
-        if into.len() > BYTES_MAX {
+    while let Some(at) = rest.find(pattern) {
+        out.push_str(&rest[..at]);
+        out.push_str(replacement);
+        rest = &rest[at + pattern.len()..];
+        if out.len() > BYTES_MAX {
             return None;
         }
     }
-    into.push_str(rest);
+    out.push_str(rest);
     Some(())
 }
 
-fn matches_replaced(regex: &Regex, text: &str, by: &Replacement<'_>, into: &mut String) -> Option<()> {
-    let groups = by.groups();
+fn replace_matches(regex: &Regex, text: &str, replacement: &Replacement<'_>, out: &mut String) -> Option<()> {
+    let groups = replacement.groups();
     let mut end = 0;
     for found in regex.captures_iter(text) {
         let whole = found.get(0)?;
-        into.push_str(&text[end..whole.start()]);
+        out.push_str(&text[end..whole.start()]);
         // No group is longer than the whole match.
-        if into.len() + groups.saturating_mul(whole.len()) > BYTES_MAX {
+        if out.len() + groups.saturating_mul(whole.len()) > BYTES_MAX {
             return None;
         }
-        by.expand(&found, into);
+        replacement.expand(&found, out);
         end = whole.end();
     }
-    into.push_str(&text[end..]);
+    out.push_str(&text[end..]);
     Some(())
 }
 
 fn part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) -> Option<&'a str> {
     let number = if from_zero { number.checked_add(1)? } else { number };
-    let none = if from_zero { None } else { Some("") };
+    let missing = if from_zero { None } else { Some("") };
     if separator.is_empty() {
         return if number == 1 || (number == -1 && !from_zero) {
             Some(text)
         } else {
-            none
+            missing
         };
     }
     match usize::try_from(number) {
         Ok(0) => None,
-        Ok(number) => text.split(separator).nth(number - 1).or(none),
+        Ok(number) => text.split(separator).nth(number - 1).or(missing),
         Err(_) if from_zero => None,
         Err(_) => {
-            let back = usize::try_from(number.unsigned_abs()).ok()?;
-            text.rsplit(separator).nth(back - 1).or(none)
+            let from_end = usize::try_from(number.unsigned_abs()).ok()?;
+            text.rsplit(separator).nth(from_end - 1).or(missing)
         }
     }
 }
 
-fn trimmed<'a>(text: &'a str, characters: &str, ends: Ends) -> &'a str {
-    let is = |character: char| characters.contains(character);
-    let text = if ends.start { text.trim_start_matches(is) } else { text };
-    if ends.end { text.trim_end_matches(is) } else { text }
+fn trim<'a>(text: &'a str, characters: &str, ends: Ends) -> &'a str {
+    let is_trimmed = |character: char| characters.contains(character);
+    let text = if ends.start {
+        text.trim_start_matches(is_trimmed)
+    } else {
+        text
+    };
+    if ends.end {
+        text.trim_end_matches(is_trimmed)
+    } else {
+        text
+    }
 }

@@ -24,18 +24,18 @@ pub(super) fn not(condition: &BooleanArray) -> BooleanArray {
 }
 
 pub(super) fn and(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
-    BooleanArray::new(left.values() & right.values(), unknown(left, right, false))
+    BooleanArray::new(left.values() & right.values(), result_nulls(left, right, false))
 }
 
 pub(super) fn or(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
-    BooleanArray::new(left.values() | right.values(), unknown(left, right, true))
+    BooleanArray::new(left.values() | right.values(), result_nulls(left, right, true))
 }
 
 /// A result is known if both sides are, or if one has the deciding value.
-fn unknown(left: &BooleanArray, right: &BooleanArray, decides: bool) -> Option<NullBuffer> {
+fn result_nulls(left: &BooleanArray, right: &BooleanArray, absorbing: bool) -> Option<NullBuffer> {
     let both = NullBuffer::union(left.nulls(), right.nulls())?;
     Some(NullBuffer::new(
-        both.inner() | &(&is(left, decides) | &is(right, decides)),
+        both.inner() | &(&is(left, absorbing) | &is(right, absorbing)),
     ))
 }
 

@@ -1,7 +1,6 @@
 //! Timestamp kernels, in UTC and the proleptic Gregorian calendar.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arrow_array::builder::StringBuilder;
 use arrow_array::cast::AsArray;
@@ -10,14 +9,12 @@ use arrow_array::{Array, ArrayRef, Int64Array, TimestampMillisecondArray, new_nu
 
 use super::{Operand, timestamps};
 use crate::batch::DataType;
-use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, first_of_month, month_number, part_of};
+use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, extract_part, first_of_month, month_number};
 use crate::expr::function::Function;
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     if *function == Function::Now {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |now| now.as_millis() as i64);
+        let now = unix_time::milliseconds(unix_time::now());
         return Arc::new(TimestampMillisecondArray::from(vec![now; rows]));
     }
     if let Function::Parse(pattern) = function {
@@ -27,54 +24,54 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
     let first = operands[0].values::<TimestampMillisecondType>();
     match function {
         Function::Part(part) => {
-            let values = (0..rows).map(|row| first.get(row).map(|moment| part_of(*part, moment)));
+            let values = (0..rows).map(|row| first.get(row).map(|timestamp| extract_part(*part, timestamp)));
             Arc::new(values.collect::<Int64Array>())
         }
-        Function::Floored(unit) => timestamps(rows, |row| floored(*unit, first.get(row)?)),
+        Function::Floored(unit) => timestamps(rows, |row| truncate(*unit, first.get(row)?)),
         Function::AddMonths => {
             let months = operands[1].values::<Int64Type>();
             timestamps(rows, |row| add_months(first.get(row)?, months.get(row)?))
         }
         Function::Between(unit) => {
             let second = operands[1].values::<TimestampMillisecondType>();
-            let values = (0..rows).map(|row| between(*unit, first.get(row)?, second.get(row)?));
+            let values = (0..rows).map(|row| units_between(*unit, first.get(row)?, second.get(row)?));
             Arc::new(values.collect::<Int64Array>())
         }
-        Function::Clock(zone) => timestamps(rows, |row| zone.clock(first.get(row)?)),
-        Function::Moment(zone) => timestamps(rows, |row| zone.moment(first.get(row)?)),
+        Function::Clock(zone) => timestamps(rows, |row| zone.to_local(first.get(row)?)),
+        Function::Moment(zone) => timestamps(rows, |row| zone.to_utc(first.get(row)?)),
         Function::Format(pattern) => formatted(pattern, rows, |row| first.get(row)),
         other => unreachable!("{other:?} is not a timestamp function"),
     }
 }
 
-fn floored(unit: Unit, moment: i64) -> Option<i64> {
-    let day = moment.div_euclid(DAY);
+fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
+    let day = timestamp.div_euclid(DAY);
     let date = Date::from_days(day);
     let day = match unit {
         Unit::Week => day - (day + 3).rem_euclid(7),
         Unit::Month => first_of_month(date.year, date.month),
         Unit::Quarter => first_of_month(date.year, (date.month - 1) / 3 * 3 + 1),
         Unit::Year => first_of_month(date.year, 1),
-        _ => return moment.checked_sub(moment.rem_euclid(unit.length().ok()?)),
+        _ => return timestamp.checked_sub(timestamp.rem_euclid(unit.length().ok()?)),
     };
     day.checked_mul(DAY)
 }
 
-fn add_months(moment: i64, months: i64) -> Option<i64> {
-    let date = Date::from_days(moment.div_euclid(DAY));
+fn add_months(timestamp: i64, months: i64) -> Option<i64> {
+    let date = Date::from_days(timestamp.div_euclid(DAY));
     let months = month_number(date).checked_add(months)?;
     // Beyond this, the timestamp would overflow.
-    let sane = months.unsigned_abs() < 1 << 40;
-    let day = sane.then(|| clamped_date(months, date.day))?.to_days();
-    day.checked_mul(DAY)?.checked_add(moment.rem_euclid(DAY))
+    let in_range = months.unsigned_abs() < 1 << 40;
+    let day = in_range.then(|| clamped_date(months, date.day))?.to_days();
+    day.checked_mul(DAY)?.checked_add(timestamp.rem_euclid(DAY))
 }
 
-fn between(unit: Unit, from: i64, to: i64) -> Option<i64> {
+fn units_between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     let months = match unit.length() {
         Ok(length) => return Some(to.checked_sub(from)? / length),
         Err(months) => months,
     };
-    let date = |moment: i64| Date::from_days(moment.div_euclid(DAY));
+    let date = |timestamp: i64| Date::from_days(timestamp.div_euclid(DAY));
     let count = month_number(date(to)) - month_number(date(from));
     // The last month may be incomplete.
     let reached = add_months(from, count)?;
@@ -95,16 +92,16 @@ pub(super) fn texts(array: &ArrayRef) -> ArrayRef {
     }
 }
 
-fn formatted(pattern: &TimePattern, rows: usize, moment: impl Fn(usize) -> Option<i64>) -> ArrayRef {
+fn formatted(pattern: &TimePattern, rows: usize, timestamp: impl Fn(usize) -> Option<i64>) -> ArrayRef {
     let mut builder = StringBuilder::with_capacity(rows, rows * 24);
     let mut text = String::new();
     for row in 0..rows {
-        let Some(moment) = moment(row) else {
+        let Some(timestamp) = timestamp(row) else {
             builder.append_null();
             continue;
         };
         text.clear();
-        pattern.write(moment, &mut text);
+        pattern.write(timestamp, &mut text);
         builder.append_value(&text);
     }
     Arc::new(builder.finish())
@@ -126,8 +123,8 @@ mod tests {
     }
 
     #[test]
-    fn moments_have_the_parts_that_the_calendar_says() {
-        let leap = moment("2024-02-29 23:59:58");
+    fn timestamp_fields_match_the_calendar() {
+        let leap = timestamp("2024-02-29 23:59:58");
         assert_eq!(leap, 1_709_251_198_000);
         for (part, expected) in [
             (Part::Of(Unit::Week), 9),
@@ -136,27 +133,27 @@ mod tests {
             (Part::DayOfWeek, 4),
             (Part::Of(Unit::Minute), 59),
         ] {
-            assert_eq!(part_of(part, leap), expected, "{part:?}");
+            assert_eq!(extract_part(part, leap), expected, "{part:?}");
         }
         // A Friday in the last ISO week of the previous year.
-        assert_eq!(part_of(Part::Of(Unit::Week), moment("2021-01-01 00:00:00")), 53);
+        assert_eq!(extract_part(Part::Of(Unit::Week), timestamp("2021-01-01 00:00:00")), 53);
         assert_eq!(
-            add_months(moment("2024-01-31 01:00:00"), 1),
-            Some(moment("2024-02-29 01:00:00"))
+            add_months(timestamp("2024-01-31 01:00:00"), 1),
+            Some(timestamp("2024-02-29 01:00:00"))
         );
         assert_eq!(
-            between(
+            units_between(
                 Unit::Month,
-                moment("2024-01-31 01:00:00"),
-                moment("2024-02-29 00:00:00")
+                timestamp("2024-01-31 01:00:00"),
+                timestamp("2024-02-29 00:00:00")
             ),
             Some(0)
         );
-        assert_eq!(floored(Unit::Week, leap), Some(moment("2024-02-26 00:00:00")));
+        assert_eq!(truncate(Unit::Week, leap), Some(timestamp("2024-02-26 00:00:00")));
         assert_eq!(read("yyyy-MM-dd", "2023-02-29"), None);
         assert_eq!(
             read("yyyyMMdd'T'HH", "20230228T07"),
-            Some(moment("2023-02-28 07:00:00"))
+            Some(timestamp("2023-02-28 07:00:00"))
         );
     }
 
@@ -170,15 +167,15 @@ mod tests {
         }
 
         #[test]
-        fn no_moment_is_too_far(moment: i64, months: i64) {
+        fn extreme_timestamps_do_not_overflow(timestamp: i64, months: i64) {
             for (_, part) in Part::ALL {
-                part_of(part, moment);
+                extract_part(part, timestamp);
             }
             for (_, unit) in Unit::ALL {
-                floored(unit, moment);
-                between(unit, moment, months);
+                truncate(unit, timestamp);
+                units_between(unit, timestamp, months);
             }
-            add_months(moment, months);
+            add_months(timestamp, months);
         }
     }
 }

@@ -50,18 +50,18 @@ pub(super) fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-pub(super) fn encode(text: &str, into: &mut String) {
-    for (place, word) in text.split(' ').enumerate() {
-        into.push_str(if place > 0 { "+" } else { "" });
-        into.extend(utf8_percent_encode(word, ESCAPED));
+pub(super) fn encode(text: &str, out: &mut String) {
+    for (index, word) in text.split(' ').enumerate() {
+        out.push_str(if index > 0 { "+" } else { "" });
+        out.extend(utf8_percent_encode(word, ESCAPED));
     }
 }
 
 /// Returns `None` if a `%` lacks its two digits, or the result is not UTF-8.
-pub(super) fn decode(text: &str, into: &mut String) -> Option<()> {
+pub(super) fn decode(text: &str, out: &mut String) -> Option<()> {
     let is_escape = |rest: &str| rest.len() >= 2 && rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
     text.split('%').skip(1).all(is_escape).then_some(())?;
-    into.push_str(&percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?);
+    out.push_str(&percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?);
     Some(())
 }
 

@@ -117,7 +117,7 @@ impl SelectList {
             overs: std::mem::take(&mut self.overs),
         };
         let mut split = |expr: &mut Expr, name: &str, span: Span| {
-            *expr = expr.replaced(&mut |subexpr| {
+            *expr = expr.transform(&mut |subexpr| {
                 if has_over(subexpr) || !uses(subexpr, |_| true) {
                     return None;
                 }
@@ -175,7 +175,7 @@ impl Outer {
         union.ranking = self.ranking;
         union.replace(&mut input);
         for expr in self.overs.iter_mut().flat_map(BoundOver::exprs) {
-            *expr = expr.replaced(&mut input);
+            *expr = expr.transform(&mut input);
         }
         (union, self.overs)
     }

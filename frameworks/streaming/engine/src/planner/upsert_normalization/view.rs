@@ -39,7 +39,7 @@ impl Planner {
     }
 
     /// Returns the TABLE that a node is a view of.
-    pub(super) fn table_below(&self, mut index: usize) -> Option<usize> {
+    pub(super) fn base_table(&self, mut index: usize) -> Option<usize> {
         loop {
             match &self.nodes[index].kind {
                 Kind::Filter(_) | Kind::Project(_) => index = self.nodes[index].inputs[0],
@@ -51,8 +51,8 @@ impl Planner {
 
     /// Expresses a node as a view of its table, if `accepts` holds for all resulting expressions.
     fn view(&self, index: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
-        let table = self.table_below(index)?;
-        let steps = std::iter::successors(Some(index), |step| self.nodes[*step].inputs.first().copied());
+        let table = self.base_table(index)?;
+        let chain = std::iter::successors(Some(index), |step| self.nodes[*step].inputs.first().copied());
         let schema = &self.nodes[table].schema;
         let mut view = View {
             table,
@@ -61,7 +61,7 @@ impl Planner {
                 .collect(),
             conditions: Vec::new(),
         };
-        for step in steps.collect::<Vec<_>>().into_iter().rev() {
+        for step in chain.collect::<Vec<_>>().into_iter().rev() {
             let over_table = |expr: &Expr| Some(inlined(expr, &view.columns)).filter(&accepts);
             match &self.nodes[step].kind {
                 Kind::Filter(condition) => view.conditions.push(over_table(condition)?),
@@ -89,28 +89,29 @@ impl Planner {
     fn hoist(&mut self, index: usize, view: &View) -> Result<(), PlanError> {
         let mut join = self.nodes[index].clone();
         let width = self.nodes[join.inputs[0]].schema.fields().len();
-        let in_table = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
+        let to_table_column = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
         if let Kind::VersionJoin { right_time, .. } = &mut join.kind {
-            in_table(right_time);
+            to_table_column(right_time);
         }
         let any_join!(_, right_keys, outer, condition) = &mut join.kind else {
             return Ok(());
         };
-        right_keys.iter_mut().for_each(in_table);
+        right_keys.iter_mut().for_each(to_table_column);
         let is_outer = *outer == JoinKind::Left;
         let left = join.schema.fields()[..width].iter().map(|field| Field::clone(field));
         let right = self.nodes[view.table].schema.fields().iter();
         let right = right.map(|field| Field::clone(field).with_nullable(is_outer || field.is_nullable()));
         let schema = Arc::new(Schema::new(left.chain(right).collect::<Vec<_>>()));
-        let joined = |expr: &Expr| expr.replaced(&mut |part| Some(Expr::column(&schema, width + part.as_column()?)));
+        let over_join =
+            |expr: &Expr| expr.transform(&mut |subexpr| Some(Expr::column(&schema, width + subexpr.as_column()?)));
         let mut columns: Vec<Expr> = (0..width).map(|column| Expr::column(&schema, column)).collect();
-        columns.extend(view.columns.iter().map(joined));
-        let own = condition.iter().map(|condition| inlined(condition, &columns));
-        *condition = all(view.conditions.iter().map(joined).chain(own).collect());
+        columns.extend(view.columns.iter().map(over_join));
+        let join_condition = condition.iter().map(|condition| inlined(condition, &columns));
+        *condition = all(view.conditions.iter().map(over_join).chain(join_condition).collect());
         if is_outer {
             let key = Expr::column(&schema, width + right_keys[0]);
             for column in &mut columns[width..] {
-                *column = null_without(&key, column)?;
+                *column = null_if_unmatched(&key, column)?;
             }
         }
         join.inputs[1] = view.table;
@@ -118,16 +119,16 @@ impl Planner {
         let (name, event_time) = (format!("{}.view", join.name), join.event_time);
         self.nodes[index] = join;
         let projection = self.push(&name, vec![index], output, event_time, Kind::Project(columns))?;
-        let users = self.nodes[..projection].iter_mut().flat_map(|node| &mut node.inputs);
-        for user in users.chain(&mut self.roots).filter(|user| **user == index) {
-            *user = projection;
+        let consumers = self.nodes[..projection].iter_mut().flat_map(|node| &mut node.inputs);
+        for consumer in consumers.chain(&mut self.roots).filter(|consumer| **consumer == index) {
+            *consumer = projection;
         }
         Ok(())
     }
 }
 
 /// Makes a view column NULL where the lookup found no row, which a NULL key indicates.
-fn null_without(key: &Expr, column: &Expr) -> Result<Expr, CallError> {
+fn null_if_unmatched(key: &Expr, column: &Expr) -> Result<Expr, CallError> {
     match column.as_column() {
         Some(_) => Ok(column.clone()),
         None => Expr::case(vec![(key.clone().is_null().opposite()?, column.clone())], None),
