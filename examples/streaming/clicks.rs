@@ -44,9 +44,13 @@ pub fn job(logs: &str, clicks: &str) -> Job {
         flow.source("requests", requests)
             .key_by(|request| request.route.clone())
             .window(Window::tumbling(Duration::from_secs(60)))
-            .aggregate(|of| {
-                let failed = of.sum(|request| i64::from(request.status >= 500));
-                (of.count(), failed, of.percentile(0.99, |request| request.latency_us))
+            .aggregate(|rows| {
+                let failed = rows.sum(|request| i64::from(request.status >= 500));
+                (
+                    rows.count(),
+                    failed,
+                    rows.percentile(0.99, |request| request.latency_us),
+                )
             })
             .map(|window| {
                 let (requests, failed, p99_us) = window.value;

@@ -21,14 +21,14 @@ impl Scheduler for Primes {
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        while let Some(part) = self.waiting.pop() {
-            let task = Task::on_executor("part", self.executor.clone(), super::write(&part))
+        while let Some(range) = self.waiting.pop() {
+            let task = Task::on_executor("part", self.executor.clone(), super::write(&range))
                 .cpus(0.1)
                 .mem(16.0);
             let Some(place) = matcher.place(task.shape()) else {
-                return self.waiting.push(part);
+                return self.waiting.push(range);
             };
-            self.running.insert(context.launch(place, task), part);
+            self.running.insert(context.launch(place, task), range);
         }
         context.suppress();
     }
@@ -37,7 +37,7 @@ impl Scheduler for Primes {
         if !is_terminal(status.state()) {
             return;
         }
-        let Some(part) = self.running.remove(&status.task_id) else {
+        let Some(range) = self.running.remove(&status.task_id) else {
             return;
         };
         let counted = std::str::from_utf8(status.data())
@@ -46,7 +46,7 @@ impl Scheduler for Primes {
         match (status.state(), counted) {
             (TaskState::TaskFinished, Some(primes)) => self.sum += primes,
             (TaskState::TaskLost | TaskState::TaskDropped | TaskState::TaskGone, _) => {
-                self.waiting.push(part);
+                self.waiting.push(range);
                 context.revive();
             }
             (state, _) => self.failure = Some(format!("{}: {}", state.as_str_name(), status.message())),
@@ -58,8 +58,8 @@ impl Scheduler for Primes {
 }
 
 /// Runs until every part is counted.
-pub(super) async fn run(masters: Masters, parts: Vec<Range<u64>>, command: String) -> anyhow::Result<u64> {
-    if parts.is_empty() {
+pub(super) async fn run(masters: Masters, ranges: Vec<Range<u64>>, command: String) -> anyhow::Result<u64> {
+    if ranges.is_empty() {
         return Ok(0);
     }
     let executor = ExecutorInfo {
@@ -74,7 +74,7 @@ pub(super) async fn run(masters: Masters, parts: Vec<Range<u64>>, command: Strin
     };
     let primes = Primes {
         executor,
-        waiting: parts,
+        waiting: ranges,
         running: HashMap::new(),
         sum: 0,
         failure: None,

@@ -68,8 +68,8 @@ impl AccessLog {
 /// Reads the lines of an access log; an unfinished last line is left out.
 pub fn read(path: &Path) -> io::Result<Vec<Line>> {
     let text = std::fs::read_to_string(path)?;
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    whole
+    let complete = text.rfind('\n').map_or("", |end| &text[..end]);
+    complete
         .lines()
         .map(|line| serde_json::from_str(line).map_err(io::Error::from))
         .collect()

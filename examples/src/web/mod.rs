@@ -31,10 +31,10 @@ use access_log::AccessLog;
 const CONNECTIONS_MAX: usize = 1_024;
 
 /// How long requests in flight may take to complete after SIGTERM.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for reading a request's headers, which is also the idle timeout of a connection.
-const HEADER_READ: Duration = Duration::from_secs(75);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// A small web server with an access log
 #[derive(Clone, Debug, clap::Parser)]
@@ -94,11 +94,11 @@ async fn run(args: Args) -> anyhow::Result<()> {
 pub async fn serve(listener: TcpListener, log: AccessLog, shutdown: impl Future<Output = ()>) {
     let log = Rc::new(log);
     let graceful = GracefulShutdown::new();
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut shutdown = std::pin::pin!(shutdown);
     loop {
         let permit = tokio::select! {
-            permit = room.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+            permit = permits.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
             () = &mut shutdown => break,
         };
         let stream = tokio::select! {
@@ -114,10 +114,10 @@ pub async fn serve(listener: TcpListener, log: AccessLog, shutdown: impl Future<
         };
         let _ = stream.set_nodelay(true);
         let log = log.clone();
-        let service = service_fn(move |request| routes::answer(log.clone(), request));
+        let service = service_fn(move |request| routes::handle(log.clone(), request));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_READ)
+            .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(16 * 1024)
             .serve_connection(TokioIo::new(stream), service);
         let connection = graceful.watch(connection);
@@ -129,7 +129,7 @@ pub async fn serve(listener: TcpListener, log: AccessLog, shutdown: impl Future<
         });
     }
     drop(listener);
-    if tokio::time::timeout(DRAIN, graceful.shutdown()).await.is_err() {
+    if tokio::time::timeout(DRAIN_TIMEOUT, graceful.shutdown()).await.is_err() {
         tracing::warn!("shutdown timed out; aborting requests in flight");
     }
 }
