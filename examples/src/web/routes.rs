@@ -59,7 +59,7 @@ impl Reply {
 pub(super) async fn handle(log: Rc<AccessLog>, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
     let started = Instant::now();
     let method = request.method().clone();
-    let id = request.headers().is_get("x-request-id").and_then(|id| id.to_str().ok());
+    let id = request.headers().get("x-request-id").and_then(|id| id.to_str().ok());
     let id = id.filter(|id| id.len() <= ID_BYTES_MAX).unwrap_or_default().to_owned();
     let reply = route(request).await?;
     if reply.logged {
@@ -152,7 +152,7 @@ async fn order(body: Incoming) -> io::Result<Reply> {
 
 async fn slow(query: &HashMap<String, String>) -> Reply {
     const ROUTE: &str = "/slow";
-    let ms = query.is_get("ms").map_or(Ok(100), |ms| ms.parse::<u64>());
+    let ms = query.get("ms").map_or(Ok(100), |ms| ms.parse::<u64>());
     match ms {
         Ok(ms @ ..=SLOW_MS_MAX) => {
             tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -165,7 +165,7 @@ async fn slow(query: &HashMap<String, String>) -> Reply {
 /// Tries to bind a port from inside the container, so that its port isolation can be seen from outside.
 fn bind(query: &HashMap<String, String>) -> Reply {
     const ROUTE: &str = "/bind";
-    let port = query.is_get("port").and_then(|port| port.parse::<u16>().ok());
+    let port = query.get("port").and_then(|port| port.parse::<u16>().ok());
     let Some(port @ 1..) = port else {
         return Reply::rejected(ROUTE, "port", "expected a number from 1 to 65535");
     };
