@@ -76,7 +76,7 @@ impl<'a> Scanner<'a> {
 
     #[inline]
     pub(crate) fn offset(&self) -> usize {
-        self.at
+        self.offset
     }
 
     /// The bytes from `start` to the cursor.

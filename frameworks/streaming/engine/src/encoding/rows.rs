@@ -250,8 +250,8 @@ impl Column {
     /// The slow path, which tolerates surrounding whitespace, a plus sign, and a fraction of zeros.
     #[cold]
     fn put_lenient(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
-        let strip_decoration = text::strip_decoration(text);
-        strip_decoration.len() < text.len() && self.put_strict(strip_decoration, timestamps)
+        let stripped = text::strip_decoration(text);
+        stripped.len() < text.len() && self.put_strict(stripped, timestamps)
     }
 
     #[inline]

@@ -84,7 +84,7 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
 }
 
 /// Strips a fraction of zeros, as written by programs that store all numbers as doubles.
-pub(crate) fn whole(number: &[u8]) -> &[u8] {
+pub(crate) fn strip_zero_fraction(number: &[u8]) -> &[u8] {
     match number.iter().position(|byte| *byte == b'.') {
         Some(point) if number[point + 1..].iter().all(|byte| *byte == b'0') => &number[..point],
         _ => number,
@@ -98,7 +98,7 @@ pub(crate) fn strip_decoration(text: &[u8]) -> &[u8] {
         [b'+', number @ ..] if matches!(number, [b'0'..=b'9' | b'.', ..]) => number,
         text => text,
     };
-    let whole = whole(text);
+    let whole = strip_zero_fraction(text);
     match (sign(whole).1, text.len() - whole.len()) {
         ([b'1'..=b'9', more @ ..], 4) if more.len() < 3 => text,
         _ => whole,

@@ -10,7 +10,7 @@ pub struct LineReader {
     pub lines: Lines,
     batcher: Batcher,
     /// The number of leading lines to skip (`skip_rows`).
-    skipped: u64,
+    lines_to_skip: u64,
     /// True until the header has been read.
     header: bool,
 }
@@ -21,7 +21,7 @@ impl LineReader {
         LineReader {
             lines: Lines::new(decoding),
             batcher: Batcher::new(decoding),
-            skipped: decoding.skipped_lines(),
+            lines_to_skip: decoding.skipped_lines(),
             header: decoding.has_header(),
         }
     }
@@ -31,7 +31,7 @@ impl LineReader {
         self.header
     }
 
-    /// Decodes up to `lines_max` buffered lines, and returns their number. `place` formats the position of a rejected
+    /// Decodes up to `lines_max` buffered lines, and returns their number. `location` formats the position of a rejected
     /// line. Rows may stay buffered until [`LineReader::finish`].
     ///
     /// # Errors
@@ -40,19 +40,19 @@ impl LineReader {
     pub fn take(
         &mut self,
         lines_max: usize,
-        place: impl Fn(LinePosition) -> String,
-        intake: &mut ReadResult,
+        location: impl Fn(LinePosition) -> String,
+        result: &mut ReadResult,
     ) -> Result<usize, DecodeError> {
         let mut taken = 0;
         while taken < lines_max {
-            let begin = self.lines.mark();
+            let start = self.lines.mark();
             let Some(piece) = self.lines.next() else { break };
-            if self.skipped > 0 && begin.newlines.is_some_and(|before| before < self.skipped) {
+            if self.lines_to_skip > 0 && start.newlines.is_some_and(|before| before < self.lines_to_skip) {
                 // Skip a title line.
             } else if self.header {
                 self.header = !self.batcher.header(piece)?;
             } else {
-                self.batcher.line(piece, || place(begin), intake);
+                self.batcher.line(piece, || location(start), result);
             }
             taken += 1;
         }
@@ -60,8 +60,8 @@ impl LineReader {
     }
 
     /// Flushes the buffered rows as a batch. Call it before a read returns.
-    pub fn finish(&mut self, intake: &mut ReadResult) {
-        self.batcher.finish(intake);
+    pub fn finish(&mut self, result: &mut ReadResult) {
+        self.batcher.finish(result);
     }
 
     /// Decodes up to `lines_max` buffered lines, and flushes their rows. Returns true if more lines may be buffered.
@@ -71,19 +71,19 @@ impl LineReader {
     pub fn read(
         &mut self,
         lines_max: usize,
-        place: impl Fn(LinePosition) -> String,
-        intake: &mut ReadResult,
+        location: impl Fn(LinePosition) -> String,
+        result: &mut ReadResult,
     ) -> Result<bool, DecodeError> {
-        let taken = self.take(lines_max, place, intake);
-        self.finish(intake);
+        let taken = self.take(lines_max, location, result);
+        self.finish(result);
         Ok(taken? == lines_max)
     }
 
     /// Returns an error if `skip_rows` exceeded the lines of a stream that has ended.
     pub(crate) fn skipped_everything(&self) -> Option<DecodeError> {
         let lines = self.lines.mark().newlines?;
-        let is_short = lines > 0 && lines < self.skipped + u64::from(self.skipped > 0 && self.header);
-        is_short.then(|| DecodeError::new(format!("skip_rows = {} skips all lines", self.skipped)))
+        let is_short = lines > 0 && lines < self.lines_to_skip + u64::from(self.lines_to_skip > 0 && self.header);
+        is_short.then(|| DecodeError::new(format!("skip_rows = {} skips all lines", self.lines_to_skip)))
     }
 
     /// Rewinds to the start of the stream.

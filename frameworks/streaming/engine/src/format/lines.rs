@@ -60,25 +60,25 @@ pub struct Lines {
     ends_with_cr: bool,
     line_bytes_max: usize,
     buffer: Vec<u8>,
-    /// The next line starts at `begin`, has been scanned up to `looked`, and the data ends at `end`.
-    begin: usize,
-    looked: usize,
+    /// The next line starts at `start`, has been scanned up to `scanned`, and the data ends at `end`.
+    start: usize,
+    scanned: usize,
     end: usize,
     quoted: QuoteState,
     /// True inside an oversized line that was already reported.
     skipping: bool,
     ended: bool,
     offset: u64,
-    /// The number of newlines passed. It is the line number only if `counted`.
+    /// The number of newlines passed. It is the line number only if `is_counted`.
     newlines: u64,
-    counted: bool,
+    is_counted: bool,
 }
 
 /// The quoting state of the scanned part of the current line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct QuoteState {
     /// True if the scan position is inside quotes.
-    within: bool,
+    in_quotes: bool,
     /// The offset in the line after the last closing quote, where another quote is an escaped one. Initially zero,
     /// where a quote also opens a field.
     closed: usize,
@@ -94,7 +94,7 @@ impl Lines {
             quotes: decoding.quotes().cloned(),
             line_bytes_max: decoding.record_bytes_max(),
             detects_cr: !matches!(decoding.format, Format::Raw),
-            counted: true,
+            is_counted: true,
             ..Lines::default()
         }
     }
@@ -105,26 +105,26 @@ impl Lines {
         LinePosition {
             offset: self.offset,
             skipping: self.skipping,
-            newlines: self.counted.then_some(self.newlines),
+            newlines: self.is_counted.then_some(self.newlines),
         }
     }
 
     /// Moves to another position, and discards the buffer.
     pub fn seek(&mut self, to: LinePosition) {
-        (self.begin, self.looked, self.end) = (0, 0, 0);
+        (self.start, self.scanned, self.end) = (0, 0, 0);
         (self.quoted, self.ended) = (QuoteState::default(), false);
         (self.offset, self.skipping) = (to.offset, to.skipping);
-        (self.newlines, self.counted) = (to.newlines.unwrap_or(0), to.newlines.is_some());
+        (self.newlines, self.is_counted) = (to.newlines.unwrap_or(0), to.newlines.is_some());
     }
 
     /// The stream offset of the next byte to read.
     pub fn read_to(&self) -> u64 {
-        self.offset + (self.end - self.begin) as u64
+        self.offset + (self.end - self.start) as u64
     }
 
     /// The buffered part of an unterminated line.
     pub fn partial(&self) -> &[u8] {
-        &self.buffer[self.begin..self.end]
+        &self.buffer[self.start..self.end]
     }
 
     /// Reads more data, after all complete lines were consumed. Returns zero if none is available now.
@@ -132,13 +132,14 @@ impl Lines {
     /// # Errors
     /// If `from` fails. No buffered data is lost.
     pub fn fill(&mut self, from: &mut dyn Read) -> io::Result<usize> {
-        self.make_room();
+        self.reserve();
         let read = from.read(&mut self.buffer[self.end..])?;
         self.end += read;
         if self.offset == 0 && self.detects_cr {
             let quote = self.quotes.as_ref().and_then(csv::Dialect::quote);
             if self.ends_with_cr != Lines::ends_with_cr(self.partial(), quote) {
-                (self.ends_with_cr, self.looked, self.quoted) = (!self.ends_with_cr, self.begin, QuoteState::default());
+                (self.ends_with_cr, self.scanned, self.quoted) =
+                    (!self.ends_with_cr, self.start, QuoteState::default());
             }
         }
         Ok(read)
@@ -150,10 +151,10 @@ impl Lines {
         // A last CR may be half of a CRLF.
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         let (mut is_quoted, mut has_cr) = (false, false);
-        for at in memchr::memchr3_iter(b'\n', b'\r', quote.unwrap_or(b'\n'), text) {
-            match text[at] {
+        for index in memchr::memchr3_iter(b'\n', b'\r', quote.unwrap_or(b'\n'), text) {
+            match text[index] {
                 b'\n' if !is_quoted => return false,
-                b'\r' => has_cr |= !is_quoted && !matches!(text.get(at + 1), None | Some(b'\r' | b'\n')),
+                b'\r' => has_cr |= !is_quoted && !matches!(text.get(index + 1), None | Some(b'\r' | b'\n')),
                 b'\n' => {}
                 _ => is_quoted = !is_quoted,
             }
@@ -173,12 +174,12 @@ impl Lines {
         }
     }
 
-    fn make_room(&mut self) {
-        if self.begin > 0 {
-            self.buffer.copy_within(self.begin..self.end, 0);
-            self.looked -= self.begin;
-            self.end -= self.begin;
-            self.begin = 0;
+    fn reserve(&mut self) {
+        if self.start > 0 {
+            self.buffer.copy_within(self.start..self.end, 0);
+            self.scanned -= self.start;
+            self.end -= self.start;
+            self.start = 0;
         }
         if self.buffer.len() < self.end + CHUNK_BYTES / 2 {
             self.buffer.resize((self.end * 2).max(CHUNK_BYTES), 0);
@@ -187,11 +188,11 @@ impl Lines {
 
     /// Shrinks the buffer while the stream is idle.
     pub fn rest(&mut self) {
-        if self.buffer.len() > self.end - self.begin {
+        if self.buffer.len() > self.end - self.start {
             self.buffer = self.partial().to_vec();
-            self.looked -= self.begin;
-            self.end -= self.begin;
-            self.begin = 0;
+            self.scanned -= self.start;
+            self.end -= self.start;
+            self.start = 0;
         }
     }
 
@@ -209,22 +210,22 @@ impl Lines {
         }
         let (mut end, mut next) = match self.find() {
             Some(newline) => (newline, newline + 1),
-            None if self.ended && self.begin < self.end => (self.end, self.end),
+            None if self.ended && self.start < self.end => (self.end, self.end),
             None => return self.check_length(),
         };
         if self.quoted.newlines > 0 {
             (end, next) = self.check_quotes(end, next);
         }
-        let begin = self.begin;
-        (self.begin, self.looked) = (next, next);
-        self.offset += (next - begin) as u64;
+        let start = self.start;
+        (self.start, self.scanned) = (next, next);
+        self.offset += (next - start) as u64;
         self.newlines += 1;
-        Some(self.piece(begin, end))
+        Some(self.piece(start, end))
     }
 
     #[inline]
-    fn piece(&self, begin: usize, end: usize) -> Piece<'_> {
-        let line = &self.buffer[begin..end];
+    fn piece(&self, start: usize, end: usize) -> Piece<'_> {
+        let line = &self.buffer[start..end];
         // Editors add a line feed to the last line, whatever the others end with.
         let line = line
             .strip_suffix(if self.ends_with_cr { b"\n" } else { b"\r" })
@@ -240,10 +241,10 @@ impl Lines {
     #[cold]
     fn skip(&mut self) -> bool {
         let newline = memchr::memchr(self.newline(), self.partial());
-        let end = newline.map_or(self.end, |newline| self.begin + newline + 1);
-        self.offset += (end - self.begin) as u64;
+        let end = newline.map_or(self.end, |newline| self.start + newline + 1);
+        self.offset += (end - self.start) as u64;
         self.newlines += u64::from(newline.is_some());
-        (self.begin, self.looked) = (end, end);
+        (self.start, self.scanned) = (end, end);
         self.skipping = newline.is_none();
         !self.skipping
     }
@@ -251,33 +252,34 @@ impl Lines {
     /// Finds the end of the current line.
     #[inline]
     fn find(&mut self) -> Option<usize> {
-        let (rest, newline) = (&self.buffer[self.looked..self.end], self.newline());
-        let Some(settings) = &self.quotes else {
+        let (rest, newline) = (&self.buffer[self.scanned..self.end], self.newline());
+        let Some(dialect) = &self.quotes else {
             let found = memchr::memchr(newline, rest);
-            self.looked = found.map_or(self.end, |found| self.looked + found);
-            return found.map(|_| self.looked);
+            self.scanned = found.map_or(self.end, |found| self.scanned + found);
+            return found.map(|_| self.scanned);
         };
-        let quote = settings.quote().unwrap_or(newline);
+        let quote = dialect.quote().unwrap_or(newline);
         for found in memchr::memchr2_iter(newline, quote, rest) {
-            let at = self.looked + found;
-            let behind = at - self.begin;
+            let index = self.scanned + found;
+            let line_offset = index - self.start;
             if rest[found] == quote {
-                if self.quoted.within {
-                    (self.quoted.within, self.quoted.closed) = (false, behind + 1);
+                if self.quoted.in_quotes {
+                    (self.quoted.in_quotes, self.quoted.closed) = (false, line_offset + 1);
                 } else {
-                    self.quoted.within = behind == self.quoted.closed || settings.opens(&self.buffer[self.begin..at]);
+                    self.quoted.in_quotes =
+                        line_offset == self.quoted.closed || dialect.opens(&self.buffer[self.start..index]);
                 }
-            } else if !self.quoted.within {
+            } else if !self.quoted.in_quotes {
                 self.quoted.closed = 0;
-                return Some(at);
+                return Some(index);
             } else {
                 if self.quoted.newlines == 0 {
-                    self.quoted.first_newline = behind;
+                    self.quoted.first_newline = line_offset;
                 }
                 self.quoted.newlines += 1;
             }
         }
-        self.looked = self.end;
+        self.scanned = self.end;
         None
     }
 
@@ -286,37 +288,37 @@ impl Lines {
     #[cold]
     fn check_quotes(&mut self, end: usize, next: usize) -> (usize, usize) {
         let quoted = std::mem::take(&mut self.quoted);
-        let record = &self.buffer[self.begin..end];
+        let record = &self.buffer[self.start..end];
         let record = record.strip_suffix(b"\r").unwrap_or(record);
         let fits = record.len() <= self.line_bytes_max;
-        if fits && self.quotes.as_ref().is_some_and(|settings| settings.is_record(record)) {
+        if fits && self.quotes.as_ref().is_some_and(|dialect| dialect.is_record(record)) {
             self.newlines += quoted.newlines;
             return (end, next);
         }
-        let newline = self.begin + quoted.first_newline;
+        let newline = self.start + quoted.first_newline;
         (newline, newline + 1)
     }
 
     #[cold]
     fn check_length(&mut self) -> Option<Piece<'_>> {
-        let (begin, end) = (self.begin, self.end);
+        let (start, end) = (self.start, self.end);
         // One byte more may be the carriage return before the newline.
-        if end - begin <= self.line_bytes_max + 1 {
+        if end - start <= self.line_bytes_max + 1 {
             return None;
         }
         let quoted = std::mem::take(&mut self.quoted);
         if quoted.newlines > 0 {
             // This is most likely an unclosed quote.
-            let newline = begin + quoted.first_newline;
-            (self.begin, self.looked) = (newline + 1, newline + 1);
-            self.offset += (newline + 1 - begin) as u64;
+            let newline = start + quoted.first_newline;
+            (self.start, self.scanned) = (newline + 1, newline + 1);
+            self.offset += (newline + 1 - start) as u64;
             self.newlines += 1;
-            return Some(self.piece(begin, newline));
+            return Some(self.piece(start, newline));
         }
-        (self.begin, self.looked) = (end, end);
-        self.offset += (end - begin) as u64;
+        (self.start, self.scanned) = (end, end);
+        self.offset += (end - start) as u64;
         self.skipping = true;
-        Some(Piece::TooLong(&self.buffer[begin..end]))
+        Some(Piece::TooLong(&self.buffer[start..end]))
     }
 }
 
@@ -328,11 +330,11 @@ mod tests {
     use crate::options::Options;
 
     fn lines(quotes: bool) -> Lines {
-        let settings = csv::Dialect::parse(&mut Options::default()).unwrap();
+        let dialect = csv::Dialect::parse(&mut Options::default()).unwrap();
         Lines {
-            quotes: quotes.then_some(settings),
+            quotes: quotes.then_some(dialect),
             line_bytes_max: 10,
-            counted: true,
+            is_counted: true,
             ..Lines::default()
         }
     }
@@ -385,13 +387,13 @@ mod tests {
         }
 
         #[test]
-        fn a_stream_goes_on_where_it_was_left(stream in "[ab\n]{0,80}", at in 0_usize..20) {
+        fn a_stream_goes_on_where_it_was_left(stream in "[ab\n]{0,80}", index in 0_usize..20) {
             let mut whole = lines(false);
             let expected = all(&mut whole, &[stream.as_bytes()]);
             let mut first = lines(false);
             let mut found = Vec::new();
             first.put(stream.as_bytes());
-            while found.len() < at && let Some(piece) = first.next() {
+            while found.len() < index && let Some(piece) = first.next() {
                 found.push(text(piece));
             }
             let mut second = lines(false);

@@ -1,8 +1,8 @@
 //! Record formats (JSON, CSV, raw and Debezium): decoding bytes into rows, and encoding rows into bytes.
 //!
 //! A [`Decoder`] produces rows of a schema that is fixed at planning time. It ignores extra fields, and reads missing
-//! ones as NULL. An invalid record is rejected with an [`DecodeError`], and never fails the job. An [`Encoder`] writes rows
-//! that the decoder of the same format reads back unchanged.
+//! ones as NULL. An invalid record is rejected with a [`DecodeError`], and never fails the job. An [`Encoder`] writes
+//! rows that the decoder of the same format reads back unchanged.
 
 mod batcher;
 mod charset;
@@ -80,8 +80,8 @@ impl Records {
 
     /// Each record, without its newline.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        let begin = |place: usize| if place == 0 { 0 } else { self.ends[place - 1] };
-        (0..self.ends.len()).map(move |place| &self.bytes[begin(place)..self.ends[place] - 1])
+        let start = |index: usize| if index == 0 { 0 } else { self.ends[index - 1] };
+        (0..self.ends.len()).map(move |index| &self.bytes[start(index)..self.ends[index] - 1])
     }
 
     /// The number of records.
@@ -273,7 +273,7 @@ impl Decoding {
     /// The CSV dialect, if quoted fields can contain newlines.
     fn quotes(&self) -> Option<&csv::Dialect> {
         match &self.format {
-            Format::Csv(settings) => Some(settings).filter(|settings| settings.quote().is_some()),
+            Format::Csv(dialect) => Some(dialect).filter(|dialect| dialect.quote().is_some()),
             Format::Json(..) | Format::Debezium(_) | Format::Raw => None,
         }
     }
@@ -282,7 +282,7 @@ impl Decoding {
     fn blank(&self) -> BlankLines {
         match &self.format {
             Format::Json(..) | Format::Debezium(_) => BlankLines::Space,
-            Format::Csv(settings) if self.columns.declared().fields().len() > 1 => settings.blank(),
+            Format::Csv(dialect) if self.columns.declared().fields().len() > 1 => dialect.blank(),
             Format::Csv(_) | Format::Raw => BlankLines::Never,
         }
     }
@@ -304,7 +304,7 @@ impl Decoding {
                 Box::new(json::JsonDecoder::new(&self.columns, *timestamps, patterns)?)
             }
             Format::Debezium(options) => Box::new(json::DebeziumDecoder::new(&self.columns, options)?),
-            Format::Csv(settings) => Box::new(csv::CsvDecoder::new(&self.columns, settings)?),
+            Format::Csv(dialect) => Box::new(csv::CsvDecoder::new(&self.columns, dialect)?),
             Format::Raw => Box::new(raw::RawDecoder::new(&self.columns)?),
         })
     }
@@ -373,7 +373,7 @@ impl Encoding {
             Format::Debezium(_) => {
                 return Err(OptionError::new("format", "one of json, csv, raw, or parquet in files"));
             }
-            Format::Csv(settings) => Box::new(csv::CsvEncoder::new(&self.schema, settings)?),
+            Format::Csv(dialect) => Box::new(csv::CsvEncoder::new(&self.schema, dialect)?),
             Format::Raw => Box::new(raw::RawEncoder::new(&self.schema)?),
         })
     }

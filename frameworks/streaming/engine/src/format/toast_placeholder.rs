@@ -49,7 +49,7 @@ fn as_json(data_type: &DataType) -> Option<String> {
             let days: Vec<String> = PLACEHOLDER.bytes().map(|day| text::date_text(day.into())).collect();
             serde_json::to_string(&days).ok()
         }
-        DataType::List(item) if holds_bytes(item.data_type()) => Some(AS_NUMBERS.to_owned()),
+        DataType::List(item) if is_byte_element(item.data_type()) => Some(AS_NUMBERS.to_owned()),
         DataType::List(item) => Some(format!("[{}]", as_json(item.data_type())?)),
         DataType::Struct(fields) => fields.iter().find_map(|field| {
             let name = serde_json::to_string(field.name()).ok()?;
@@ -60,7 +60,7 @@ fn as_json(data_type: &DataType) -> Option<String> {
 }
 
 /// In an array of these types, each byte of the placeholder is an element.
-fn holds_bytes(element: &DataType) -> bool {
+fn is_byte_element(element: &DataType) -> bool {
     matches!(
         element,
         DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Date32
@@ -78,10 +78,10 @@ pub(crate) fn rows(column: &dyn Array) -> Option<BooleanBuffer> {
             let values = column.as_binary::<i32>();
             matching(column, |row| values.value(row) == PLACEHOLDER.as_bytes())
         }
-        DataType::List(item) if holds_bytes(item.data_type()) => {
+        DataType::List(item) if is_byte_element(item.data_type()) => {
             let lists = column.as_list::<i32>();
             matching(column, |row| {
-                lists.value_length(row) as usize == PLACEHOLDER.len() && are_its_bytes(&lists.value(row))
+                lists.value_length(row) as usize == PLACEHOLDER.len() && equals_placeholder_bytes(&lists.value(row))
             })
         }
         DataType::List(_) => {
@@ -93,7 +93,7 @@ pub(crate) fn rows(column: &dyn Array) -> Option<BooleanBuffer> {
         }
         DataType::Struct(_) => {
             let fields = column.as_struct().columns().iter().filter_map(|field| rows(field));
-            let any = fields.reduce(|one, other| &one | &other)?;
+            let any = fields.reduce(|left, other| &left | &other)?;
             matching(column, |row| any.value(row))
         }
         _ => None,
@@ -105,7 +105,7 @@ fn matching(column: &dyn Array, is_placeholder: impl Fn(usize) -> bool) -> Optio
     (found.count_set_bits() > 0).then_some(found)
 }
 
-fn are_its_bytes(elements: &dyn Array) -> bool {
+fn equals_placeholder_bytes(elements: &dyn Array) -> bool {
     let bytes = PLACEHOLDER.bytes().map(|byte| Some(i64::from(byte)));
     arrow_cast::cast(elements, &DataType::Int64)
         .is_ok_and(|numbers| numbers.as_primitive::<Int64Type>().iter().eq(bytes))

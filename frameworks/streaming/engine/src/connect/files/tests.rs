@@ -640,7 +640,10 @@ fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_c
             b"Words of 2026\n",
             r#"expected the columns "n", "word", found "Words of 2026""#,
         ),
-        (b"gr\xf6\xdfe,n\n1,1\n", "not UTF-8: set the option `encoding`"),
+        (
+            b"gr\xf6\xdfe,n\n1,1\n",
+            "the header is not valid UTF-8: set the option `encoding`",
+        ),
     ] {
         fs::write(&path, bytes).unwrap();
         let error = rows_of(&path, &CSV).unwrap_err();

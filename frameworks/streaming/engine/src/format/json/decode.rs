@@ -1,6 +1,6 @@
 //! Schema-directed JSON decoding. Members that no column uses are skipped without being parsed into values.
 
-use super::{not_json, unframed};
+use super::{not_json, strip_registry_prefix};
 use crate::batch::RecordBatch;
 use crate::encoding::json_scan::{Malformed, Number, Scanner, Text};
 use crate::encoding::patterns::Patterns;
@@ -25,7 +25,7 @@ pub(in crate::format) struct JsonDecoder {
 #[derive(Debug)]
 struct Member {
     /// The exact bytes between the previous value and this one: `,"name":`.
-    before: Box<[u8]>,
+    prefix: Box<[u8]>,
     /// The column that it maps to.
     column: NameMatch,
 }
@@ -37,7 +37,7 @@ const MEMBERS_MAX: usize = 1_024;
 
 enum RecordError {
     Malformed,
-    NotText,
+    NotUtf8,
     NotObject,
     /// The column cannot hold the value.
     Mistyped(usize),
@@ -73,22 +73,22 @@ impl JsonDecoder {
             self.mismatches = 0;
             self.shape.clear();
         }
-        let learns = self.shape.is_empty();
-        let (mut expected, mut same) = (0, true);
+        let is_learning = self.shape.is_empty();
+        let (mut expected, mut matches_shape) = (0, true);
         loop {
             // Members may be missing, but only the first begins with the brace.
-            let until = if expected == 0 { 1 } else { expected + 3 };
-            let known = (expected..until.min(self.shape.len()))
-                .find(|place| !learns && scanner.consume(&self.shape[*place].before));
-            let column = match known {
-                Some(place) => {
-                    expected = place + 1;
-                    self.shape[place].column
+            let lookahead_end = if expected == 0 { 1 } else { expected + 3 };
+            let matched = (expected..lookahead_end.min(self.shape.len()))
+                .find(|index| !is_learning && scanner.consume(&self.shape[*index].prefix));
+            let column = match matched {
+                Some(index) => {
+                    expected = index + 1;
+                    self.shape[index].column
                 }
-                None => match self.name(scanner, learns)? {
+                None => match self.name(scanner, is_learning)? {
                     Some(column) => {
                         expected = expected.max(1);
-                        same = false;
+                        matches_shape = false;
                         column
                     }
                     None => break,
@@ -110,18 +110,18 @@ impl JsonDecoder {
             return Err(RecordError::Malformed);
         }
         if scanner.has_non_ascii() {
-            text::utf8(scanner.slice_from(0)).map_err(|_| RecordError::NotText)?;
+            text::utf8(scanner.slice_from(0)).map_err(|_| RecordError::NotUtf8)?;
         }
-        self.mismatches += u32::from(!same && !learns);
+        self.mismatches += u32::from(!matches_shape && !is_learning);
         self.rows.end().map_err(RecordError::Missing)
     }
 
     /// Reads a brace or comma and the following member name. Returns its column, or `None` at the end of the object.
     #[inline(never)]
-    fn name(&mut self, scanner: &mut Scanner<'_>, learns: bool) -> Result<Option<NameMatch>, RecordError> {
-        let begin = scanner.offset();
-        let first = begin == 0;
-        match (scanner.skip_whitespace(), first) {
+    fn name(&mut self, scanner: &mut Scanner<'_>, is_learning: bool) -> Result<Option<NameMatch>, RecordError> {
+        let start = scanner.offset();
+        let is_first = start == 0;
+        match (scanner.skip_whitespace(), is_first) {
             (b'{', true) | (b',', false) => scanner.advance(),
             (b'}', false) => {
                 scanner.advance();
@@ -140,7 +140,7 @@ impl JsonDecoder {
         }
         match scanner.skip_whitespace() {
             b'"' => {}
-            b'}' if first => {
+            b'}' if is_first => {
                 scanner.advance();
                 return Ok(None);
             }
@@ -156,17 +156,17 @@ impl JsonDecoder {
         }
         scanner.advance();
         scanner.skip_whitespace();
-        let before = scanner.slice_from(begin);
-        if learns && self.shape.len() < MEMBERS_MAX && before.is_ascii() {
-            let before = before.into();
-            self.shape.push(Member { before, column });
+        let prefix = scanner.slice_from(start);
+        if is_learning && self.shape.len() < MEMBERS_MAX && prefix.is_ascii() {
+            let prefix = prefix.into();
+            self.shape.push(Member { prefix, column });
         }
         Ok(Some(column))
     }
 
     #[inline]
-    fn value(&mut self, place: usize, scanner: &mut Scanner<'_>) -> Result<(), RecordError> {
-        let column = self.rows.column(place);
+    fn value(&mut self, index: usize, scanner: &mut Scanner<'_>) -> Result<(), RecordError> {
+        let column = self.rows.column(index);
         // Fast path for the most common types.
         match &mut column.values {
             Values::BigInts(values) => {
@@ -189,7 +189,7 @@ impl JsonDecoder {
             return if column.null() {
                 Ok(())
             } else {
-                Err(RecordError::Null(place))
+                Err(RecordError::Null(index))
             };
         }
         let fits = match next {
@@ -220,22 +220,22 @@ impl JsonDecoder {
         if fits {
             Ok(())
         } else {
-            Err(RecordError::Mistyped(place))
+            Err(RecordError::Mistyped(index))
         }
     }
 
     #[cold]
-    fn reject(&mut self, fault: &RecordError, record: &[u8]) -> DecodeError {
+    fn reject(&mut self, error: &RecordError, record: &[u8]) -> DecodeError {
         self.rows.roll_back();
-        let json = unframed(record);
-        if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
+        let json = strip_registry_prefix(record);
+        if json.len() < record.len() && json.trim_ascii_start().is_first() != Some(&b'{') {
             return not_json(record);
         }
         if let Err(decode_error) = text::utf8(json) {
             return decode_error;
         }
-        match fault {
-            RecordError::Malformed | RecordError::NotText => DecodeError::new("not JSON"),
+        match error {
+            RecordError::Malformed | RecordError::NotUtf8 => DecodeError::new("not JSON"),
             RecordError::NotObject => DecodeError::new("not a JSON object"),
             RecordError::Mistyped(column) => self.rows.mistyped(*column),
             RecordError::Null(column) => self.rows.missing(*column),
@@ -247,13 +247,17 @@ impl JsonDecoder {
 #[inline]
 fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) -> bool {
     // Programs that keep all numbers as DOUBLE write `5.0`.
-    let whole = || number.integer().or_else(|| text::integer(text::whole(number.text)));
-    let small = || whole().and_then(|number| i32::try_from(number).ok());
+    let int64 = || {
+        number
+            .integer()
+            .or_else(|| text::integer(text::strip_zero_fraction(number.text)))
+    };
+    let int32 = || int64().and_then(|number| i32::try_from(number).ok());
     match &mut column.values {
         Values::Booleans(_) | Values::Times(_) | Values::Bytes(_) => false,
         Values::Dates(values) if timestamps == Timestamps::Iso => put(values, text::date(number.text)),
-        Values::Ints(values) | Values::Dates(values) => put(values, small()),
-        Values::BigInts(values) => put(values, whole()),
+        Values::Ints(values) | Values::Dates(values) => put(values, int32()),
+        Values::BigInts(values) => put(values, int64()),
         Values::Doubles(values) => put(values, number.double()),
         Values::Decimals {
             values,
@@ -264,16 +268,16 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
         Values::Patterned { .. } => column.put_text(number.text, timestamps),
         Values::Nested { .. } => false,
         Values::Timestamps(values) => match timestamps {
-            Timestamps::Milliseconds => put(values, whole()),
-            _ => put(values, timestamps.number(text::whole(number.text))),
+            Timestamps::Milliseconds => put(values, int64()),
+            _ => put(values, timestamps.number(text::strip_zero_fraction(number.text))),
         },
     }
 }
 
 impl Decoder for JsonDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
-        let read = self.object(&mut Scanner::new(unframed(record)));
-        read.map_err(|fault| self.reject(&fault, record))
+        let read = self.object(&mut Scanner::new(strip_registry_prefix(record)));
+        read.map_err(|error| self.reject(&error, record))
     }
 
     fn rows(&self) -> usize {

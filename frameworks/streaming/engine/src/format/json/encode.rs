@@ -27,11 +27,11 @@ impl JsonEncoder {
     ) -> Result<JsonEncoder, OptionError> {
         BatchBuilder::new(schema, patterns)?;
         patterns.check(schema)?;
-        let name = |(place, name): (usize, &str)| {
-            let mut before = vec![if place == 0 { b'{' } else { b',' }];
-            put_text(name, &mut before);
-            before.push(b':');
-            before
+        let name = |(index, name): (usize, &str)| {
+            let mut prefix = vec![if index == 0 { b'{' } else { b',' }];
+            put_text(name, &mut prefix);
+            prefix.push(b':');
+            prefix
         };
         let names = schema.fields().iter().map(|field| field.name().as_str());
         Ok(JsonEncoder {

@@ -16,7 +16,7 @@ use super::DecodeError;
 
 /// Strips the prefix of Confluent's Schema Registry: a zero byte, which cannot start JSON, and a four-byte schema id.
 #[inline]
-fn unframed(record: &[u8]) -> &[u8] {
+fn strip_registry_prefix(record: &[u8]) -> &[u8] {
     match record {
         [0, _, _, _, _, json @ ..] => json,
         _ => record,
@@ -24,7 +24,7 @@ fn unframed(record: &[u8]) -> &[u8] {
 }
 
 fn not_json(record: &[u8]) -> DecodeError {
-    match unframed(record).len() < record.len() {
+    match strip_registry_prefix(record).len() < record.len() {
         true => DecodeError::new("not JSON after the schema registry prefix: Avro and Protobuf are not supported"),
         false => DecodeError::new("not JSON"),
     }

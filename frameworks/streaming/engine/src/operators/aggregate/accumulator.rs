@@ -95,15 +95,15 @@ impl<'a> Rows<'a> {
                 .enumerate()
                 .for_each(|(row, &slot)| each(row, slot as usize));
         } else {
-            let counting = slots.iter().enumerate().filter(|(row, _)| self.counts(*row));
-            counting.for_each(|(row, &slot)| each(row, slot as usize));
+            let included = slots.iter().enumerate().filter(|(row, _)| self.counts(*row));
+            included.for_each(|(row, &slot)| each(row, slot as usize));
         }
     }
 }
 
 /// Creates the accumulator for an aggregate and its argument type.
 pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
-    let float = argument == Some(&DataType::Float64);
+    let is_float = argument == Some(&DataType::Float64);
     match (aggregate.function, argument) {
         (Function::Collect(order), _) => {
             Box::new(Collect::new(argument, &aggregate.data_type, order, aggregate.distinct))
@@ -119,7 +119,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Sum | Function::Min | Function::Max, Some(DataType::Decimal128(..))) => {
             Box::new(Decimals::new(aggregate.function, &aggregate.data_type))
         }
-        (Function::Sum, _) if float => Box::<SumFloat>::default(),
+        (Function::Sum, _) if is_float => Box::<SumFloat>::default(),
         (Function::Sum, _) => Box::<SumInteger>::default(),
         (Function::Min, Some(DataType::Utf8)) => Box::new(TextExtreme::new(false)),
         (Function::Max, Some(DataType::Utf8)) => Box::new(TextExtreme::new(true)),
@@ -134,7 +134,9 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             _,
         ) => Box::new(FirstOrLast::new(aggregate.function, &aggregate.data_type)),
         (Function::NthValue(n), _) => Box::new(NthValue::new(n, &aggregate.data_type)),
-        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(ExactMoments::new(statistic, argument)),
+        (Function::Statistic(statistic), Some(argument)) if !is_float => {
+            Box::new(ExactMoments::new(statistic, argument))
+        }
         (Function::Avg | Function::Statistic(Statistic::Mean), _) => Box::new(Average::default()),
         (Function::StddevSample, _) => Box::new(Moments::new(Statistic::StddevSample)),
         (Function::StddevPopulation, _) => Box::new(Moments::new(Statistic::StddevPopulation)),
@@ -310,9 +312,9 @@ impl Accumulator for SumInteger {
     }
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let some = reader.u8()? == 1;
+        let is_some = reader.u8()? == 1;
         let (low, high) = (reader.u64()?, reader.i64()?);
-        self.sums[slot] = some.then_some((i128::from(high) << 64) | i128::from(low));
+        self.sums[slot] = is_some.then_some((i128::from(high) << 64) | i128::from(low));
         Some(())
     }
 
@@ -354,9 +356,9 @@ impl Accumulator for SumFloat {
     }
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let some = reader.u8()? == 1;
+        let is_some = reader.u8()? == 1;
         let sum = f64::from_bits(reader.u64()?);
-        self.sums[slot] = some.then_some(sum);
+        self.sums[slot] = is_some.then_some(sum);
         Some(())
     }
 
@@ -369,12 +371,12 @@ impl Accumulator for SumFloat {
 #[derive(Debug)]
 struct Extreme {
     data_type: DataType,
-    greatest: bool,
+    is_max: bool,
     values: Vec<Option<i64>>,
 }
 
 /// Maps a DOUBLE to an `i64` with the same order. NaN is the greatest value.
-pub(crate) fn ordered(value: f64) -> i64 {
+pub(crate) fn to_ordered(value: f64) -> i64 {
     let bits = if value.is_nan() {
         f64::NAN.to_bits()
     } else {
@@ -383,26 +385,26 @@ pub(crate) fn ordered(value: f64) -> i64 {
     bits ^ ((bits >> 63) as u64 >> 1) as i64
 }
 
-fn unordered(value: i64) -> i64 {
+fn from_ordered(value: i64) -> i64 {
     value ^ ((value >> 63) as u64 >> 1) as i64
 }
 
 impl Extreme {
-    fn new(data_type: &DataType, greatest: bool) -> Extreme {
+    fn new(data_type: &DataType, is_max: bool) -> Extreme {
         Extreme {
             data_type: data_type.clone(),
-            greatest,
+            is_max,
             values: Vec::new(),
         }
     }
 
     #[inline]
     fn take(&mut self, slot: usize, value: i64) {
-        let known = &mut self.values[slot];
-        *known = Some(match *known {
+        let current = &mut self.values[slot];
+        *current = Some(match *current {
             None => value,
-            Some(known) if self.greatest => known.max(value),
-            Some(known) => known.min(value),
+            Some(current) if self.is_max => current.max(value),
+            Some(current) => current.min(value),
         });
     }
 }
@@ -421,7 +423,7 @@ impl Accumulator for Extreme {
                     return rows.each(slots, |row, slot| self.take(slot, values[row]));
                 }
                 // Fast path: all rows belong to one group.
-                let value = match self.greatest {
+                let value = match self.is_max {
                     true => values.iter().fold(i64::MIN, |most, &value| most.max(value)),
                     false => values.iter().fold(i64::MAX, |least, &value| least.min(value)),
                 };
@@ -431,7 +433,7 @@ impl Accumulator for Extreme {
             }
             DataType::Float64 => {
                 let values = argument.as_primitive::<Float64Type>().values();
-                rows.each(slots, |row, slot| self.take(slot, ordered(values[row])));
+                rows.each(slots, |row, slot| self.take(slot, to_ordered(values[row])));
             }
             _ => {
                 let values = integers(argument);
@@ -447,11 +449,11 @@ impl Accumulator for Extreme {
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let float = self.data_type == DataType::Float64;
+        let is_float = self.data_type == DataType::Float64;
         let values = slots.iter().map(|&slot| self.values[slot as usize]);
         column(
             &self.data_type,
-            values.map(|value| value.map(|value| if float { unordered(value) } else { value })),
+            values.map(|value| value.map(|value| if is_float { from_ordered(value) } else { value })),
         )
     }
 
@@ -475,32 +477,32 @@ pub(super) fn put_option(value: Option<i64>, bytes: &mut Vec<u8>) {
 }
 
 pub(super) fn get_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
-    let (some, value) = (reader.u8()? == 1, reader.i64()?);
-    Some(some.then_some(value))
+    let (is_some, value) = (reader.u8()? == 1, reader.i64()?);
+    Some(is_some.then_some(value))
 }
 
 /// MIN or MAX of strings.
 #[derive(Debug)]
 struct TextExtreme {
-    greatest: bool,
+    is_max: bool,
     values: Vec<Option<Box<str>>>,
 }
 
 impl TextExtreme {
-    fn new(greatest: bool) -> TextExtreme {
+    fn new(is_max: bool) -> TextExtreme {
         TextExtreme {
-            greatest,
+            is_max,
             values: Vec::new(),
         }
     }
 
     fn take(&mut self, slot: usize, value: &str) {
-        let known = &mut self.values[slot];
-        let better = known
+        let current = &mut self.values[slot];
+        let better = current
             .as_deref()
-            .is_none_or(|known| (value > known) == self.greatest && value != known);
+            .is_none_or(|current| (value > current) == self.is_max && value != current);
         if better {
-            *known = Some(value.into());
+            *current = Some(value.into());
         }
     }
 }
@@ -533,9 +535,9 @@ impl Accumulator for TextExtreme {
     }
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let some = reader.u8()? == 1;
+        let is_some = reader.u8()? == 1;
         let text = std::str::from_utf8(reader.bytes()?).ok()?;
-        self.values[slot] = some.then(|| text.into());
+        self.values[slot] = is_some.then(|| text.into());
         Some(())
     }
 

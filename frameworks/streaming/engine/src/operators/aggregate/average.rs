@@ -22,17 +22,17 @@ struct Group {
 }
 
 impl Group {
-    fn add(&mut self, more: Group) {
+    fn add(&mut self, added: Group) {
         if self.count == 0 {
-            *self = more;
-        } else if more.count > 0 {
-            self.count += more.count;
-            self.sum += more.sum;
-            let share = more.count as f64 / self.count as f64;
+            *self = added;
+        } else if added.count > 0 {
+            self.count += added.count;
+            self.sum += added.sum;
+            let share = added.count as f64 / self.count as f64;
             self.mean = match self.sum.is_finite() {
                 true => self.sum / self.count as f64,
                 // The mean of finite values is finite, also where their sum overflows.
-                false => self.mean * (1.0 - share) + more.mean * share,
+                false => self.mean * (1.0 - share) + added.mean * share,
             };
         }
     }

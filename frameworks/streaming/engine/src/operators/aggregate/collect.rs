@@ -36,7 +36,7 @@ impl Collect {
             format: RowFormat::new(
                 (0..)
                     .zip(fields)
-                    .map(|(place, field)| (field, order.is_descending(place))),
+                    .map(|(index, field)| (field, order.is_descending(index))),
             ),
             values: Vec::new(),
         }
@@ -69,8 +69,8 @@ impl Accumulator for Collect {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let more = other::<Collect>(accumulator).values[from].iter().cloned();
-        self.values[slot].extend(more);
+        let added = other::<Collect>(accumulator).values[from].iter().cloned();
+        self.values[slot].extend(added);
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -113,7 +113,7 @@ pub(super) struct RowExtreme {
 }
 
 impl RowExtreme {
-    pub(super) fn new(data_type: &DataType, greatest: bool) -> RowExtreme {
+    pub(super) fn new(data_type: &DataType, is_max: bool) -> RowExtreme {
         let fields = match data_type {
             DataType::Struct(fields) => fields.iter().map(|field| field.data_type().clone()).collect(),
             other => vec![other.clone()],
@@ -121,13 +121,13 @@ impl RowExtreme {
         RowExtreme {
             data_type: data_type.clone(),
             // In descending order, NULL would come first.
-            format: RowFormat::new(fields.into_iter().map(|field| (field, greatest))),
+            format: RowFormat::new(fields.into_iter().map(|field| (field, is_max))),
             values: Vec::new(),
         }
     }
 
     fn take(&mut self, slot: usize, value: &[u8]) {
-        if self.values[slot].as_ref().is_none_or(|known| value < &**known) {
+        if self.values[slot].as_ref().is_none_or(|current| value < &**current) {
             self.values[slot] = Some(value.into());
         }
     }

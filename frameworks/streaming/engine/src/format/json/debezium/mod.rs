@@ -13,7 +13,7 @@ mod value;
 use self::row::{RowPart, RowWriter};
 pub(in crate::format) use self::schema::DebeziumOptions;
 use super::decode::JsonDecoder;
-use super::{not_json, unframed};
+use super::{not_json, strip_registry_prefix};
 use crate::batch::RecordBatch;
 use crate::changes::DELETES;
 use crate::encoding::json_scan::{Malformed, Scanner};
@@ -89,7 +89,7 @@ impl DebeziumDecoder {
 impl Decoder for DebeziumDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let malformed = |_| not_json(record);
-        let mut found = self.envelope(unframed(record)).map_err(malformed)?;
+        let mut found = self.envelope(strip_registry_prefix(record)).map_err(malformed)?;
         let schema = found.schema;
         if let (None, Some(payload)) = (found.operation, found.payload) {
             found = self.envelope(payload).map_err(malformed)?;
@@ -101,7 +101,7 @@ impl Decoder for DebeziumDecoder {
                 self.writer.select(schema);
                 let after = (RowPart::Row, found.after.ok_or_else(no_row)?);
                 // If the old key fails to decode, no row of the table can have it.
-                match found.before.filter(|_| self.writer.knows_key()) {
+                match found.before.filter(|_| self.writer.has_primary_key()) {
                     Some(before) if self.read(&[after, (RowPart::OldKey, before)]).is_ok() => Ok(()),
                     _ => self.read(&[after]),
                 }
@@ -111,7 +111,7 @@ impl Decoder for DebeziumDecoder {
                 let before = found.before.ok_or_else(no_row)?;
                 // An undecodable value must not prevent the deletion.
                 match self.read(&[(RowPart::DeletedRow, before)]) {
-                    Err(_) if self.writer.knows_key() => self.read(&[(RowPart::DeletedKey, before)]),
+                    Err(_) if self.writer.has_primary_key() => self.read(&[(RowPart::DeletedKey, before)]),
                     read => read,
                 }
             }
@@ -128,11 +128,11 @@ impl Decoder for DebeziumDecoder {
     }
 
     fn tombstone(&mut self, key: &[u8]) {
-        let key = unframed(key);
+        let key = strip_registry_prefix(key);
         // Compaction removes a `d` record before its tombstone.
         if !std::mem::take(&mut self.has_deleted)
             && self.wants_deletions
-            && self.writer.knows_key()
+            && self.writer.has_primary_key()
             && let Ok(found) = self.envelope(key)
         {
             let wrapped = found.schema.and(found.payload);

@@ -36,10 +36,10 @@ pub(super) struct RowWriter {
     columns: Vec<Column>,
     names: ColumnLookup,
     /// The most recently used one comes first.
-    layouts: Vec<Layout>,
+    layouts: Vec<RowLayout>,
     values: ValueWriter,
     /// The JSON suffix of an upserted row and of a deleted row.
-    ends: [Vec<u8>; 2],
+    suffixes: [Vec<u8>; 2],
     unescaped: Vec<u8>,
 }
 
@@ -48,14 +48,14 @@ struct Column {
     field: FieldRef,
     is_wanted: bool,
     /// For a primary key column: the quoted name of the column that receives its old value.
-    before: Option<Vec<u8>>,
+    old_key_name: Option<Vec<u8>>,
     /// From the option `type.COLUMN`.
     encoding: Encoding,
 }
 
 /// The cached row layout of one schema.
 #[derive(Debug)]
-struct Layout {
+struct RowLayout {
     /// The schema as JSON. It is empty for records without one.
     schema: Box<[u8]>,
     encoding: Encoding,
@@ -77,7 +77,7 @@ impl RowWriter {
             let before = format!("{BEFORE}{}", field.name());
             Column {
                 is_wanted: columns.wanted().index_of(field.name()).is_ok(),
-                before: declared.index_of(&before).is_ok().then(|| quoted(&before)),
+                old_key_name: declared.index_of(&before).is_ok().then(|| quoted(&before)),
                 field: field.clone(),
                 encoding,
             }
@@ -92,14 +92,14 @@ impl RowWriter {
             names: ColumnLookup::new(&Columns::all(declared)),
             layouts: Vec::new(),
             values: ValueWriter::new(options.timestamps),
-            ends: [":false}", ":true}"].map(|end| [&quoted(DELETES), end.as_bytes()].concat()),
+            suffixes: [":false}", ":true}"].map(|end| [&quoted(DELETES), end.as_bytes()].concat()),
             unescaped: Vec::new(),
         })
     }
 
     /// Returns true if the primary key columns are known.
-    pub(super) fn knows_key(&self) -> bool {
-        self.columns.iter().any(|column| column.before.is_some())
+    pub(super) fn has_primary_key(&self) -> bool {
+        self.columns.iter().any(|column| column.old_key_name.is_some())
     }
 
     /// The cached schemas that are objects.
@@ -115,9 +115,9 @@ impl RowWriter {
             return self.layouts[..=index].rotate_right(1);
         }
         self.layouts.truncate(SCHEMAS_MAX - 1);
-        let layout = Layout {
+        let layout = RowLayout {
             schema: schema.into(),
-            encoding: Encoding::of_rows(schema),
+            encoding: Encoding::for_rows(schema),
             members: Vec::new(),
         };
         self.layouts.insert(0, layout);
@@ -131,19 +131,26 @@ impl RowWriter {
         for &(part, object) in parts {
             let keys = self.write_part(part, object)?;
             deletes = matches!(part, RowPart::DeletedRow | RowPart::DeletedKey);
-            if deletes && keys < self.columns.iter().filter(|column| column.before.is_some()).count() {
+            if deletes
+                && keys
+                    < self
+                        .columns
+                        .iter()
+                        .filter(|column| column.old_key_name.is_some())
+                        .count()
+            {
                 return Err(DecodeError::new(
                     "a deletion lacks the primary key: declare the database's key, or set REPLICA IDENTITY FULL there",
                 ));
             }
         }
-        self.values.json.extend_from_slice(&self.ends[usize::from(deletes)]);
+        self.values.json.extend_from_slice(&self.suffixes[usize::from(deletes)]);
         Ok(&self.values.json)
     }
 
     /// Appends members, each followed by a comma. Returns the number of non-NULL primary key columns.
     fn write_part(&mut self, part: RowPart, object: &[u8]) -> Result<usize, DecodeError> {
-        let malformed = |_| DecodeError::new("the row is not a JSON object");
+        let malformed = |_| DecodeError::new("the row of the Debezium record is not a JSON object");
         let mut members = Members::new(object).map_err(malformed)?;
         let (mut expected, mut keys) = (0, 0);
         while let Some(name) = members.next_name(&mut self.unescaped).map_err(malformed)? {
@@ -154,8 +161,8 @@ impl RowWriter {
             let Some(column) = member.column.map(|column| &self.columns[column]) else {
                 continue;
             };
-            keys += usize::from(column.before.is_some() && value != b"null");
-            let name = match (part, &column.before) {
+            keys += usize::from(column.old_key_name.is_some() && value != b"null");
+            let name = match (part, &column.old_key_name) {
                 (RowPart::OldKey, Some(before)) => before,
                 (RowPart::Row | RowPart::DeletedRow, _) | (RowPart::DeletedKey, Some(_)) if column.is_wanted => name,
                 _ => continue,
@@ -170,7 +177,7 @@ impl RowWriter {
 
     /// Finds a member in the current layout, or adds it. Members usually arrive in the same order.
     fn member(&mut self, quoted: &[u8], expected: usize) -> Result<usize, DecodeError> {
-        let Layout { encoding, members, .. } = &mut self.layouts[0];
+        let RowLayout { encoding, members, .. } = &mut self.layouts[0];
         let mut indexes = (expected..members.len()).chain(0..expected.min(members.len()));
         if let Some(index) = indexes.find(|index| *members[*index].name == *quoted) {
             return Ok(index);
@@ -183,8 +190,10 @@ impl RowWriter {
             _ => None,
         };
         let encoding = match (encoding.field(name), column) {
-            (known, Some(column)) if matches!(known.innermost(), Encoding::Unknown) => &self.columns[column].encoding,
-            (known, _) => known,
+            (declared_encoding, Some(column)) if matches!(declared_encoding.innermost(), Encoding::Unknown) => {
+                &self.columns[column].encoding
+            }
+            (declared_encoding, _) => declared_encoding,
         };
         members.truncate(MEMBERS_MAX - 1);
         members.push(Member {

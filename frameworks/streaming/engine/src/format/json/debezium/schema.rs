@@ -69,27 +69,29 @@ const TEMPORAL: [(&str, Encoding); 9] = [
 ];
 
 fn temporal(name: &str) -> Option<Encoding> {
-    let known = TEMPORAL.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    known.map(|(_, encoding)| encoding)
+    let candidate = TEMPORAL
+        .into_iter()
+        .find(|(candidate, _)| candidate.eq_ignore_ascii_case(name));
+    candidate.map(|(_, encoding)| encoding)
 }
 
 impl Encoding {
     /// The encoding of the rows, from the schema of an envelope or of a key.
-    pub(super) fn of_rows(schema: &[u8]) -> Encoding {
+    pub(super) fn for_rows(schema: &[u8]) -> Encoding {
         let schema = std::str::from_utf8(schema).ok().and_then(Node::read);
-        let whole = schema.map_or(Encoding::Unknown, |schema| Encoding::parse(&schema));
-        let mut rows = ["after", "before"].into_iter().map(|name| whole.field(name));
+        let root = schema.map_or(Encoding::Unknown, |schema| Encoding::parse(&schema));
+        let mut rows = ["after", "before"].into_iter().map(|name| root.field(name));
         let row = rows.find(|row| matches!(row, Encoding::Struct(_)));
-        row.unwrap_or(&whole).clone()
+        row.unwrap_or(&root).clone()
     }
 
     fn parse(schema: &Node<'_>) -> Encoding {
         let name = text(schema, "name").unwrap_or_default();
         let parameter = |name: &str| text(schema.member("parameters")?, name)?.parse::<i32>().ok();
-        let short = name
+        let short_name = name
             .strip_prefix("io.debezium.time.")
             .or(name.strip_prefix("org.apache.kafka.connect.data."));
-        if let Some(encoding) = short.and_then(temporal) {
+        if let Some(encoding) = short_name.and_then(temporal) {
             return encoding;
         }
         match (name, text(schema, "type").unwrap_or_default()) {
@@ -124,7 +126,7 @@ impl Encoding {
         let Encoding::Struct(fields) = self else {
             return &Encoding::Unknown;
         };
-        let field = fields.iter().find(|(known, _)| known == name);
+        let field = fields.iter().find(|(candidate, _)| candidate == name);
         field.map_or(&Encoding::Unknown, |(_, encoding)| encoding)
     }
 
@@ -170,22 +172,24 @@ impl DebeziumOptions {
     pub(super) fn encodings(&self, columns: &Schema) -> Result<Vec<Encoding>, OptionError> {
         let mut encodings = vec![Encoding::Unknown; columns.fields().len()];
         for (column, name) in &self.types {
-            let wrong = |expected: &str| OptionError::new(format!("{PREFIX}{column}"), expected);
+            let invalid = |expected: &str| OptionError::new(format!("{PREFIX}{column}"), expected);
             let (index, field) = columns
                 .column_with_name(column)
-                .ok_or_else(|| wrong("the name of a declared column after `type.`"))?;
-            encodings[index] = named(name, field.data_type()).ok_or_else(|| {
+                .ok_or_else(|| invalid("the name of a declared column after `type.`"))?;
+            encodings[index] = parse_type_name(name, field.data_type()).ok_or_else(|| {
                 let names = TEMPORAL.map(|(name, _)| name).join(", ");
-                wrong(&format!("one of {names}, or Decimal for a DECIMAL"))
+                invalid(&format!("one of {names}, or Decimal for a DECIMAL"))
             })?;
         }
         Ok(encodings)
     }
 }
 
-fn named(name: &str, data_type: &DataType) -> Option<Encoding> {
+fn parse_type_name(name: &str, data_type: &DataType) -> Option<Encoding> {
     match data_type {
-        DataType::List(element) => named(name, element.data_type()).map(Box::new).map(Encoding::Array),
+        DataType::List(element) => parse_type_name(name, element.data_type())
+            .map(Box::new)
+            .map(Encoding::Array),
         DataType::Decimal128(_, scale) if name.eq_ignore_ascii_case("Decimal") => {
             Some(Encoding::Decimal { scale: (*scale).into() })
         }

@@ -58,7 +58,7 @@ impl ValueWriter {
         let target = field.data_type();
         let written = if toast_placeholder::is_in_json(value) {
             toast_placeholder::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
-        } else if is_plain(value, encoding, target) {
+        } else if needs_no_conversion(value, encoding, target) {
             self.json.extend_from_slice(value);
             Ok(())
         } else {
@@ -83,8 +83,10 @@ impl ValueWriter {
                 self.json.push(b'{');
                 for (name, member) in members {
                     let exact = fields.iter().find(|field| field.name() == name);
-                    let like = || fields.iter().find(|field| field.name().eq_ignore_ascii_case(name));
-                    let Some(field) = exact.or_else(like) else { continue };
+                    let ignoring_case = || fields.iter().find(|field| field.name().eq_ignore_ascii_case(name));
+                    let Some(field) = exact.or_else(ignoring_case) else {
+                        continue;
+                    };
                     put_text(name, &mut self.json);
                     self.json.push(b':');
                     self.value(member, encoding.field(name), field.data_type())?;
@@ -97,12 +99,12 @@ impl ValueWriter {
                 self.json.extend_from_slice(node.text.as_bytes())
             }
             _ => {
-                let plain = self.scalar(node, encoding, target)?;
+                let converted_text = self.scalar(node, encoding, target)?;
                 // Within an ARRAY or a ROW, the JSON decoder would make it NULL.
-                if !fits(plain.as_bytes(), target) {
+                if !is_valid_text(converted_text.as_bytes(), target) {
                     return Err(ValueError::Mistyped);
                 }
-                put_text(&plain, &mut self.json);
+                put_text(&converted_text, &mut self.json);
             }
         }
         Ok(())
@@ -115,59 +117,59 @@ impl ValueWriter {
 
     /// Converts a scalar to the text that a column of type `target` parses.
     fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, ValueError> {
-        let given = node.scalar().unwrap_or(node.text);
+        let input = node.scalar().unwrap_or(node.text);
         let is_text = matches!(node.kind, Kind::Text(_));
-        let count = text::integer(text::whole(given.as_bytes()));
+        let count = text::integer(text::strip_zero_fraction(input.as_bytes()));
         let trimmed = |mut digits: String| {
             if target.is_integer() {
-                digits.truncate(text::whole(digits.as_bytes()).len());
+                digits.truncate(text::strip_zero_fraction(digits.as_bytes()).len());
             }
             digits
         };
         let converted = match (encoding, target, count) {
             (Encoding::Text, DataType::Binary, _) => return Err(ValueError::BytesAsText),
             (Encoding::Bytes | Encoding::Bits { .. } | Encoding::Unknown, DataType::Binary, _) if is_text => {
-                Some(given.to_owned())
+                Some(input.to_owned())
             }
             (_, DataType::Binary, _) => None,
-            (Encoding::Bytes, ..) => (*target == DataType::Utf8).then(|| given.to_owned()),
-            (Encoding::Bits { length }, ..) => bits(given, *length, target),
-            (Encoding::Decimal { scale }, ..) if is_text => decimal(given, *scale).map(trimmed),
+            (Encoding::Bytes, ..) => (*target == DataType::Utf8).then(|| input.to_owned()),
+            (Encoding::Bits { length }, ..) => bits(input, *length, target),
+            (Encoding::Decimal { scale }, ..) if is_text => decimal(input, *scale).map(trimmed),
             (Encoding::VariableScaleDecimal, ..) => variable_scale_decimal(node).map(trimmed),
             (Encoding::Unknown, ..) if target.is_numeric() && matches!(node.kind, Kind::Object(_)) => {
                 variable_scale_decimal(node).map(trimmed)
             }
-            (Encoding::Unknown, ..) if target.is_numeric() && is_text && looks_like_decimal(given) => {
+            (Encoding::Unknown, ..) if target.is_numeric() && is_text && looks_like_decimal(input) => {
                 return Err(ValueError::DecimalScale);
             }
-            (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(given).to_owned()),
+            (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(input).to_owned()),
             // A numeric column receives the raw count.
-            _ if target.is_numeric() => Some(given.to_owned()),
+            _ if target.is_numeric() => Some(input.to_owned()),
             (Encoding::Timestamp(unit), _, Some(count)) => timestamp(count, *unit, target),
             (Encoding::Time(unit), _, Some(count)) => time(count, *unit),
             (Encoding::Date, _, Some(count)) => date(count),
-            (_, &EVENT_TIME, _) => Some(self.untyped_timestamp(given)?),
+            (_, &EVENT_TIME, _) => Some(self.untyped_timestamp(input)?),
             (_, &TIME, Some(_)) => return Err(ValueError::TimeUnit),
             (_, DataType::Date32, Some(count)) if !is_text && self.timestamps != Timestamps::Iso => date(count),
             // `IsoDate` ends with a Z.
-            (_, DataType::Date32, _) => Some(given.trim_end_matches('Z').to_owned()),
-            _ => Some(given.to_owned()),
+            (_, DataType::Date32, _) => Some(input.trim_end_matches('Z').to_owned()),
+            _ => Some(input.to_owned()),
         };
         converted.ok_or(ValueError::Mistyped)
     }
 
     /// Converts a timestamp without a schema: a string, or a number in the table's default unit.
-    fn untyped_timestamp(&self, given: &str) -> Result<String, ValueError> {
-        let count = match given {
+    fn untyped_timestamp(&self, input: &str) -> Result<String, ValueError> {
+        let count = match input {
             "infinity" => Some(i64::MAX),
             "-infinity" => Some(i64::MIN),
-            _ => text::integer(text::whole(given.as_bytes())),
+            _ => text::integer(text::strip_zero_fraction(input.as_bytes())),
         };
         if let Some(micros) = count.and_then(infinite_timestamp) {
             return Ok(micros.div_euclid(1_000).to_string());
         }
-        let Some(ms) = self.timestamps.number(text::whole(given.as_bytes())) else {
-            return text::timestamp(given.as_bytes())
+        let Some(ms) = self.timestamps.number(text::strip_zero_fraction(input.as_bytes())) else {
+            return text::timestamp(input.as_bytes())
                 .map(|ms| ms.to_string())
                 .ok_or(ValueError::Mistyped);
         };
@@ -185,7 +187,7 @@ impl ValueWriter {
 }
 
 /// Returns true if the JSON decoder reads the value correctly without conversion.
-fn is_plain(value: &[u8], encoding: &Encoding, target: &DataType) -> bool {
+fn needs_no_conversion(value: &[u8], encoding: &Encoding, target: &DataType) -> bool {
     let is_number = matches!(value.first(), Some(b'-' | b'0'..=b'9'));
     let is_untyped = matches!(encoding, Encoding::Unknown | Encoding::Text);
     value == b"null"
@@ -193,19 +195,21 @@ fn is_plain(value: &[u8], encoding: &Encoding, target: &DataType) -> bool {
         || (is_untyped && matches!(target, DataType::Utf8 | DataType::Boolean))
 }
 
-fn fits(plain: &[u8], target: &DataType) -> bool {
-    let integer = || text::integer(plain).or_else(|| text::integer(text::bare(plain)));
+fn is_valid_text(converted_text: &[u8], target: &DataType) -> bool {
+    let integer = || text::integer(converted_text).or_else(|| text::integer(text::strip_decoration(converted_text)));
     match target {
         DataType::Utf8 => true,
-        DataType::Boolean => text::boolean(plain).is_some(),
+        DataType::Boolean => text::boolean(converted_text).is_some(),
         DataType::Int32 => integer().is_some_and(|number| i32::try_from(number).is_ok()),
         DataType::Int64 => integer().is_some(),
-        DataType::Float64 => text::double(text::bare(plain)).is_some(),
-        DataType::Decimal128(precision, scale) => text::decimal(text::bare(plain), *precision, *scale).is_some(),
-        DataType::Binary => text::base64(plain).is_some(),
-        DataType::Date32 => text::date(plain).is_some(),
-        &TIME => text::time(plain).is_some(),
-        &EVENT_TIME => Timestamps::Milliseconds.text(plain).is_some(),
+        DataType::Float64 => text::double(text::strip_decoration(converted_text)).is_some(),
+        DataType::Decimal128(precision, scale) => {
+            text::decimal(text::strip_decoration(converted_text), *precision, *scale).is_some()
+        }
+        DataType::Binary => text::base64(converted_text).is_some(),
+        DataType::Date32 => text::date(converted_text).is_some(),
+        &TIME => text::time(converted_text).is_some(),
+        &EVENT_TIME => Timestamps::Milliseconds.text(converted_text).is_some(),
         _ => false,
     }
 }
@@ -250,8 +254,8 @@ fn date(days: i64) -> Option<String> {
 }
 
 /// With `decimal.handling.mode=string`, the infinities have other names than those of a DOUBLE.
-fn special_double(given: &str) -> &str {
-    match given {
+fn special_double(input: &str) -> &str {
+    match input {
         "POSITIVE_INFINITY" => "Infinity",
         "NEGATIVE_INFINITY" => "-Infinity",
         other => other,
@@ -259,11 +263,11 @@ fn special_double(given: &str) -> &str {
 }
 
 /// Returns true if a string is valid base64, but not a number.
-fn looks_like_decimal(given: &str) -> bool {
-    let given = given.as_bytes();
-    given.len().is_multiple_of(4)
-        && text::double(given).is_none()
-        && text::base64(given).is_some_and(|bytes| !bytes.is_empty())
+fn looks_like_decimal(input: &str) -> bool {
+    let input = input.as_bytes();
+    input.len().is_multiple_of(4)
+        && text::double(input).is_none()
+        && text::base64(input).is_some_and(|bytes| !bytes.is_empty())
 }
 
 fn variable_scale_decimal(node: &Node<'_>) -> Option<String> {
@@ -296,10 +300,10 @@ fn decimal(base64: &str, scale: i32) -> Option<String> {
         }
         digits.push(b'0' + rest as u8);
     }
-    let places = usize::try_from(scale).unwrap_or(0);
-    digits.resize(digits.len().max(places + 1), b'0');
-    if places > 0 {
-        digits.insert(places, b'.');
+    let scale_digits = usize::try_from(scale).unwrap_or(0);
+    digits.resize(digits.len().max(scale_digits + 1), b'0');
+    if scale_digits > 0 {
+        digits.insert(scale_digits, b'.');
     }
     digits.extend(is_negative.then_some(b'-'));
     Some(digits.into_iter().rev().map(char::from).collect())
@@ -324,20 +328,22 @@ fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
 impl ValueError {
     fn reason(self, field: &Field) -> DecodeError {
         let name = field.name();
-        let remedy = |what: &str| format!("enable schemas in the converter, or set 'type.{name}' to {what}");
+        let remedy =
+            |type_names: &str| format!("enable schemas in the converter, or set 'type.{name}' to {type_names}");
         let reason = match self {
             ValueError::Mistyped => return DecodeError::mistyped(name, type_name(field.data_type())),
             ValueError::TimestampUnit => format!(
                 "the number is implausible in the unit of `timestamps`: {}",
                 remedy("Timestamp, MicroTimestamp or NanoTimestamp")
             ),
-            ValueError::TimeUnit => format!("a time without a unit: {}", remedy("Time, MicroTime or NanoTime")),
+            ValueError::TimeUnit => format!("the time has no unit: {}", remedy("Time, MicroTime or NanoTime")),
             ValueError::DecimalScale => format!(
-                "a binary decimal without a scale: {} and declare the database's DECIMAL(p, s), or use decimal.handling.mode=string",
+                "the binary decimal has no scale: {} and declare the database's DECIMAL(p, s), or use \
+                 decimal.handling.mode=string",
                 remedy("Decimal")
             ),
             ValueError::BytesAsText => {
-                "a string, not bytes: declare VARCHAR, or use binary.handling.mode=bytes".to_owned()
+                "the value is a string, not bytes: declare VARCHAR, or use binary.handling.mode=bytes".to_owned()
             }
             ValueError::Unavailable => format!(
                 "Debezium omitted an unchanged TOAST value, which a {} column cannot represent: declare \
