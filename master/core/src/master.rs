@@ -310,7 +310,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             agents::register(leader, step, connection, *register, from);
         }
         Input::AgentMessage { connection, message } => agent_messages::handle(leader, step, connection, *message),
-        Input::AgentDisconnected { connection } => agents::disconnected(leader, step, connection),
+        Input::AgentDisconnected { connection } => agents::on_disconnected(leader, step, connection),
         Input::Subscribe {
             request,
             stream,

@@ -24,7 +24,7 @@ pub(crate) fn handle(
         _ => return,
     };
     let (body, slot) = body;
-    agents::heard(leader, slot);
+    agents::reset_missed_pings(leader, slot);
     match body {
         agent_message::Body::StatusUpdate(update) => status_updates::status_update(leader, step, slot, update),
         agent_message::Body::Freed(task) => status_updates::freed(leader, slot, &task),

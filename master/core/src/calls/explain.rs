@@ -65,12 +65,13 @@ fn select_roles(
     let visible_roles = |slot: FrameworkSlot| {
         let framework = &leader.frameworks[slot];
         let framework_roles = framework.framework_roles.iter();
-        framework_roles
-            .filter_map(move |(role, framework_role)| filter.shows_role(&framework.id, role).then_some(*framework_role))
+        framework_roles.filter_map(move |(role, framework_role)| {
+            filter.is_role_visible(&framework.id, role).then_some(*framework_role)
+        })
     };
     let framework_roles: Vec<FrameworkRoleSlot> = match &call.framework_id {
         Some(id) => match frameworks::find(leader, step, id)? {
-            slot if filter.shows_id(id) => visible_roles(slot).collect(),
+            slot if filter.is_id_visible(id) => visible_roles(slot).collect(),
             _ => return Err(frameworks::unknown(id)),
         },
         None if call.role.is_none() => {

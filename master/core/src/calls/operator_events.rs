@@ -123,13 +123,13 @@ fn filter_event(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> O
     }
     let added = framework_added.as_mut().map(|added| &mut added.framework);
     if let Some(framework) = added.or(framework_updated.as_mut().map(|updated| &mut updated.framework)) {
-        if !filter.shows(&framework.framework_info) {
+        if !filter.is_visible(&framework.framework_info) {
             return None;
         }
         filter.framework(framework);
     }
     if let Some(FrameworkRemoved { framework_info }) = framework_removed {
-        if !filter.shows(framework_info) {
+        if !filter.is_visible(framework_info) {
             return None;
         }
         filter.framework_info(framework_info);
@@ -148,11 +148,11 @@ fn empty_event(kind: Type) -> Event {
 fn build_event(leader: &LeaderState, change: TrackedChange) -> Option<Event> {
     let agent = |id| {
         let slot = *leader.agent_ids.get(id)?;
-        Some(view::agent_of(leader, slot))
+        Some(view::live_agent_message(leader, slot))
     };
     let framework = |id| {
         let slot = *leader.framework_ids.get(id)?;
-        Some(view::framework_of(leader, slot))
+        Some(view::live_framework_message(leader, slot))
     };
     Some(match change {
         TrackedChange::TaskAdded(task, _) => Event {

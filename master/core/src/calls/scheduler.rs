@@ -25,7 +25,7 @@ pub(crate) fn call(
     stream: Option<StreamId>,
     call: Call,
 ) {
-    match caller(leader, step, stream, &call) {
+    match calling_framework(leader, step, stream, &call) {
         Ok(slot) => {
             if let Err(error) = dispatch(leader, step, slot, request, call) {
                 let answer = match step.config.plants(PlantedBug::NonsenseAccepted) {
@@ -40,7 +40,7 @@ pub(crate) fn call(
 }
 
 /// Returns the calling framework, after checking its subscription and stream id.
-fn caller(
+fn calling_framework(
     leader: &LeaderState,
     step: &Step<'_>,
     stream: Option<StreamId>,
@@ -92,13 +92,13 @@ fn dispatch(
             let roles = call.revive.map(|revive| revive.roles).unwrap_or_default();
             let framework_roles = framework_roles(leader, slot, &roles).map_err(|error| error.within("revive"))?;
             step.effects.answer(request, Answer::Accepted);
-            suppress(leader, slot, &framework_roles, false);
+            set_suppressed(leader, slot, &framework_roles, false);
         }
         Type::Suppress => {
             let roles = call.suppress.map(|suppress| suppress.roles).unwrap_or_default();
             let framework_roles = framework_roles(leader, slot, &roles).map_err(|error| error.within("suppress"))?;
             step.effects.answer(request, Answer::Accepted);
-            suppress(leader, slot, &framework_roles, true);
+            set_suppressed(leader, slot, &framework_roles, true);
         }
         Type::Kill => {
             let payload = call.kill.ok_or_else(|| missing("kill"))?;
@@ -114,11 +114,11 @@ fn dispatch(
         }
         Type::Message => {
             let payload = call.message.ok_or_else(|| missing("message"))?;
-            message(leader, step, slot, request, payload).map_err(|error| error.within("message"))?;
+            forward_message(leader, step, slot, request, payload).map_err(|error| error.within("message"))?;
         }
         Type::Shutdown => {
             let payload = call.shutdown.ok_or_else(|| missing("shutdown"))?;
-            shutdown(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
+            shutdown_executor(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
         }
         // As in Mesos, the call is accepted and ignored.
         Type::Request if leader.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
@@ -135,8 +135,8 @@ fn dispatch(
                 payload.framework_info.user.clone_from(&framework.info.user);
             }
             if let Some(caller) = &framework.caller {
-                let described = authorization::authorize_info(step, caller, &mut payload.framework_info);
-                described.map_err(|rejection| rejection.within("update_framework"))?;
+                let authorized = authorization::authorize_info(step, caller, &mut payload.framework_info);
+                authorized.map_err(|rejection| rejection.within("update_framework"))?;
             }
             frameworks::update(leader, step, slot, request, *payload);
         }
@@ -151,13 +151,15 @@ fn dispatch(
             let field = "accept_inverse_offers";
             let payload = call.accept_inverse_offers.ok_or_else(|| missing(field))?;
             let (ids, filters) = (&payload.inverse_offer_ids, payload.filters.as_ref());
-            answer_inverse(leader, step, slot, request, ids, true, filters).map_err(|error| error.within(field))?;
+            handle_inverse_response(leader, step, slot, request, ids, true, filters)
+                .map_err(|error| error.within(field))?;
         }
         Type::DeclineInverseOffers => {
             let field = "decline_inverse_offers";
             let payload = call.decline_inverse_offers.ok_or_else(|| missing(field))?;
             let (ids, filters) = (&payload.inverse_offer_ids, payload.filters.as_ref());
-            answer_inverse(leader, step, slot, request, ids, false, filters).map_err(|error| error.within(field))?;
+            handle_inverse_response(leader, step, slot, request, ids, false, filters)
+                .map_err(|error| error.within(field))?;
         }
         Type::AcknowledgeOperationStatus => {
             let field = "acknowledge_operation_status";
@@ -183,14 +185,14 @@ fn dispatch(
         }
         Type::Answer => {
             let payload = call.answer.ok_or_else(|| missing("answer"))?;
-            let answered = request_forwarding::handle_response(leader, step, slot, request, payload);
-            answered.map_err(|rejection| rejection.within("answer"))?;
+            let handled = request_forwarding::handle_response(leader, step, slot, request, payload);
+            handled.map_err(|rejection| rejection.within("answer"))?;
         }
     }
     Ok(())
 }
 
-fn answer_inverse(
+fn handle_inverse_response(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -199,8 +201,8 @@ fn answer_inverse(
     accepted: bool,
     filters: Option<&v1::Filters>,
 ) -> Result<(), CallError> {
-    let refusal = decline::filter_duration(filters)?;
-    inverse_offers::handle_response(leader, step, slot, request, ids, accepted, refusal)
+    let filter_duration = decline::filter_duration(filters)?;
+    inverse_offers::handle_response(leader, step, slot, request, ids, accepted, filter_duration)
 }
 
 /// Returns the named framework roles, or all of them if none is named.
@@ -233,7 +235,12 @@ fn framework_roles(
     Ok(framework_roles)
 }
 
-fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[FrameworkRoleSlot], suppressed: bool) {
+fn set_suppressed(
+    leader: &mut LeaderState,
+    slot: FrameworkSlot,
+    framework_roles: &[FrameworkRoleSlot],
+    suppressed: bool,
+) {
     for framework_role in framework_roles {
         leader.framework_roles[*framework_role].suppressed = suppressed;
         if !suppressed {
@@ -249,7 +256,7 @@ fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<Connec
     Ok(leader.agents[slot].connection())
 }
 
-fn message(
+fn forward_message(
     leader: &LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -270,7 +277,7 @@ fn message(
     Ok(())
 }
 
-fn shutdown(
+fn shutdown_executor(
     leader: &LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,

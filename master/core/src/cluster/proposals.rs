@@ -84,10 +84,10 @@ pub(crate) fn note(cluster: &mut Cluster, step: &mut Step<'_>, event: wire::Even
 /// Continues after a proposal was committed.
 pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     match proposal {
-        Proposal::Admit(registration, info) => agents::admitted(cluster, step, *registration, info),
-        Proposal::Return(agent, registration) => agents::returned(cluster, step, agent, *registration),
-        Proposal::Resize(agent) => agents::resized(cluster, step, agent),
-        Proposal::Unreachable(agent) => agents::unreachable(cluster, step, agent),
+        Proposal::Admit(registration, info) => agents::on_admitted(cluster, step, *registration, info),
+        Proposal::Return(agent, registration) => agents::resume_reregistration(cluster, step, agent, *registration),
+        Proposal::Resize(agent) => agents::on_resized(cluster, step, agent),
+        Proposal::Unreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
         Proposal::Gone(agent, request) => agents::gone(cluster, step, agent, request),
         Proposal::SetStanding(agent, request) => drain::committed(cluster, step, agent, request),
         Proposal::Forget(agent) => operation_status::forgotten(cluster, step, agent),
@@ -126,9 +126,9 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
         | Proposal::SetStanding(agent, _)
         | Proposal::Leave(agent) => {
             drain::dropped(cluster, step, agent);
-            agents::retry(cluster, step, agent);
+            agents::on_proposal_dropped(cluster, step, agent);
         }
-        Proposal::Forget(agent) => agents::retry(cluster, step, agent),
+        Proposal::Forget(agent) => agents::on_proposal_dropped(cluster, step, agent),
         Proposal::RegisterFramework(subscription, _) => {
             cluster.streams.remove(&subscription.stream);
         }

@@ -31,6 +31,7 @@ use crate::cluster::pending_accept::{self, PendingAccept};
 use crate::cluster::resource_layout::{self, Conversion};
 use crate::cluster::{agents, operation_status};
 use crate::state::agent::Agent;
+use crate::state::effect::Answer;
 use crate::state::feature_level;
 use crate::state::input::RequestId;
 use crate::state::sequence_numbers::ParkedNumber;

@@ -183,8 +183,3 @@ fn rescind_overlapping(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agen
         }
     }
 }
-
-/// Responds to the operator after the commit.
-pub(super) fn done(step: &mut Step<'_>, request: RequestId) {
-    step.effects.answer(request, Answer::Accepted);
-}

@@ -46,7 +46,7 @@ enum EntryKind {
 }
 
 impl Entry {
-    pub(super) fn of_task(slot: TaskSlot) -> Self {
+    pub(super) fn for_task(slot: TaskSlot) -> Self {
         Self(EntryKind::Task(slot))
     }
 }
@@ -54,9 +54,9 @@ impl Entry {
 impl View {
     pub fn entries(&self, list: List) -> Vec<Entry> {
         let allocation = &self.allocation;
-        let agents = |is_contended: fn(&Phase) -> bool| -> Vec<Entry> {
-            let wanted = allocation.agents.iter().filter(|(_, agent)| is_contended(&agent.phase));
-            wanted.map(|(slot, _)| Entry(EntryKind::Agent(slot))).collect()
+        let agents = |is_selected: fn(&Phase) -> bool| -> Vec<Entry> {
+            let selected = allocation.agents.iter().filter(|(_, agent)| is_selected(&agent.phase));
+            selected.map(|(slot, _)| Entry(EntryKind::Agent(slot))).collect()
         };
         match list {
             List::Tasks | List::UnreachableTasks | List::CompletedTasks => {
@@ -69,16 +69,16 @@ impl View {
                     let count = agent.executors.len() as u32;
                     (0..count).map(move |index| Entry(EntryKind::Executor(slot, index)))
                 });
-                executors.filter(|entry| self.shows(*entry)).collect()
+                executors.filter(|entry| self.is_visible(*entry)).collect()
             }
             List::Frameworks => {
                 let frameworks = allocation.frameworks.iter();
-                let visible = frameworks.filter(|(_, framework)| self.filter().shows(&framework.info));
+                let visible = frameworks.filter(|(_, framework)| self.filter().is_visible(&framework.info));
                 visible.map(|(slot, _)| Entry(EntryKind::Framework(slot))).collect()
             }
             List::CompletedFrameworks => {
                 let removed = self.registry.completed().zip(0..);
-                let visible = removed.filter(|(removed, _)| self.filter().shows(&removed.info));
+                let visible = removed.filter(|(removed, _)| self.filter().is_visible(&removed.info));
                 visible.map(|(_, index)| Entry(EntryKind::Removed(index))).collect()
             }
             List::Agents => agents(|phase| matches!(phase, Phase::Attached(_) | Phase::Disconnected)),
@@ -99,20 +99,20 @@ impl View {
         if list == List::CompletedTasks {
             let positions = framework.completed.positions();
             let entries = positions.map(|position| Entry(EntryKind::CompletedTask(slot, position)));
-            return entries.filter(|entry| self.shows(*entry)).collect();
+            return entries.filter(|entry| self.is_visible(*entry)).collect();
         }
         let unreachable = self.unreachable.get_or_init(|| {
             let tasks = self.allocation.tasks.iter();
             let unreachable = tasks.filter(|(_, task)| task.state() == TaskState::TaskUnreachable);
             unreachable.map(|(slot, _)| slot).collect()
         });
-        let is_contended = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
-        let wanted = framework.tasks.iter().filter(is_contended);
-        let entries = wanted.map(|task| Entry(EntryKind::Task(task)));
-        entries.filter(|entry| self.shows(*entry)).collect()
+        let is_selected = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
+        let selected = framework.tasks.iter().filter(is_selected);
+        let entries = selected.map(|task| Entry(EntryKind::Task(task)));
+        entries.filter(|entry| self.is_visible(*entry)).collect()
     }
 
-    fn shows(&self, entry: Entry) -> bool {
+    fn is_visible(&self, entry: Entry) -> bool {
         self.visibility.lists_all() || self.detail(entry) != Detail::Hidden
     }
 
@@ -178,7 +178,7 @@ impl View {
             return None;
         };
         let agent = &self.allocation.agents[slot];
-        let mut executor = messages::executor_of(agent, agent.executors.values().nth(index as usize)?);
+        let mut executor = messages::executor_message(agent, agent.executors.values().nth(index as usize)?);
         if self.detail(entry) != Detail::Full {
             redact::executor(&mut executor.executor_info);
         }
@@ -195,14 +195,14 @@ impl View {
     pub fn executors_of(&self, framework: &FrameworkId) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (slot, agent) in self.allocation.agents.iter() {
-            let own = agent
+            let executors = agent
                 .executors
                 .keys()
                 .enumerate()
-                .filter(|(_, (of, _))| of == framework);
-            entries.extend(own.map(|(index, _)| Entry(EntryKind::Executor(slot, index as u32))));
+                .filter(|(_, (owner, _))| owner == framework);
+            entries.extend(executors.map(|(index, _)| Entry(EntryKind::Executor(slot, index as u32))));
         }
-        entries.retain(|entry| self.shows(*entry));
+        entries.retain(|entry| self.is_visible(*entry));
         entries
     }
 
@@ -236,9 +236,9 @@ impl View {
     pub fn write_all(&self, entries: &[Entry]) -> (Vec<u8>, Vec<Range<usize>>) {
         let mut encoded = Vec::with_capacity(entries.len() * ENTRY_BYTES);
         let write = |entry: &Entry| {
-            let begin = encoded.len();
+            let start = encoded.len();
             self.write(*entry, &mut encoded);
-            begin..encoded.len()
+            start..encoded.len()
         };
         let positions = entries.iter().map(write).collect();
         (encoded, positions)

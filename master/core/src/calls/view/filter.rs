@@ -50,27 +50,27 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// A framework is visible to its owner, and to callers with a role that it has, still has tasks in, or serves.
-    pub(crate) fn shows(&self, info: &FrameworkInfo) -> bool {
+    pub(crate) fn is_visible(&self, info: &FrameworkInfo) -> bool {
         let visibility = self.visibility;
         let slot = info.id.as_ref().and_then(|id| self.allocation.framework_ids.get(id));
         let mut used_roles = slot
             .into_iter()
             .flat_map(|slot| self.allocation.frameworks[*slot].framework_roles.keys());
-        let shows = |role: &String| visibility.lists(role) || visibility.owns(info.principal(), role);
+        let is_visible = |role: &String| visibility.may_list(role) || visibility.owns(info.principal(), role);
         visibility.lists_all()
             || visibility.owns_framework(info)
-            || used_roles.any(shows)
-            || offer_preferences::roles_of(info).iter().any(shows)
+            || used_roles.any(is_visible)
+            || offer_preferences::roles_of(info).iter().any(is_visible)
             || visibility.grants().overlaps(&self.served(info))
     }
 
-    pub(crate) fn shows_id(&self, id: &FrameworkId) -> bool {
-        self.visibility.lists_all() || self.info(id).is_some_and(|info| self.shows(info))
+    pub(crate) fn is_id_visible(&self, id: &FrameworkId) -> bool {
+        self.visibility.lists_all() || self.info(id).is_some_and(|info| self.is_visible(info))
     }
 
     /// Returns true if a framework's offers, tasks and executors in a role are visible.
-    pub(crate) fn shows_role(&self, id: &FrameworkId, role: &str) -> bool {
-        self.visibility.lists(role) || self.owns(id, role)
+    pub(crate) fn is_role_visible(&self, id: &FrameworkId, role: &str) -> bool {
+        self.visibility.may_list(role) || self.owns(id, role)
     }
 
     /// Returns how much of a framework's tasks and executors in a role is visible.
@@ -85,7 +85,7 @@ impl<'a> VisibilityFilter<'a> {
     /// Returns true if the caller has a permission for a framework's services and jobs in a role.
     fn may_on_workload(&self, right: Right, id: &FrameworkId, role: &str) -> bool {
         let grants = self.visibility.grants();
-        grants.may(right, role) || grants.may_on_workload(right, role) && self.shows_id(id)
+        grants.may(right, role) || grants.may_on_workload(right, role) && self.is_id_visible(id)
     }
 
     pub(crate) fn agent(&self, agent: &mut get_agents::Agent) {
@@ -105,16 +105,18 @@ impl<'a> VisibilityFilter<'a> {
             return;
         }
         let principal = framework.framework_info.principal();
-        let shows = |role: &str| visibility.lists(role) || visibility.owns(principal, role);
-        let shows_allocated = |allocation: &Option<v1::resource::AllocationInfo>| {
-            shows(allocation.as_ref().map_or(roles::ANY, |allocation| allocation.role()))
+        let is_visible = |role: &str| visibility.may_list(role) || visibility.owns(principal, role);
+        let is_allocation_visible = |allocation: &Option<v1::resource::AllocationInfo>| {
+            is_visible(allocation.as_ref().map_or(roles::ANY, |allocation| allocation.role()))
         };
-        framework.offers.retain(|offer| shows_allocated(&offer.allocation_info));
+        framework
+            .offers
+            .retain(|offer| is_allocation_visible(&offer.allocation_info));
         for resources in [&mut framework.allocated_resources, &mut framework.offered_resources] {
-            resources.retain(|own| shows_allocated(&own.allocation_info));
+            resources.retain(|item| is_allocation_visible(&item.allocation_info));
         }
         if let Some(constraints) = &mut framework.offer_constraints {
-            constraints.role_constraints.retain(|role, _| shows(role));
+            constraints.role_constraints.retain(|role, _| is_visible(role));
         }
     }
 
@@ -124,26 +126,26 @@ impl<'a> VisibilityFilter<'a> {
         if visibility.is_everything() || visibility.owns_framework(info) {
             return;
         }
-        let reads = |role: &String| visibility.detail(role) == Detail::Full;
-        if !offer_preferences::roles_of(info).iter().all(reads) {
+        let may_read = |role: &String| visibility.detail(role) == Detail::Full;
+        if !offer_preferences::roles_of(info).iter().all(may_read) {
             info.webui_url = info.webui_url.as_deref().map(redact::uri);
         }
         let principal = info.principal().to_owned();
-        let shows = |role: &str| visibility.lists(role) || visibility.owns(&principal, role);
-        info.role.take_if(|role| !shows(role));
-        info.roles.retain(|role| shows(role));
-        info.offer_filters.retain(|role, _| shows(role));
+        let is_visible = |role: &str| visibility.may_list(role) || visibility.owns(&principal, role);
+        info.role.take_if(|role| !is_visible(role));
+        info.roles.retain(|role| is_visible(role));
+        info.offer_filters.retain(|role, _| is_visible(role));
     }
 
     /// Redacts a published workload. Returns false if it is hidden.
     pub(super) fn subject(&self, published: &mut get_subjects::Published) -> bool {
-        let (id, subject) = (&published.framework_id, &mut published.subject);
-        let may = |right| self.may_on_workload(right, id, subject.role.as_deref().unwrap_or(roles::ANY));
+        let (id, workload) = (&published.framework_id, &mut published.subject);
+        let may = |right| self.may_on_workload(right, id, workload.role.as_deref().unwrap_or(roles::ANY));
         let (may_list, may_read) = (may(Right::List), may(Right::Read));
         if may_list && !may_read {
-            subject.details = None;
-            let of_parts = subject.parts.iter_mut().map(|part| &mut part.text);
-            for text in of_parts.chain([&mut subject.text, &mut subject.reason]).flatten() {
+            workload.details = None;
+            let part_texts = workload.parts.iter_mut().map(|part| &mut part.text);
+            for text in part_texts.chain([&mut workload.text, &mut workload.reason]).flatten() {
                 *text = redact::text(text);
             }
         }
@@ -153,10 +155,10 @@ impl<'a> VisibilityFilter<'a> {
     /// Returns how much of a history event is visible.
     pub(super) fn event(&self, event: &wire::Event) -> Detail {
         let Some(id) = &event.framework_id else {
-            let is_of_machines = ["agent-", "machine-", "maintenance-"]
+            let is_machine_event = ["agent-", "machine-", "maintenance-"]
                 .iter()
-                .any(|of| event.kind.starts_with(of));
-            return match is_of_machines || self.visibility.lists_all() {
+                .any(|prefix| event.kind.starts_with(prefix));
+            return match is_machine_event || self.visibility.lists_all() {
                 true => Detail::Full,
                 false => Detail::Hidden,
             };
@@ -165,12 +167,12 @@ impl<'a> VisibilityFilter<'a> {
             _ if self.visibility.grants().may_all(right) => true,
             (Some(role), _) => self.may_on_workload(right, id, role),
             // Only events about the framework itself lack its name.
-            (None, _) if event.framework_name.is_none() => self.shows_id(id),
-            (None, Some(info)) if right == Right::List && !is_shared(info) => self.shows(info),
+            (None, _) if event.framework_name.is_none() => self.is_id_visible(id),
+            (None, Some(info)) if right == Right::List && !is_shared(info) => self.is_visible(info),
             // The event may concern any role of the framework.
             (None, Some(info)) => {
-                let own = offer_preferences::roles_of(info);
-                let mut roles = own.iter().map(String::as_str).chain(self.served(info)).peekable();
+                let item = offer_preferences::roles_of(info);
+                let mut roles = item.iter().map(String::as_str).chain(self.served(info)).peekable();
                 roles.peek().is_some() && roles.all(|role| self.may_on_workload(right, id, role))
             }
             (None, None) => false,
@@ -183,7 +185,7 @@ impl<'a> VisibilityFilter<'a> {
     }
 
     /// An operation belongs to the role that its resources are allocated to, or else reserved for.
-    pub(super) fn shows_operation(&self, operation: &v1::Operation) -> bool {
+    pub(super) fn is_operation_visible(&self, operation: &v1::Operation) -> bool {
         let info = &operation.info;
         let resources = || {
             let reserved = info.reserve.iter().flat_map(|reserve| &reserve.resources);
@@ -197,13 +199,13 @@ impl<'a> VisibilityFilter<'a> {
         let role = resources().find_map(allocated_to);
         let role = role.or_else(|| resources().find_map(reserved_for));
         let role = role.unwrap_or(roles::ANY);
-        self.visibility.lists(role) || operation.framework_id.as_ref().is_some_and(|id| self.owns(id, role))
+        self.visibility.may_list(role) || operation.framework_id.as_ref().is_some_and(|id| self.owns(id, role))
     }
 
     /// Filters a role, and returns false if it is hidden. With only `run` for the role, a caller sees just its own
     /// frameworks.
     pub(super) fn role(&self, role: &mut v1::Role) -> bool {
-        if !self.visibility.lists(&role.name) {
+        if !self.visibility.may_list(&role.name) {
             role.frameworks.retain(|framework| self.owns(framework, &role.name));
         }
         self.visibility.knows(&role.name)
@@ -211,10 +213,10 @@ impl<'a> VisibilityFilter<'a> {
 
     #[allow(deprecated)]
     pub(super) fn quota(&self, quota: &mut response::GetQuota) {
-        let lists = |role: &str| self.visibility.lists(role);
-        quota.status.infos.retain(|info| lists(info.role()));
-        quota.status.configs.retain(|config| lists(&config.role));
-        quota.status.usage.retain(|usage| lists(&usage.role));
+        let may_list = |role: &str| self.visibility.may_list(role);
+        quota.status.infos.retain(|info| may_list(info.role()));
+        quota.status.configs.retain(|config| may_list(&config.role));
+        quota.status.usage.retain(|usage| may_list(&usage.role));
     }
 
     pub(super) fn loans(&self, loans: &mut response::GetLoans) {
@@ -222,10 +224,10 @@ impl<'a> VisibilityFilter<'a> {
             self.anonymize(&mut agent.backing);
             agent
                 .loans
-                .retain(|loan| self.shows_role(&loan.framework_id, &loan.role));
+                .retain(|loan| self.is_role_visible(&loan.framework_id, &loan.role));
             if let Some(recall) = &mut agent.recall {
                 let wanted = &mut recall.wanted;
-                wanted.retain(|wanted| self.shows_role(&wanted.framework_id, &wanted.role));
+                wanted.retain(|wanted| self.is_role_visible(&wanted.framework_id, &wanted.role));
             }
         }
     }
@@ -238,7 +240,7 @@ impl<'a> VisibilityFilter<'a> {
                 ANOTHER_ROLE.clone_into(role);
             }
             for holder in &mut reason.holders {
-                if !self.shows_role(&holder.framework_id, &holder.role) {
+                if !self.is_role_visible(&holder.framework_id, &holder.role) {
                     ANOTHER_ROLE.clone_into(&mut holder.role);
                     ANOTHER_FRAMEWORK.clone_into(&mut holder.framework_name);
                     holder.framework_id = FrameworkId::default();
@@ -255,8 +257,8 @@ impl<'a> VisibilityFilter<'a> {
             return;
         }
         let is_hidden = |role: Option<&str>| role.is_some_and(|role| !self.visibility.knows(role));
-        let is_of_hidden = |own: &mut Resource| is_hidden(allocated_to(own)) || is_hidden(reserved_for(own));
-        let mut hidden: Vec<Resource> = resources.extract_if(.., is_of_hidden).collect();
+        let has_hidden_role = |item: &mut Resource| is_hidden(allocated_to(item)) || is_hidden(reserved_for(item));
+        let mut hidden: Vec<Resource> = resources.extract_if(.., has_hidden_role).collect();
         for resource in &mut hidden {
             if is_hidden(allocated_to(resource)) {
                 resource.allocation_info = None;

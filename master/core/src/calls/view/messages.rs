@@ -18,7 +18,7 @@ use crate::state::time::Timestamp;
 
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
-        let mut message = agent_holding(&self.allocation, slot, self.task_totals().of_agent(slot).held.clone());
+        let mut message = build_agent(&self.allocation, slot, self.task_totals().for_agent(slot).held.clone());
         self.filter().agent(&mut message);
         message
     }
@@ -28,10 +28,10 @@ impl View {
         let held = framework_roles.map(|framework_role| {
             (
                 *framework_role,
-                &self.task_totals().of_framework_role(*framework_role).held,
+                &self.task_totals().for_framework_role(*framework_role).held,
             )
         });
-        let mut message = framework_holding(&self.allocation, slot, role_usage::allocated(&self.allocation, held));
+        let mut message = build_framework(&self.allocation, slot, role_usage::sum_by_role(&self.allocation, held));
         self.filter().framework(&mut message);
         message
     }
@@ -48,26 +48,26 @@ impl View {
 }
 
 /// Builds an agent's message directly from the live state.
-pub(crate) fn agent_of(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
+pub(crate) fn live_agent_message(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
     let tasks = allocation.agents[slot]
         .tasks
         .iter()
         .map(|task| &allocation.tasks[*task]);
-    agent_holding(allocation, slot, role_usage::held_by(allocation, tasks))
+    build_agent(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
 /// Builds a framework's message directly from the live state.
-pub(crate) fn framework_of(allocation: &Allocation, slot: FrameworkSlot) -> get_frameworks::Framework {
+pub(crate) fn live_framework_message(allocation: &Allocation, slot: FrameworkSlot) -> get_frameworks::Framework {
     let tasks = allocation.frameworks[slot]
         .tasks
         .iter()
         .map(|task| &allocation.tasks[task]);
-    framework_holding(allocation, slot, role_usage::held_by(allocation, tasks))
+    build_framework(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
-fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get_agents::Agent {
+fn build_agent(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get_agents::Agent {
     let agent = &allocation.agents[slot];
-    let sums = RoleUsage::of_agent(allocation, slot, agent, held);
+    let usage = RoleUsage::for_agent(allocation, slot, agent, held);
     let drain = drain::info(&agent.standing);
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
@@ -81,8 +81,8 @@ fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> g
         registered_time: Some(agent.registered.to_wire()),
         reregistered_time: agent.reregistered.map(Timestamp::to_wire),
         total_resources: agent.total.to_wire(),
-        allocated_resources: sums.allocated.to_wire(),
-        offered_resources: sums.offered.to_wire(),
+        allocated_resources: usage.allocated.to_wire(),
+        offered_resources: usage.offered.to_wire(),
         capabilities: agent.capabilities.clone(),
         unreachable_time: agent.unreachable_since().map(Timestamp::to_wire),
         resources_in_use: agent.usage.iter().flat_map(measured_usage).collect(),
@@ -91,15 +91,22 @@ fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> g
 
 /// Returns the measured usage per role. An older agent reports only the total.
 fn measured_usage(usage: &link::Usage) -> Vec<Resource> {
-    let role = |own: &link::RoleUsage| amounts(&own.role, own.cpus, own.mem_bytes, own.disk_bytes);
+    let role = |role_usage: &link::RoleUsage| {
+        usage_resources(
+            &role_usage.role,
+            role_usage.cpus,
+            role_usage.mem_bytes,
+            role_usage.disk_bytes,
+        )
+    };
     match usage.roles.is_empty() {
-        true => amounts("", usage.cpus, usage.mem_bytes, usage.disk_bytes).into(),
+        true => usage_resources("", usage.cpus, usage.mem_bytes, usage.disk_bytes).into(),
         false => usage.roles.iter().flat_map(role).collect(),
     }
 }
 
 /// Converts usage to resource units: CPUs and MiB.
-fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource; 3] {
+fn usage_resources(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource; 3] {
     let mebibytes = |bytes: u64| (bytes as f64 / 1_048_576.0 * 1000.0).round() / 1000.0;
     let scalar = |(name, value): (&str, f64)| Resource {
         name: name.to_owned(),
@@ -118,9 +125,9 @@ fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource;
     .map(scalar)
 }
 
-fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
+fn build_framework(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
     let framework = &allocation.frameworks[slot];
-    let sums = RoleUsage::of_framework(allocation, slot, framework, held);
+    let usage = RoleUsage::for_framework(allocation, slot, framework, held);
     let framework_allocation = &allocation.framework_allocations[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {
@@ -135,8 +142,8 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
             .iter()
             .map(|number| offers::to_wire(allocation, *number, &allocation.offers[number]))
             .collect(),
-        allocated_resources: sums.allocated.to_wire(),
-        offered_resources: sums.offered.to_wire(),
+        allocated_resources: usage.allocated.to_wire(),
+        offered_resources: usage.offered.to_wire(),
         offer_constraints: framework_allocation.options.raw_constraints.clone(),
         takes_requests: framework.takes_requests.then_some(true),
         ..get_frameworks::Framework::default()
@@ -144,7 +151,7 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
 }
 
 /// Builds an executor's message, without secrets.
-pub(super) fn executor_of(agent: &Agent, executor: &Executor) -> get_executors::Executor {
+pub(super) fn executor_message(agent: &Agent, executor: &Executor) -> get_executors::Executor {
     let mut executor_info = executor.info.clone();
     secrets::hide_in_executor(&mut executor_info);
     get_executors::Executor {
@@ -158,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_is_told_by_role() {
+    fn usage_is_reported_per_role() {
         let mut usage = link::Usage {
             cpus: 1.5,
             mem_bytes: 3 << 20,

@@ -26,7 +26,7 @@ use proffer_proto::{Rejection, redact, v1};
 
 pub use entries::{Entry, List};
 pub(crate) use filter::VisibilityFilter;
-pub(crate) use messages::{agent_of, framework_of};
+pub(crate) use messages::{live_agent_message, live_framework_message};
 pub use rows::{Agent, AgentState, Framework, FrameworkRole, Offer, Task};
 use task_totals::TaskTotals;
 pub(crate) use visibility::Detail;
@@ -67,18 +67,18 @@ pub struct View {
 }
 
 impl View {
-    pub(crate) fn new(leader: &LeaderState, step: &ViewContext<'_>) -> Self {
-        let config = step.config;
+    pub(crate) fn new(leader: &LeaderState, context: &ViewContext<'_>) -> Self {
+        let config = context.config;
         View {
             visibility: Visibility::everything(),
             allocation: Arc::new(leader.snapshot()),
-            registry: Arc::new(step.registry.image()),
-            access: step.registry.access.clone(),
+            registry: Arc::new(context.registry.image()),
+            access: context.registry.access.clone(),
             version: config.version.clone(),
             master_info: config.master_info.clone(),
             heartbeat_interval: config.heartbeat_interval,
-            history: step.history.clone(),
-            at: step.now,
+            history: context.history.clone(),
+            at: context.now,
             unreachable: Arc::default(),
             task_totals: Arc::default(),
         }
@@ -107,7 +107,7 @@ impl View {
     }
 
     fn task_totals(&self) -> &TaskTotals {
-        self.task_totals.get_or_init(|| TaskTotals::of(&self.allocation))
+        self.task_totals.get_or_init(|| TaskTotals::compute(&self.allocation))
     }
 
     pub fn at(&self) -> Timestamp {
@@ -169,14 +169,14 @@ impl View {
 
     fn respond(&self, kind: Type) -> Result<Response, Rejection> {
         let (allocation, filter) = (&*self.allocation, self.filter());
-        let of = |kind: response::Type| Response {
+        let empty = |kind: response::Type| Response {
             r#type: Some(kind as i32),
             ..Response::default()
         };
         Ok(match kind {
             Type::GetHealth => Response {
                 get_health: Some(response::GetHealth { healthy: true }),
-                ..of(response::Type::GetHealth)
+                ..empty(response::Type::GetHealth)
             },
             Type::GetVersion => Response {
                 get_version: Some(response::GetVersion {
@@ -185,7 +185,7 @@ impl View {
                         ..v1::VersionInfo::default()
                     },
                 }),
-                ..of(response::Type::GetVersion)
+                ..empty(response::Type::GetVersion)
             },
             Type::GetMaster => Response {
                 get_master: Some(response::GetMaster {
@@ -193,56 +193,56 @@ impl View {
                     start_time: None,
                     elected_time: Some(allocation.elected.as_secs_f64()),
                 }),
-                ..of(response::Type::GetMaster)
+                ..empty(response::Type::GetMaster)
             },
             Type::GetState => Response {
                 get_state: Some(self.state()),
-                ..of(response::Type::GetState)
+                ..empty(response::Type::GetState)
             },
             Type::GetAgents => Response {
                 get_agents: Some(lists::agents(self)),
-                ..of(response::Type::GetAgents)
+                ..empty(response::Type::GetAgents)
             },
             Type::GetFrameworks => Response {
                 get_frameworks: Some(lists::frameworks(self)),
-                ..of(response::Type::GetFrameworks)
+                ..empty(response::Type::GetFrameworks)
             },
             Type::GetExecutors => Response {
                 get_executors: Some(lists::executors(self)),
-                ..of(response::Type::GetExecutors)
+                ..empty(response::Type::GetExecutors)
             },
             Type::GetTasks => Response {
                 get_tasks: Some(lists::tasks(self)),
-                ..of(response::Type::GetTasks)
+                ..empty(response::Type::GetTasks)
             },
             Type::GetOperations => {
                 let mut operations = operation_status::list(allocation);
-                operations.retain(|operation| filter.shows_operation(operation));
+                operations.retain(|operation| filter.is_operation_visible(operation));
                 Response {
                     get_operations: Some(response::GetOperations { operations }),
-                    ..of(response::Type::GetOperations)
+                    ..empty(response::Type::GetOperations)
                 }
             }
             Type::GetRoles => Response {
                 get_roles: Some(response::GetRoles { roles: self.roles() }),
-                ..of(response::Type::GetRoles)
+                ..empty(response::Type::GetRoles)
             },
             Type::GetQuota => {
                 let mut quota = roles::get_quota(allocation, self.registry.roles());
                 filter.quota(&mut quota);
                 Response {
                     get_quota: Some(quota),
-                    ..of(response::Type::GetQuota)
+                    ..empty(response::Type::GetQuota)
                 }
             }
             Type::GetWeights => {
                 let mut weights = roles::get_weights(self.registry.roles());
                 weights
                     .weight_infos
-                    .retain(|weight| self.visibility.lists(weight.role()));
+                    .retain(|weight| self.visibility.may_list(weight.role()));
                 Response {
                     get_weights: Some(weights),
-                    ..of(response::Type::GetWeights)
+                    ..empty(response::Type::GetWeights)
                 }
             }
             Type::GetLoans => {
@@ -250,27 +250,29 @@ impl View {
                 filter.loans(&mut loans);
                 Response {
                     get_loans: Some(loans),
-                    ..of(response::Type::GetLoans)
+                    ..empty(response::Type::GetLoans)
                 }
             }
             Type::GetSubjects => Response {
                 get_subjects: Some(lists::subjects(self)),
-                ..of(response::Type::GetSubjects)
+                ..empty(response::Type::GetSubjects)
             },
             Type::GetMaintenanceSchedule => Response {
                 get_maintenance_schedule: Some(response::GetMaintenanceSchedule {
                     schedule: self.registry.maintenance().schedule.unwrap_or_default(),
                 }),
-                ..of(response::Type::GetMaintenanceSchedule)
+                ..empty(response::Type::GetMaintenanceSchedule)
             },
             Type::GetMaintenanceStatus => {
                 let mut status = maintenance::status(allocation, &self.registry.maintenance());
                 for machine in &mut status.draining_machines {
-                    machine.statuses.retain(|status| filter.shows_id(&status.framework_id));
+                    machine
+                        .statuses
+                        .retain(|status| filter.is_id_visible(&status.framework_id));
                 }
                 Response {
                     get_maintenance_status: Some(response::GetMaintenanceStatus { status }),
-                    ..of(response::Type::GetMaintenanceStatus)
+                    ..empty(response::Type::GetMaintenanceStatus)
                 }
             }
             Type::Unknown => {
@@ -325,13 +327,13 @@ fn depends_on_agents(kind: Type) -> bool {
 
 /// Counts the agents that have not reregistered since the election, if any.
 pub(crate) fn incomplete(allocation: &Allocation) -> Option<response::Incomplete> {
-    let (mut missing, mut all) = (0, 0);
+    let (mut missing, mut total) = (0, 0);
     for (_, agent) in allocation.agents.iter() {
         missing += u32::from(agent.phase == Phase::Recovered);
-        all += u32::from(agent.unreachable_since().is_none());
+        total += u32::from(agent.unreachable_since().is_none());
     }
     (missing > 0).then_some(response::Incomplete {
         agents_missing: missing,
-        agents: all,
+        agents: total,
     })
 }

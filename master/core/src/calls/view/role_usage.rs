@@ -20,14 +20,14 @@ pub(super) struct RoleUsage {
 
 impl RoleUsage {
     /// `held` is the allocation of the agent's tasks.
-    pub(super) fn of_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
-        let own = &allocation.agent_usage[slot];
-        let mut sums = RoleUsage::of(
+    pub(super) fn for_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
+        let usage = &allocation.agent_usage[slot];
+        let mut sums = RoleUsage::new(
             allocation,
-            own.offers.iter().map(|offer| &allocation.offers[offer]),
+            usage.offers.iter().map(|offer| &allocation.offers[offer]),
             held,
         );
-        let parked = own.parked.iter().filter_map(|number| allocation.parked.get(number));
+        let parked = usage.parked.iter().filter_map(|number| allocation.parked.get(number));
         for (resources, owner) in parked.map(|parked| (parked.resources.clone(), parked.owner)) {
             sums.offered += match owner {
                 Some((_, framework_role)) => resources.allocate(&allocation.framework_roles[framework_role].role),
@@ -44,7 +44,7 @@ impl RoleUsage {
     }
 
     /// `held` is the allocation of the framework's tasks.
-    pub(super) fn of_framework(
+    pub(super) fn for_framework(
         allocation: &Allocation,
         slot: FrameworkSlot,
         framework: &Framework,
@@ -54,16 +54,16 @@ impl RoleUsage {
             .offers
             .iter()
             .map(|offer| &allocation.offers[offer]);
-        let mut sums = RoleUsage::of(allocation, offers, held);
+        let mut sums = RoleUsage::new(allocation, offers, held);
         for executor in executors::of(allocation, &framework.id) {
             sums.allocated += executor.resources.clone().allocate(&executor.role);
         }
         sums
     }
 
-    fn of<'a>(allocation: &Allocation, offers: impl Iterator<Item = &'a offers::Offer>, held: Resources) -> Self {
+    fn new<'a>(allocation: &Allocation, offers: impl Iterator<Item = &'a offers::Offer>, held: Resources) -> Self {
         RoleUsage {
-            offered: allocated(allocation, offers.map(|offer| (offer.framework_role, &offer.resources))),
+            offered: sum_by_role(allocation, offers.map(|offer| (offer.framework_role, &offer.resources))),
             allocated: held,
         }
     }
@@ -72,11 +72,11 @@ impl RoleUsage {
 /// Sums the resources that tasks hold, with their allocation roles.
 pub(super) fn held_by<'a>(allocation: &Allocation, tasks: impl Iterator<Item = &'a Task>) -> Resources {
     let tasks = tasks.filter(|task| task.held);
-    allocated(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
+    sum_by_role(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
 }
 
 /// Sums resources by role. The allocation role is set once per sum, because there are many tasks and few roles.
-pub(super) fn allocated<'a>(
+pub(super) fn sum_by_role<'a>(
     allocation: &Allocation,
     all: impl Iterator<Item = (FrameworkRoleSlot, &'a Resources)>,
 ) -> Resources {
@@ -88,5 +88,5 @@ pub(super) fn allocated<'a>(
     }
     let sums = by_role.into_iter();
     let sums = sums.map(|(role, resources)| resources.allocate(role));
-    sums.reduce(|sum, more| sum + &more).unwrap_or_default()
+    sums.reduce(|sum, next| sum + &next).unwrap_or_default()
 }

@@ -25,19 +25,19 @@ impl View {
             .frameworks
             .iter()
             .map(|(slot, _)| self.framework_at(slot));
-        all.filter(|framework| self.filter().shows(framework.info()))
+        all.filter(|framework| self.filter().is_visible(framework.info()))
     }
 
     /// Looks up a visible registered framework.
     pub fn framework(&self, id: &v1::FrameworkId) -> Option<Framework<'_>> {
         let slot = self.allocation.framework_ids.get(id)?;
-        Some(self.framework_at(*slot)).filter(|framework| self.filter().shows(framework.info()))
+        Some(self.framework_at(*slot)).filter(|framework| self.filter().is_visible(framework.info()))
     }
 
     /// The retained removed frameworks, oldest first.
     pub fn removed_frameworks(&self) -> impl Iterator<Item = get_frameworks::Framework> {
         let removed = self.registry.completed();
-        let visible = removed.filter(|removed| self.filter().shows(&removed.info));
+        let visible = removed.filter(|removed| self.filter().is_visible(&removed.info));
         visible.map(|removed| self.removed_message(removed))
     }
 
@@ -54,7 +54,7 @@ impl View {
 
     /// The roles that have a framework, a quota or a weight, as in GET_ROLES.
     pub fn roles(&self) -> Vec<v1::Role> {
-        let held = |framework_role| &self.task_totals().of_framework_role(framework_role).held;
+        let held = |framework_role| &self.task_totals().for_framework_role(framework_role).held;
         let mut roles = crate::calls::roles::list(&self.allocation, self.registry.roles(), held);
         roles.retain_mut(|role| self.filter().role(role));
         roles
@@ -76,10 +76,10 @@ impl View {
         }
     }
 
-    fn shows_framework_role(&self, slot: FrameworkRoleSlot) -> bool {
+    fn is_framework_role_visible(&self, slot: FrameworkRoleSlot) -> bool {
         self.visibility.lists_all() || {
             let framework_role = &self.allocation.framework_roles[slot];
-            self.filter().shows_role(
+            self.filter().is_role_visible(
                 &self.allocation.frameworks[framework_role.framework].id,
                 &framework_role.role,
             )
@@ -89,14 +89,14 @@ impl View {
     /// `None` if the task is hidden.
     fn task_at(&self, slot: TaskSlot) -> Option<Task<'_>> {
         let task = &self.allocation.tasks[slot];
-        self.shows_framework_role(task.framework_role)
+        self.is_framework_role_visible(task.framework_role)
             .then_some(Task { view: self, slot, task })
     }
 
     /// `None` if the offer is hidden.
     fn offer_at(&self, number: OfferNumber) -> Option<Offer<'_>> {
         let offer = &self.allocation.offers[&number];
-        self.shows_framework_role(offer.framework_role).then_some(Offer {
+        self.is_framework_role_visible(offer.framework_role).then_some(Offer {
             view: self,
             number,
             offer,
@@ -185,7 +185,7 @@ impl<'a> Agent<'a> {
     /// The number of visible non-terminal tasks.
     pub fn active_tasks(self) -> u64 {
         match self.view.visibility.lists_all() {
-            true => self.view.task_totals().of_agent(self.slot).active,
+            true => self.view.task_totals().for_agent(self.slot).active,
             false => self.tasks().filter(|task| !task.state().is_terminal()).count() as u64,
         }
     }
@@ -233,7 +233,7 @@ impl<'a> Framework<'a> {
     pub fn framework_roles(self) -> impl Iterator<Item = FrameworkRole<'a>> {
         let framework_roles = self.framework.framework_roles.values();
         framework_roles
-            .filter(move |slot| self.view.shows_framework_role(**slot))
+            .filter(move |slot| self.view.is_framework_role_visible(**slot))
             .map(move |slot| FrameworkRole {
                 view: self.view,
                 slot: *slot,
@@ -284,11 +284,11 @@ impl<'a> FrameworkRole<'a> {
     }
 
     pub fn active_tasks(self) -> u64 {
-        self.view.task_totals().of_framework_role(self.slot).active
+        self.view.task_totals().for_framework_role(self.slot).active
     }
 
     pub fn running_tasks(self) -> u64 {
-        self.view.task_totals().of_framework_role(self.slot).running
+        self.view.task_totals().for_framework_role(self.slot).running
     }
 }
 
@@ -329,7 +329,7 @@ impl<'a> Task<'a> {
 
     /// The message for GET_TASKS.
     pub fn message(self) -> v1::Task {
-        self.view.task(Entry::of_task(self.slot)).unwrap_or_default()
+        self.view.task(Entry::for_task(self.slot)).unwrap_or_default()
     }
 }
 

@@ -43,19 +43,19 @@ impl TaskTotal {
 }
 
 impl TaskTotals {
-    pub(super) fn of(allocation: &Allocation) -> Self {
+    pub(super) fn compute(allocation: &Allocation) -> Self {
         let mut task_totals = TaskTotals::default();
         let (mut tasks, mut counted): (Vec<&Task>, usize) = (Vec::new(), 0);
         for (slot, agent) in allocation.agents.iter() {
             tasks.clear();
             tasks.extend(agent.tasks.iter().map(|task| &allocation.tasks[*task]));
             counted += tasks.len();
-            let mut own = TaskTotal {
+            let mut agent_total = TaskTotal {
                 held: role_usage::held_by(allocation, tasks.iter().copied()),
                 ..TaskTotal::default()
             };
             for task in &tasks {
-                own.count(task);
+                agent_total.count(task);
                 let framework_role = task_totals.framework_roles.entry(task.framework_role).or_default();
                 framework_role.count(task);
                 if task.held {
@@ -63,17 +63,17 @@ impl TaskTotals {
                 }
             }
             task_totals.agents.resize_with(slot.index(), TaskTotal::default);
-            task_totals.agents.push(own);
+            task_totals.agents.push(agent_total);
         }
         debug_assert_eq!(counted, allocation.tasks.iter().count(), "each task is on one agent");
         task_totals
     }
 
-    pub(super) fn of_agent(&self, slot: AgentSlot) -> &TaskTotal {
+    pub(super) fn for_agent(&self, slot: AgentSlot) -> &TaskTotal {
         self.agents.get(slot.index()).unwrap_or(&NONE)
     }
 
-    pub(super) fn of_framework_role(&self, slot: FrameworkRoleSlot) -> &TaskTotal {
+    pub(super) fn for_framework_role(&self, slot: FrameworkRoleSlot) -> &TaskTotal {
         self.framework_roles.get(&slot).unwrap_or(&NONE)
     }
 }

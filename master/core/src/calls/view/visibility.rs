@@ -87,7 +87,7 @@ impl Visibility {
         &self.grants
     }
 
-    pub(crate) fn lists(&self, role: &str) -> bool {
+    pub(crate) fn may_list(&self, role: &str) -> bool {
         self.grants.may(Right::List, role)
     }
 
@@ -105,7 +105,7 @@ impl Visibility {
 
     /// Returns how much is visible of a role's tasks and executors in another principal's framework.
     pub(super) fn detail(&self, role: &str) -> Detail {
-        match (self.grants.may(Right::Read, role), self.lists(role)) {
+        match (self.grants.may(Right::Read, role), self.may_list(role)) {
             (true, _) => Detail::Full,
             (false, true) => Detail::Redacted,
             (false, false) => Detail::Hidden,
@@ -114,14 +114,14 @@ impl Visibility {
 
     /// Returns the parts of these role subtrees in which the caller may list or run.
     pub(super) fn within(&self, subtrees: &[&str]) -> Vec<String> {
-        let own = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
-        let whole = subtrees.iter().copied().filter(|subtree| self.knows(subtree));
-        let cut = |role: &&str| {
+        let granted = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
+        let fully_visible = subtrees.iter().copied().filter(|subtree| self.knows(subtree));
+        let is_partly_visible = |role: &&str| {
             subtrees
                 .iter()
                 .any(|subtree| covers(subtree, role) && !self.knows(subtree))
         };
-        sorted(whole.chain(own().filter(cut)).collect())
+        sorted(fully_visible.chain(granted().filter(is_partly_visible)).collect())
     }
 }
 

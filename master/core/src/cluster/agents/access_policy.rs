@@ -10,8 +10,8 @@ use crate::state::step::Step;
 pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, removed: &[String]) {
     let agent = &cluster.agents[slot];
     let Some(connection) = agent.connection() else { return };
-    let known = step.registry.agents.get(&agent.id);
-    if known.is_none_or(|known| known.credential.is_none()) {
+    let stored = step.registry.agents.get(&agent.id);
+    if stored.is_none_or(|stored| stored.credential.is_none()) {
         return;
     }
     let access = Access {

@@ -25,16 +25,16 @@ pub(super) fn check(
     id: &AgentId,
     registration: &Registration,
 ) -> Result<(), String> {
-    let shown = &registration.from.credential;
-    let Some(known) = bound(step, id, shown.as_deref()) else {
+    let presented = &registration.from.credential;
+    let Some(bound) = bound_certificate(step, id, presented.as_deref()) else {
         return Ok(());
     };
-    match shown {
+    match presented {
         None => Err(format!(
             "agent {id} is bound to a certificate, but this machine presented none: empty the work directory \
              to join as a new agent"
         )),
-        Some(credential) if credential != known => Err(format!(
+        Some(credential) if credential != bound => Err(format!(
             "agent {id} is bound to another certificate: empty the work directory to join as a new agent"
         )),
         Some(_) => check_boot(cluster, id, registration),
@@ -43,10 +43,10 @@ pub(super) fn check(
 
 /// Returns the certificate that is bound to the agent. A binding under an earlier cluster key is ignored if the machine
 /// presents a certificate under a different key.
-fn bound<'a>(step: &Step<'a>, id: &AgentId, shown: Option<&str>) -> Option<&'a String> {
-    let known = step.registry.agents.get(id)?.credential.as_ref()?;
-    let is_of_same_key = shown.is_none_or(|shown| shown.get(..KEY_LENGTH) == known.get(..KEY_LENGTH));
-    is_of_same_key.then_some(known)
+fn bound_certificate<'a>(step: &Step<'a>, id: &AgentId, presented: Option<&str>) -> Option<&'a String> {
+    let bound = step.registry.agents.get(id)?.credential.as_ref()?;
+    let has_same_key = presented.is_none_or(|presented| presented.get(..KEY_LENGTH) == bound.get(..KEY_LENGTH));
+    has_same_key.then_some(bound)
 }
 
 /// Rejects a registration from a different boot while the agent is still attached.
@@ -54,7 +54,7 @@ fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> R
     let agent = cluster.agent_ids.get(id).map(|&slot| &cluster.agents[slot]);
     let attached = agent.filter(|agent| agent.connection().is_some());
     match attached.map(|agent| (agent, &agent.boot_id, &registration.register.boot_id)) {
-        Some((agent, Some(own), Some(other))) if own != other => Err(format!(
+        Some((agent, Some(attached_boot), Some(new_boot))) if attached_boot != new_boot => Err(format!(
             "this is a copy of agent {id}, which runs at {}: empty the work directory to join as a new one",
             agent.address
         )),
@@ -63,12 +63,12 @@ fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> R
 }
 
 /// Returns the certificate to bind to a new agent.
-pub(super) fn to_admit(step: &Step<'_>, registration: &Registration) -> Option<String> {
-    let is_understood = step.config.level >= LEVEL && step.registry.level() >= LEVEL;
-    registration.from.credential.clone().filter(|_| is_understood)
+pub(super) fn for_new_agent(step: &Step<'_>, registration: &Registration) -> Option<String> {
+    let is_supported = step.config.level >= LEVEL && step.registry.level() >= LEVEL;
+    registration.from.credential.clone().filter(|_| is_supported)
 }
 
 /// Returns the certificate to bind to a known agent that has no valid binding yet.
-pub(super) fn to_bind(step: &Step<'_>, id: &AgentId, registration: &Registration) -> Option<String> {
-    to_admit(step, registration).filter(|shown| bound(step, id, Some(shown)).is_none())
+pub(super) fn for_known_agent(step: &Step<'_>, id: &AgentId, registration: &Registration) -> Option<String> {
+    for_new_agent(step, registration).filter(|presented| bound_certificate(step, id, Some(presented)).is_none())
 }

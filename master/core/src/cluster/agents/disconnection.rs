@@ -20,14 +20,14 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-pub(super) fn await_return(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(super) fn start_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if cluster.agents[slot].phase != Phase::Recovered {
         cluster.agents[slot].away_since = step.now;
     }
     timeout::schedule(cluster, step, slot);
 }
 
-pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
+pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
     if let Some(Some(slot)) = cluster.connections.remove(&connection) {
         detach(cluster, step, slot);
     }
@@ -39,16 +39,16 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
     timeout::detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));
-    await_return(cluster, step, slot);
+    start_timeout(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     if step.config.plants(PlantedBug::WrittenOffAtOnce) {
-        let end = tasks::Termination {
+        let termination = tasks::Termination {
             state: TaskState::TaskGone,
             reason: Reason::AgentDisconnected,
             message: "the agent disconnected",
         };
-        tasks::end_all(cluster, step, slot, end);
+        tasks::end_all(cluster, step, slot, termination);
     }
 }
 
@@ -79,12 +79,12 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
     };
     step.effects
         .send_agent(connection, link::master_message::Body::Ping(ping));
-    let at = step.now.plus(step.config.ping_interval);
-    cluster.timers.set(Timer::Ping(slot), at);
+    let next_ping = step.now.plus(step.config.ping_interval);
+    cluster.timers.set(Timer::Ping(slot), next_ping);
 }
 
 /// Resets the missed ping count. Any message proves that the agent is alive.
-pub(crate) fn heard(cluster: &mut Cluster, slot: AgentSlot) {
+pub(crate) fn reset_missed_pings(cluster: &mut Cluster, slot: AgentSlot) {
     if let Phase::Attached(link) = &mut cluster.agents[slot].phase {
         link.unanswered = 0;
     }
@@ -117,13 +117,13 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
 }
 
 /// Notifies the frameworks once the unreachable mark is committed.
-pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let since = step
         .registry
         .agents
         .get(&agent.id)
-        .and_then(|known| known.unreachable_ms);
+        .and_then(|stored| stored.unreachable_ms);
     let since = since.map_or(step.now, Timestamp::from_millis_i64);
     (agent.phase, agent.absence_recorded) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();

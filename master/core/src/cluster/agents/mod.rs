@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! (new) --Register, AdmitAgent committed--> Attached <--Register-- Recovered (known from the registry at an election)
-//! Attached --stream ends, pings unanswered--> Disconnected --timeout, MarkUnreachable committed--> Unreachable
+//! Attached --stream closes, pings missed--> Disconnected --timeout, MarkUnreachable committed--> Unreachable
 //! Disconnected, Unreachable --Register (MarkReachable committed)--> Attached
 //! any --MarkGone or RemoveAgent committed--> (removed)
 //! ```
@@ -32,8 +32,8 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
 pub(crate) use access_policy::send as send_access_policy;
-pub(crate) use disconnection::{check_timeout, disconnected, heard, ping, unreachable};
-pub(crate) use registration::{Origin, Registration, admitted, close, register, returned};
+pub(crate) use disconnection::{check_timeout, on_disconnected, on_marked_unreachable, ping, reset_missed_pings};
+pub(crate) use registration::{Origin, Registration, close, on_admitted, register, resume_reregistration};
 pub(crate) use removal::{gone, leave, left, mark_gone};
 pub(crate) use timeout::ReregistrationCount;
 
@@ -48,20 +48,20 @@ pub(crate) fn find(cluster: &Cluster, id: &v1::AgentId) -> Result<AgentSlot, Rej
 /// Loads the agents from the registry after an election.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     let recorded = timeout::recorded(step);
-    for (id, known) in step.registry.agents.iter() {
-        let phase = match known.unreachable_ms {
+    for (id, stored) in step.registry.agents.iter() {
+        let phase = match stored.unreachable_ms {
             Some(since) => Phase::Unreachable {
                 since: Timestamp::from_millis_i64(since),
             },
             None => Phase::Recovered,
         };
-        let away = phase == Phase::Recovered;
-        let admitted = Timestamp::from_millis_i64(known.admitted_ms);
-        let mut agent = Agent::new(id.clone(), SharedAgentInfo::from(known.clone()), phase, admitted);
-        agent.standing = known.standing.unwrap_or_default();
-        agent.set_layout(known.layout.as_ref());
+        let is_recovered = phase == Phase::Recovered;
+        let admitted = Timestamp::from_millis_i64(stored.admitted_ms);
+        let mut agent = Agent::new(id.clone(), SharedAgentInfo::from(stored.clone()), phase, admitted);
+        agent.standing = stored.standing.unwrap_or_default();
+        agent.set_layout(stored.layout.as_ref());
         let slot = allocation::add_agent(cluster, agent);
-        if away {
+        if is_recovered {
             // Count the agent in the cluster total now, so that shares do not change with every reregistration.
             allocation::sync_agent(cluster, slot);
             agent_usage::refresh(cluster, slot);
@@ -104,7 +104,7 @@ pub(crate) fn resize(
     if let Err(rejection) = registration::check_declared_resources(&resources) {
         disconnection::detach(cluster, step, slot);
         let message = rejection.within("resources.total").to_string();
-        registration::refuse(cluster, step, connection, message, false);
+        registration::reject(cluster, step, connection, message, false);
         return;
     }
     agent.in_flight = true;
@@ -119,14 +119,14 @@ pub(crate) fn resize(
 }
 
 /// Applies a committed total. If the agent shrank, its offers are rescinded, because they may exceed it.
-pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
-    let before = agent.total.clone();
-    if let Some(known) = step.registry.agents.get(&agent.id) {
-        agent.info = SharedAgentInfo::from(known.clone());
+    let old_total = agent.total.clone();
+    if let Some(stored) = step.registry.agents.get(&agent.id) {
+        agent.info = SharedAgentInfo::from(stored.clone());
     }
     agent.count_total();
-    let shrunk = !agent.total.contains(&before);
+    let shrunk = !agent.total.contains(&old_total);
     if let Phase::Attached(_) = agent.phase {
         allocation::sync_agent(cluster, slot);
     }
@@ -139,7 +139,7 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
 }
 
 /// Handles a dropped proposal. A disconnected agent's timeout is checked again soon.
-pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     match cluster.agents[slot].phase {
         Phase::Attached(_) => allocation::reactivate_agent(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
@@ -164,7 +164,7 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
             Deferred::Resize(connection, resources) => resize(cluster, step, slot, connection, resources),
             Deferred::Leave(connection) => removal::leave(cluster, step, slot, connection),
             Deferred::Gone(request) => removal::mark_gone(cluster, step, &id, request),
-            Deferred::Drain(order, request) => drain::order(cluster, step, &id, order, request),
+            Deferred::Drain(drain_request, request) => drain::order(cluster, step, &id, drain_request, request),
             Deferred::Forget(uuid) => operation_status::forget(cluster, step, slot, uuid),
             Deferred::Continue(continuation) => {
                 // Keep the order: the agent stays blocked until the calls layer has run the continuation.

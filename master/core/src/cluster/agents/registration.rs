@@ -45,9 +45,9 @@ pub(crate) fn register(
     mut register: link::Register,
     from: Origin,
 ) {
-    if let Some(known) = cluster.connections.get(&connection) {
+    if let Some(stored) = cluster.connections.get(&connection) {
         // A second Register on one stream violates the protocol, so the stream is closed.
-        if let Some(slot) = *known {
+        if let Some(slot) = *stored {
             disconnection::detach(cluster, step, slot);
         }
         let rejection = Rejection::new(
@@ -55,7 +55,7 @@ pub(crate) fn register(
             "was sent twice on one stream",
             "one Register, as the first message",
         );
-        refuse(cluster, step, connection, rejection.to_string(), false);
+        reject(cluster, step, connection, rejection.to_string(), false);
         return;
     }
     cluster.connections.insert(connection, None);
@@ -70,7 +70,7 @@ pub(crate) fn register(
             };
             dispatch(cluster, step, Box::new(registration));
         }
-        Err(rejection) => refuse(
+        Err(rejection) => reject(
             cluster,
             step,
             connection,
@@ -104,7 +104,7 @@ pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(),
     Err(Rejection::new("", problem, accepted))
 }
 
-pub(super) fn refuse(
+pub(super) fn reject(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     connection: ConnectionId,
@@ -141,7 +141,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         // A known agent must give up its id and its tasks.
         let gone = registration.register.agent.id.is_some();
         let message = "the agent's machine is down for maintenance; it can register after STOP_MAINTENANCE".to_owned();
-        refuse(cluster, step, connection, message, gone);
+        reject(cluster, step, connection, message, gone);
         return;
     }
     let Some(id) = registration.register.agent.id.clone() else {
@@ -153,18 +153,18 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
     };
     if step.registry.is_gone(&id) {
         let message = format!("agent {id} was marked gone and can never register again");
-        refuse(cluster, step, connection, message, true);
+        reject(cluster, step, connection, message, true);
         return;
     }
     if let Err(message) = certificates::check(cluster, step, &id, &registration) {
-        refuse(cluster, step, connection, message, false);
+        reject(cluster, step, connection, message, false);
         return;
     }
     match cluster.agent_ids.get(&id).copied() {
         Some(slot) => reregister(cluster, step, slot, registration),
         None if cluster.admitting.contains(&id) => {
             let message = format!("agent {id} is being admitted on another stream; try again");
-            refuse(cluster, step, connection, message, false);
+            reject(cluster, step, connection, message, false);
         }
         None => admit(cluster, step, id, registration),
     }
@@ -188,7 +188,7 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     let change = wire::AdmitAgent {
         agent: info.clone(),
         at_ms: step.now.as_millis_i64(),
-        credential: certificates::to_admit(step, &registration),
+        credential: certificates::for_new_agent(step, &registration),
     };
     propose(
         cluster,
@@ -198,7 +198,7 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     );
 }
 
-pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration, info: v1::AgentInfo) {
+pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration, info: v1::AgentInfo) {
     let Some(id) = info.id.clone() else { return };
     cluster.admitting.remove(&id);
     let mut agent = Agent::new(
@@ -207,8 +207,8 @@ pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration:
         Phase::Disconnected,
         step.now,
     );
-    if let Some(known) = step.registry.agents.get(&id) {
-        agent.lineage = known.admitted_ms;
+    if let Some(stored) = step.registry.agents.get(&id) {
+        agent.lineage = stored.admitted_ms;
     }
     let slot = allocation::add_agent(cluster, agent);
     if cluster.connections.contains_key(&registration.connection) {
@@ -222,10 +222,10 @@ pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration:
 fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
     if cluster.agents[slot].in_flight {
         let queues = &mut cluster.agent_queues;
-        let older = queues.find(slot, |deferred| matches!(deferred, Deferred::Register(_)));
+        let superseded = queues.find(slot, |deferred| matches!(deferred, Deferred::Register(_)));
         queues.push(slot, Deferred::Register(registration));
-        if let Some(Deferred::Register(older)) = older {
-            close(cluster, step, older.connection);
+        if let Some(Deferred::Register(superseded)) = superseded {
+            close(cluster, step, superseded.connection);
         }
         return;
     }
@@ -235,9 +235,9 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
     }
     let agent = &mut cluster.agents[slot];
     let unreachable = agent.unreachable_since().is_some();
-    let known = step.registry.agents.get(&agent.id).map(|known| &known.info);
-    let credential = certificates::to_bind(step, &agent.id, &registration);
-    let changed = known != Some(&registration.register.agent) || credential.is_some();
+    let stored = step.registry.agents.get(&agent.id).map(|stored| &stored.info);
+    let credential = certificates::for_known_agent(step, &agent.id, &registration);
+    let changed = stored != Some(&registration.register.agent) || credential.is_some();
     let change = if unreachable {
         Body::MarkReachable(wire::MarkReachable {
             agent_id: agent.id.clone(),
@@ -255,12 +255,17 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
 }
 
 /// Continues a reregistration after a registry change was committed. Another change may be needed.
-pub(crate) fn returned(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Registration) {
+pub(crate) fn resume_reregistration(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    slot: AgentSlot,
+    registration: Registration,
+) {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = false;
-    if let Some(known) = step.registry.agents.get(&agent.id) {
-        agent.info = SharedAgentInfo::from(known.clone());
-        if known.unreachable_ms.is_none() && agent.unreachable_since().is_some() {
+    if let Some(stored) = step.registry.agents.get(&agent.id) {
+        agent.info = SharedAgentInfo::from(stored.clone());
+        if stored.unreachable_ms.is_none() && agent.unreachable_since().is_some() {
             agent.phase = Phase::Disconnected;
             agent.was_unreachable = true;
         }
@@ -268,7 +273,7 @@ pub(crate) fn returned(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSl
     if cluster.connections.contains_key(&registration.connection) {
         reregister(cluster, step, slot, Box::new(registration));
     } else {
-        disconnection::await_return(cluster, step, slot);
+        disconnection::start_timeout(cluster, step, slot);
     }
     if !cluster.agents[slot].in_flight {
         super::run_deferred(cluster, step, slot);

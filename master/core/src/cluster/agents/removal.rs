@@ -56,7 +56,7 @@ pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, 
     if let Some(connection) = cluster.agents[slot].connection() {
         let id = &cluster.agents[slot].id;
         let message = format!("agent {id} was marked gone by an operator");
-        registration::refuse(cluster, step, connection, message, true);
+        registration::reject(cluster, step, connection, message, true);
     }
     operation_status::agent_gone(cluster, step, slot);
     let end = tasks::Termination {
