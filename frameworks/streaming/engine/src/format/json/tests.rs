@@ -34,7 +34,7 @@ fn decoder(schema: &SchemaRef) -> JsonDecoder {
 }
 
 fn bare(text: &str) -> &str {
-    std::str::from_utf8(text::bare(text.as_bytes())).unwrap()
+    std::str::from_utf8(text::strip_decoration(text.as_bytes())).unwrap()
 }
 
 /// The expected column value for a JSON value.

@@ -59,7 +59,7 @@ pub(crate) struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     /// Unfiltered, append-only rows in arrival order.
-    pub(crate) fn of(argument: Option<&'a ArrayRef>) -> Rows<'a> {
+    pub(crate) fn unfiltered(argument: Option<&'a ArrayRef>) -> Rows<'a> {
         Rows {
             argument,
             filter: None,
@@ -68,7 +68,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn counts(&self, row: usize) -> bool {
+    fn includes(&self, row: usize) -> bool {
         self.filter
             .is_none_or(|filter| filter.is_valid(row) && filter.value(row))
             && self.argument.is_none_or(|argument| argument.is_valid(row))
@@ -86,17 +86,17 @@ impl<'a> Rows<'a> {
         self.filter.is_none() && self.argument.is_none_or(|argument| argument.null_count() == 0)
     }
 
-    /// Calls `each` with the index and slot of every row that is not skipped.
+    /// Calls `visit` with the index and slot of every row that is not skipped.
     #[inline]
-    pub(super) fn each(&self, slots: &[u32], mut each: impl FnMut(usize, usize)) {
+    pub(super) fn for_each(&self, slots: &[u32], mut visit: impl FnMut(usize, usize)) {
         if self.includes_all() {
             slots
                 .iter()
                 .enumerate()
-                .for_each(|(row, &slot)| each(row, slot as usize));
+                .for_each(|(row, &slot)| visit(row, slot as usize));
         } else {
-            let included = slots.iter().enumerate().filter(|(row, _)| self.counts(*row));
-            included.for_each(|(row, &slot)| each(row, slot as usize));
+            let included = slots.iter().enumerate().filter(|(row, _)| self.includes(*row));
+            included.for_each(|(row, &slot)| visit(row, slot as usize));
         }
     }
 }
@@ -151,7 +151,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
     }
 }
 
-pub(super) fn other<T: 'static>(other: &dyn Accumulator) -> &T {
+pub(super) fn downcast<T: 'static>(other: &dyn Accumulator) -> &T {
     (other as &dyn Any)
         .downcast_ref()
         .expect("accumulators of one aggregate have the same type")
@@ -248,12 +248,12 @@ impl Accumulator for Count {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         match &mut self.counts[..] {
             [only] if rows.includes_all() && rows.operations.is_empty() => *only += slots.len() as i64,
-            counts => rows.each(slots, |row, slot| counts[slot] += rows.sign(row)),
+            counts => rows.for_each(slots, |row, slot| counts[slot] += rows.sign(row)),
         }
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        self.counts[slot] += other::<Count>(accumulator).counts[from];
+        self.counts[slot] += downcast::<Count>(accumulator).counts[from];
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -290,13 +290,13 @@ impl Accumulator for SumInteger {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = integers(argument);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             *self.sums[slot].get_or_insert(0) += i128::from(values(row));
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(sum) = other::<SumInteger>(accumulator).sums[from] {
+        if let Some(sum) = downcast::<SumInteger>(accumulator).sums[from] {
             *self.sums[slot].get_or_insert(0) += sum;
         }
     }
@@ -336,11 +336,11 @@ impl Accumulator for SumFloat {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
-        rows.each(slots, |row, slot| *self.sums[slot].get_or_insert(0.0) += values(row));
+        rows.for_each(slots, |row, slot| *self.sums[slot].get_or_insert(0.0) += values(row));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(sum) = other::<SumFloat>(accumulator).sums[from] {
+        if let Some(sum) = downcast::<SumFloat>(accumulator).sums[from] {
             *self.sums[slot].get_or_insert(0.0) += sum;
         }
     }
@@ -399,7 +399,7 @@ impl Extreme {
     }
 
     #[inline]
-    fn take(&mut self, slot: usize, value: i64) {
+    fn accumulate(&mut self, slot: usize, value: i64) {
         let current = &mut self.values[slot];
         *current = Some(match *current {
             None => value,
@@ -420,7 +420,7 @@ impl Accumulator for Extreme {
             DataType::Int64 => {
                 let values = argument.as_primitive::<Int64Type>().values();
                 if self.values.len() > 1 || !rows.includes_all() {
-                    return rows.each(slots, |row, slot| self.take(slot, values[row]));
+                    return rows.for_each(slots, |row, slot| self.accumulate(slot, values[row]));
                 }
                 // Fast path: all rows belong to one group.
                 let value = match self.is_max {
@@ -428,23 +428,23 @@ impl Accumulator for Extreme {
                     false => values.iter().fold(i64::MAX, |least, &value| least.min(value)),
                 };
                 if !values.is_empty() {
-                    self.take(0, value);
+                    self.accumulate(0, value);
                 }
             }
             DataType::Float64 => {
                 let values = argument.as_primitive::<Float64Type>().values();
-                rows.each(slots, |row, slot| self.take(slot, to_ordered(values[row])));
+                rows.for_each(slots, |row, slot| self.accumulate(slot, to_ordered(values[row])));
             }
             _ => {
                 let values = integers(argument);
-                rows.each(slots, |row, slot| self.take(slot, values(row)));
+                rows.for_each(slots, |row, slot| self.accumulate(slot, values(row)));
             }
         }
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = other::<Extreme>(accumulator).values[from] {
-            self.take(slot, value);
+        if let Some(value) = downcast::<Extreme>(accumulator).values[from] {
+            self.accumulate(slot, value);
         }
     }
 
@@ -496,7 +496,7 @@ impl TextExtreme {
         }
     }
 
-    fn take(&mut self, slot: usize, value: &str) {
+    fn accumulate(&mut self, slot: usize, value: &str) {
         let current = &mut self.values[slot];
         let better = current
             .as_deref()
@@ -515,12 +515,12 @@ impl Accumulator for TextExtreme {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_string::<i32>();
-        rows.each(slots, |row, slot| self.take(slot, values.value(row)));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, values.value(row)));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = &other::<TextExtreme>(accumulator).values[from] {
-            self.take(slot, value);
+        if let Some(value) = &downcast::<TextExtreme>(accumulator).values[from] {
+            self.accumulate(slot, value);
         }
     }
 

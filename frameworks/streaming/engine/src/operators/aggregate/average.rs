@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array};
 
-use super::accumulator::{Accumulator, Rows, floats, other};
+use super::accumulator::{Accumulator, Rows, downcast, floats};
 use crate::state::codec::Reader;
 
 /// Divides the sum by the count, so the average of integers is exact while their sum is below 2^53.
@@ -46,7 +46,7 @@ impl Accumulator for Average {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             let value = values(row);
             self.groups[slot].add(Group {
                 count: 1,
@@ -57,7 +57,7 @@ impl Accumulator for Average {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        self.groups[slot].add(other::<Average>(accumulator).groups[from]);
+        self.groups[slot].add(downcast::<Average>(accumulator).groups[from]);
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {

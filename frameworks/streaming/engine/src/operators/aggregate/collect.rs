@@ -5,7 +5,7 @@ use arrow_array::{Array, ArrayRef, ListArray};
 use arrow_buffer::OffsetBuffer;
 use std::sync::Arc;
 
-use super::accumulator::{Accumulator, Rows, other};
+use super::accumulator::{Accumulator, Rows, downcast};
 use crate::batch::DataType;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Order;
@@ -63,13 +63,13 @@ impl Accumulator for Collect {
         let Some(argument) = rows.argument else { return };
         let columns: Vec<ArrayRef> = argument.as_struct().columns().iter().map(canonical_doubles).collect();
         let values = self.format.rows(&columns);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             self.values[slot].push(values.row(row).as_ref().into())
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let added = other::<Collect>(accumulator).values[from].iter().cloned();
+        let added = downcast::<Collect>(accumulator).values[from].iter().cloned();
         self.values[slot].extend(added);
     }
 
@@ -126,7 +126,7 @@ impl RowExtreme {
         }
     }
 
-    fn take(&mut self, slot: usize, value: &[u8]) {
+    fn accumulate(&mut self, slot: usize, value: &[u8]) {
         if self.values[slot].as_ref().is_none_or(|current| value < &**current) {
             self.values[slot] = Some(value.into());
         }
@@ -144,16 +144,16 @@ impl Accumulator for RowExtreme {
             .as_struct_opt()
             .map_or(std::slice::from_ref(argument), |rows| rows.columns());
         let values = self.format.rows(columns);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             if columns.first().is_some_and(|first| first.is_valid(row)) {
-                self.take(slot, values.row(row).as_ref());
+                self.accumulate(slot, values.row(row).as_ref());
             }
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = &other::<RowExtreme>(accumulator).values[from] {
-            self.take(slot, value);
+        if let Some(value) = &downcast::<RowExtreme>(accumulator).values[from] {
+            self.accumulate(slot, value);
         }
     }
 

@@ -18,11 +18,11 @@ use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Function};
 
 /// The output port of partial aggregates.
-const GROUPS: usize = 1;
+const PARTIALS_PORT: usize = 1;
 
 /// Combining pays off from this many rows per group, measured over [`SAMPLE_ROWS`]. With more groups, they do not fit
 /// into the CPU caches either.
-const ROWS_PER_GROUP: u64 = 4;
+const MIN_ROWS_PER_GROUP: u64 = 4;
 const SAMPLE_ROWS: u64 = 1 << 18;
 
 /// The backoff: this many rows pass through after an ineffective sample. It doubles each time.
@@ -37,10 +37,10 @@ pub(super) struct Combine {
     schema: SchemaRef,
     panes: BTreeMap<i64, PartialSlice>,
     /// A flushed pane, reused because most keys recur in the next slice.
-    spare: Option<Pane>,
+    spare_pane: Option<Pane>,
     watermark: EventTime,
     /// The lowest watermark at which a pane must be flushed.
-    due: EventTime,
+    next_flush: EventTime,
     hashes: Vec<u64>,
     /// The rows and groups flushed in the current sample.
     rows: u64,
@@ -86,7 +86,7 @@ impl Combine {
         }
         let keys = shape.key_types.iter().enumerate();
         let mut fields: Vec<Field> = keys
-            .map(|(place, kind)| Field::new(format!("key {place}"), kind.clone(), true))
+            .map(|(index, data_type)| Field::new(format!("key {index}"), data_type.clone(), true))
             .collect();
         fields.push(Field::new("slice", EVENT_TIME, false));
         fields.push(Field::new("known", DataType::Binary, false));
@@ -96,9 +96,9 @@ impl Combine {
             slicing,
             schema: Arc::clone(&schema),
             panes: BTreeMap::new(),
-            spare: None,
+            spare_pane: None,
             watermark: BEGINNING,
-            due: END,
+            next_flush: END,
             hashes: Vec::new(),
             rows: 0,
             groups: 0,
@@ -113,7 +113,7 @@ impl Combine {
     }
 
     /// The watermark at which the first window of a slice fires.
-    fn first_end(&self, slice: i64) -> Option<EventTime> {
+    fn first_firing(&self, slice: i64) -> Option<EventTime> {
         let Some((_, slices)) = self.slicing else {
             return Some(END);
         };
@@ -122,10 +122,10 @@ impl Combine {
     }
 
     fn add_rows(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
-        let Some(end) = self.first_end(slice).filter(|end| *end > self.watermark) else {
+        let Some(end) = self.first_firing(slice).filter(|end| *end > self.watermark) else {
             return output.emit(batch);
         };
-        self.due = self.due.min(end);
+        self.next_flush = self.next_flush.min(end);
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
         let input = Input {
             batch: &batch,
@@ -133,15 +133,15 @@ impl Combine {
             times: &[],
             operations: &[],
         };
-        let collected = self.panes.entry(slice).or_insert_with(|| PartialSlice {
-            pane: self.spare.take().unwrap_or_else(|| Pane::new(&self.shape)),
+        let partial = self.panes.entry(slice).or_insert_with(|| PartialSlice {
+            pane: self.spare_pane.take().unwrap_or_else(|| Pane::new(&self.shape)),
             rows: 0,
         });
-        collected.pane.update(&self.shape, &input);
-        let before = collected.rows;
-        collected.rows += batch.num_rows() as u64;
-        let is_sampled = before < SAMPLE_ROWS && collected.rows >= SAMPLE_ROWS;
-        if is_sampled && collected.rows < collected.pane.touched_entries() * ROWS_PER_GROUP {
+        partial.pane.update(&self.shape, &input);
+        let previous_rows = partial.rows;
+        partial.rows += batch.num_rows() as u64;
+        let is_sampled = previous_rows < SAMPLE_ROWS && partial.rows >= SAMPLE_ROWS;
+        if is_sampled && partial.rows < partial.pane.touched_entries() * MIN_ROWS_PER_GROUP {
             self.flush(END, output);
         }
     }
@@ -149,31 +149,31 @@ impl Combine {
     /// Emits the slices whose first window fires at or before `watermark`.
     fn flush(&mut self, watermark: EventTime, output: &mut Output) {
         let all = std::mem::take(&mut self.panes);
-        self.due = END;
-        for (slice, collected) in all {
-            let end = self.first_end(slice).unwrap_or(BEGINNING);
+        self.next_flush = END;
+        for (slice, partial) in all {
+            let end = self.first_firing(slice).unwrap_or(BEGINNING);
             if end <= watermark {
-                self.emit(slice, collected, output);
+                self.emit(slice, partial, output);
             } else {
-                self.due = self.due.min(end);
-                self.panes.insert(slice, collected);
+                self.next_flush = self.next_flush.min(end);
+                self.panes.insert(slice, partial);
             }
         }
     }
 
-    fn emit(&mut self, slice: i64, collected: PartialSlice, output: &mut Output) {
-        let PartialSlice { mut pane, rows } = collected;
+    fn emit(&mut self, slice: i64, partial: PartialSlice, output: &mut Output) {
+        let PartialSlice { mut pane, rows } = partial;
         let (slots, entries) = (pane.touched(), pane.touched_entries());
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
             columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.combined(slots))]);
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.emit_to(GROUPS, batch.expect("the columns match the schema"));
+            output.emit_to(PARTIALS_PORT, batch.expect("the columns match the schema"));
         }
         if slots.len() * 2 > pane.groups.len() {
             pane.clear_accumulators();
-            self.spare = Some(pane);
+            self.spare_pane = Some(pane);
         }
         self.update_sample(rows, entries);
     }
@@ -185,10 +185,10 @@ impl Combine {
         if self.rows < SAMPLE_ROWS {
             return;
         }
-        if self.rows < self.groups * ROWS_PER_GROUP {
+        if self.rows < self.groups * MIN_ROWS_PER_GROUP {
             self.bypass_rows = self.next_bypass_rows;
             self.next_bypass_rows = (self.next_bypass_rows * 2).min(BYPASS_ROWS_MAX);
-            self.spare = None;
+            self.spare_pane = None;
         } else {
             self.next_bypass_rows = BYPASS_ROWS;
         }
@@ -217,7 +217,7 @@ impl Operator for Combine {
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
-        if watermark >= self.due {
+        if watermark >= self.next_flush {
             self.flush(watermark, output);
         }
         self.watermark = watermark;
@@ -234,7 +234,7 @@ impl Operator for Combine {
     }
 
     fn state_bytes(&self) -> usize {
-        let collected = self.panes.values().map(|collected| &collected.pane);
-        collected.chain(&self.spare).map(Pane::bytes).sum()
+        let partial = self.panes.values().map(|partial| &partial.pane);
+        partial.chain(&self.spare_pane).map(Pane::bytes).sum()
     }
 }

@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Decimal128Type;
 use arrow_array::{ArrayRef, Decimal128Array, new_null_array};
 
-use super::accumulator::{Accumulator, Rows, other};
+use super::accumulator::{Accumulator, Rows, downcast};
 use crate::batch::DataType;
 use crate::plan::Function;
 use crate::state::codec::Reader;
@@ -32,14 +32,14 @@ impl Decimals {
         }
     }
 
-    fn take(&mut self, slot: usize, value: i128) {
-        let known = &mut self.values[slot];
-        *known = Some(match (*known, self.function) {
+    fn accumulate(&mut self, slot: usize, value: i128) {
+        let current = &mut self.values[slot];
+        *current = Some(match (*current, self.function) {
             (None, _) => value,
-            (Some(known), Function::Min) => known.min(value),
-            (Some(known), Function::Max) => known.max(value),
-            (Some(known), _) if known == OVERFLOWED || value == OVERFLOWED => OVERFLOWED,
-            (Some(known), _) => known.checked_add(value).unwrap_or(OVERFLOWED),
+            (Some(current), Function::Min) => current.min(value),
+            (Some(current), Function::Max) => current.max(value),
+            (Some(current), _) if current == OVERFLOWED || value == OVERFLOWED => OVERFLOWED,
+            (Some(current), _) => current.checked_add(value).unwrap_or(OVERFLOWED),
         });
     }
 }
@@ -52,12 +52,12 @@ impl Accumulator for Decimals {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_primitive::<Decimal128Type>().values();
-        rows.each(slots, |row, slot| self.take(slot, values[row]));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, values[row]));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = other::<Decimals>(accumulator).values[from] {
-            self.take(slot, value);
+        if let Some(value) = downcast::<Decimals>(accumulator).values[from] {
+            self.accumulate(slot, value);
         }
     }
 
@@ -65,8 +65,8 @@ impl Accumulator for Decimals {
         let DataType::Decimal128(precision, scale) = self.data_type else {
             return new_null_array(&self.data_type, slots.len());
         };
-        let most = 10_u128.pow(precision.into());
-        let value = |&slot: &u32| self.values[slot as usize].filter(|value| value.unsigned_abs() < most);
+        let limit = 10_u128.pow(precision.into());
+        let value = |&slot: &u32| self.values[slot as usize].filter(|value| value.unsigned_abs() < limit);
         let array: Decimal128Array = slots.iter().map(value).collect();
         match array.with_precision_and_scale(precision, scale) {
             Ok(array) => Arc::new(array),
@@ -80,9 +80,9 @@ impl Accumulator for Decimals {
     }
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let some = reader.u8()? == 1;
+        let is_some = reader.u8()? == 1;
         let (low, high) = (reader.u64()?, reader.i64()?);
-        self.values[slot] = some.then_some((i128::from(high) << 64) | i128::from(low));
+        self.values[slot] = is_some.then_some((i128::from(high) << 64) | i128::from(low));
         Some(())
     }
 

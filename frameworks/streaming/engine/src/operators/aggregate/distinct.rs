@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, Rows, other};
+use super::accumulator::{Accumulator, Rows, downcast};
 use crate::batch::DataType;
 use crate::key::{hash_bytes, hash_number};
 use crate::operators::groups::{RowFormat, canonical_doubles};
@@ -17,16 +17,16 @@ use crate::state::codec::{Reader, put_bytes};
 pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let format = RowFormat::new(argument.cloned().map(|argument| (argument, false)));
     match argument.and_then(DataType::primitive_width) {
-        Some(4) => Box::new(CountDistinct::<Words<4>>::new(format)),
-        Some(8) => Box::new(CountDistinct::<Words<8>>::new(format)),
-        _ => Box::new(CountDistinct::<Strings>::new(format)),
+        Some(4) => Box::new(CountDistinct::<FixedWidthSet<4>>::new(format)),
+        Some(8) => Box::new(CountDistinct::<FixedWidthSet<8>>::new(format)),
+        _ => Box::new(CountDistinct::<VariableWidthSet>::new(format)),
     }
 }
 
 /// A hash table of `u64` words with linear probing. Unlike hashbrown, a lookup costs one cache miss, which can be
 /// prefetched.
 #[derive(Debug, Default)]
-struct Table {
+struct WordTable {
     /// The length is zero or a power of two. The load factor is at most 3/4.
     buckets: Vec<u64>,
     len: usize,
@@ -34,7 +34,7 @@ struct Table {
 
 const EMPTY: u64 = 0;
 
-impl Table {
+impl WordTable {
     /// The first bucket to probe for a hash.
     #[inline]
     fn peek(&self, hash: u64) -> u64 {
@@ -61,11 +61,11 @@ impl Table {
     #[inline]
     fn probe(&mut self, hash: u64, is_equal: impl Fn(u64) -> bool) -> &mut u64 {
         let mask = self.buckets.len() - 1;
-        let mut at = hash as usize & mask;
-        while self.buckets[at] != EMPTY && !is_equal(self.buckets[at]) {
-            at = (at + 1) & mask;
+        let mut index = hash as usize & mask;
+        while self.buckets[index] != EMPTY && !is_equal(self.buckets[index]) {
+            index = (index + 1) & mask;
         }
-        &mut self.buckets[at]
+        &mut self.buckets[index]
     }
 
     #[cold]
@@ -80,7 +80,7 @@ impl Table {
 }
 
 /// The distinct values of one group. None of them is NULL.
-trait Set: Default + fmt::Debug + 'static {
+trait DistinctSet: Default + fmt::Debug + 'static {
     /// The table entry for a value, or `None` if the value has the wrong type.
     fn word(value: &[u8]) -> Option<u64>;
     /// Prefetches the memory that inserting `word` will touch.
@@ -101,13 +101,13 @@ const VALID: u8 = 1;
 
 /// Values of `WIDTH` bytes, stored inline in the table.
 #[derive(Debug, Default)]
-struct Words<const WIDTH: usize> {
-    table: Table,
+struct FixedWidthSet<const WIDTH: usize> {
+    table: WordTable,
     /// True if the set contains the value whose word equals [`EMPTY`].
     has_empty: bool,
 }
 
-impl<const WIDTH: usize> Set for Words<WIDTH> {
+impl<const WIDTH: usize> DistinctSet for FixedWidthSet<WIDTH> {
     #[inline]
     fn word(value: &[u8]) -> Option<u64> {
         let mut padded = [0; 8];
@@ -124,7 +124,7 @@ impl<const WIDTH: usize> Set for Words<WIDTH> {
     fn insert(&mut self, word: u64, _: &[u8]) {
         match word {
             EMPTY => self.has_empty = true,
-            _ => drop(self.table.insert(word, hash_number, |known| known == word)),
+            _ => drop(self.table.insert(word, hash_number, |stored_word| stored_word == word)),
         }
     }
 
@@ -148,8 +148,8 @@ impl<const WIDTH: usize> Set for Words<WIDTH> {
 
 /// Values of any length. A word has the value's offset in its upper [`OFFSET_BITS`], and a part of its hash in the others.
 #[derive(Debug, Default)]
-struct Strings {
-    table: Table,
+struct VariableWidthSet {
+    table: WordTable,
     /// The values, each prefixed with its length.
     buffer: Vec<u8>,
 }
@@ -163,7 +163,7 @@ fn hash_of_string(word: u64) -> u64 {
     hash_number(word & HASH_MASK)
 }
 
-impl Set for Strings {
+impl DistinctSet for VariableWidthSet {
     #[inline]
     fn word(value: &[u8]) -> Option<u64> {
         Some((hash_bytes(value) & HASH_MASK).max(EMPTY + 1))
@@ -181,8 +181,8 @@ impl Set for Strings {
             offset >> OFFSET_BITS == 0,
             "the distinct values of a group exceed 64 GiB"
         );
-        let stored = |known: u64| Reader(&self.buffer[(known >> HASH_BITS) as usize..]).bytes();
-        let is_equal = |known: u64| known & HASH_MASK == word && stored(known) == Some(value);
+        let stored = |stored_word: u64| Reader(&self.buffer[(stored_word >> HASH_BITS) as usize..]).bytes();
+        let is_equal = |stored_word: u64| stored_word & HASH_MASK == word && stored(stored_word) == Some(value);
         if self.table.insert(offset << HASH_BITS | word, hash_of_string, is_equal) {
             put_bytes(&mut self.buffer, value);
         }
@@ -208,7 +208,7 @@ struct CountDistinct<S> {
     sets: Vec<S>,
 }
 
-impl<S: Set> CountDistinct<S> {
+impl<S: DistinctSet> CountDistinct<S> {
     fn new(format: RowFormat) -> Self {
         CountDistinct {
             format,
@@ -218,9 +218,9 @@ impl<S: Set> CountDistinct<S> {
 }
 
 const PREFETCHED_ROWS: usize = 128;
-const PLANNED: &str = "the values have the planned type";
+const TYPE_INVARIANT: &str = "the values have the planned type";
 
-impl<S: Set> Accumulator for CountDistinct<S> {
+impl<S: DistinctSet> Accumulator for CountDistinct<S> {
     fn resize(&mut self, groups: usize) {
         self.sets.resize_with(groups, S::default);
     }
@@ -229,9 +229,9 @@ impl<S: Set> Accumulator for CountDistinct<S> {
         let Some(argument) = rows.argument else { return };
         let values = self.format.rows(&[canonical_doubles(argument)]);
         let mut words = Vec::with_capacity(slots.len());
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             let value = values.row(row).data();
-            words.push((slot, S::word(value).expect(PLANNED), value));
+            words.push((slot, S::word(value).expect(TYPE_INVARIANT), value));
         });
         for words in words.chunks(PREFETCHED_ROWS) {
             // Prefetch: no branch depends on these loads, so their cache misses overlap.
@@ -245,7 +245,7 @@ impl<S: Set> Accumulator for CountDistinct<S> {
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
         let set = &mut self.sets[slot];
-        other::<Self>(accumulator).sets[from].for_each(|value| set.add(value).expect(PLANNED));
+        downcast::<Self>(accumulator).sets[from].for_each(|value| set.add(value).expect(TYPE_INVARIANT));
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -295,7 +295,7 @@ mod tests {
             let [mut first, mut second] = [(); 2].map(|()| new(Some(column.data_type())));
             first.resize(2);
             second.resize(1);
-            let rows = Rows::of(Some(column));
+            let rows = Rows::unfiltered(Some(column));
             first.update(&(0..6_002).map(|row| row % 2).collect::<Vec<_>>(), &rows);
             assert_eq!(*first.finish(&[0, 1]), Int64Array::from(vec![1_501, 1_501]));
             let mut bytes = Vec::new();

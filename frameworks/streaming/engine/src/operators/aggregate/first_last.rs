@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, Rows, get_option, other, put_option};
+use super::accumulator::{Accumulator, Rows, downcast, get_option, put_option};
 use crate::batch::DataType;
 use crate::operators::groups::RowFormat;
 use crate::plan::Function;
@@ -24,7 +24,7 @@ pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, 
 pub(super) struct FirstOrLast {
     last: bool,
     /// True if the argument is ROW(time, value).
-    has_times: bool,
+    has_time_column: bool,
     format: RowFormat,
     values: Vec<Option<(i64, Box<[u8]>)>>,
 }
@@ -33,17 +33,21 @@ impl FirstOrLast {
     pub(super) fn new(function: Function, data_type: &DataType) -> FirstOrLast {
         FirstOrLast {
             last: matches!(function, Function::LastValue | Function::LastByTime),
-            has_times: matches!(function, Function::FirstByTime | Function::LastByTime),
+            has_time_column: matches!(function, Function::FirstByTime | Function::LastByTime),
             format: RowFormat::new([(data_type.clone(), false)]),
             values: Vec::new(),
         }
     }
 
-    fn take(&mut self, slot: usize, time: i64, value: &[u8]) {
-        let better = self.values[slot]
-            .as_ref()
-            .is_none_or(|(known, _)| if self.last { time >= *known } else { time < *known });
-        if better {
+    fn accumulate(&mut self, slot: usize, time: i64, value: &[u8]) {
+        let replaces = self.values[slot].as_ref().is_none_or(|(current_time, _)| {
+            if self.last {
+                time >= *current_time
+            } else {
+                time < *current_time
+            }
+        });
+        if replaces {
             self.values[slot] = Some((time, value.into()));
         }
     }
@@ -56,22 +60,22 @@ impl Accumulator for FirstOrLast {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
-        let timed = self.has_times.then(|| times_and_values(argument, self.last));
+        let timed = self.has_time_column.then(|| times_and_values(argument, self.last));
         let (times, argument) = match &timed {
             Some((times, values)) => (&times.values()[..], *values),
             None => (rows.times, argument),
         };
         let values = self.format.rows(std::slice::from_ref(argument));
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             if argument.is_valid(row) {
-                self.take(slot, times.get(row).copied().unwrap_or(0), values.row(row).data());
+                self.accumulate(slot, times.get(row).copied().unwrap_or(0), values.row(row).data());
             }
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some((time, value)) = &other::<FirstOrLast>(accumulator).values[from] {
-            self.take(slot, *time, value);
+        if let Some((time, value)) = &downcast::<FirstOrLast>(accumulator).values[from] {
+            self.accumulate(slot, *time, value);
         }
     }
 
@@ -125,7 +129,7 @@ impl NthValue {
         }
     }
 
-    fn take(&mut self, slot: usize, value: &[u8]) {
+    fn accumulate(&mut self, slot: usize, value: &[u8]) {
         if self.values[slot].len() < self.n {
             self.values[slot].push(value.into());
         }
@@ -140,12 +144,12 @@ impl Accumulator for NthValue {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = self.format.rows(std::slice::from_ref(argument));
-        rows.each(slots, |row, slot| self.take(slot, values.row(row).data()));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, values.row(row).data()));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        for value in &other::<NthValue>(accumulator).values[from] {
-            self.take(slot, value);
+        for value in &downcast::<NthValue>(accumulator).values[from] {
+            self.accumulate(slot, value);
         }
     }
 

@@ -46,7 +46,7 @@ fn state_that_was_recorded_is_read() {
         let new = if retracts { retract::new } else { accumulator::new };
         let mut accumulator = new(&aggregate, Some(argument.data_type()));
         accumulator.resize(2);
-        accumulator.update(&[0; 4], &Rows::of(Some(argument)));
+        accumulator.update(&[0; 4], &Rows::unfiltered(Some(argument)));
         accumulator
     });
     let path = PathBuf::from(concat!(

@@ -64,7 +64,7 @@ enum Slicing {
 pub const LATE: usize = 1;
 
 /// The input port of partial aggregates from [`Combine`].
-const COMBINED: usize = 1;
+const PARTIALS_PORT: usize = 1;
 
 /// Aggregates by key and fixed-size window, or by key alone.
 #[derive(Debug)]
@@ -76,14 +76,14 @@ pub struct WindowAggregate {
     panes: BTreeMap<i64, Pane>,
     watermark: EventTime,
     /// The lowest watermark at which a window fires or a slice expires.
-    due: EventTime,
+    next_deadline: EventTime,
     now: i64,
     restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
-    is_all: bool,
+    is_scalar: bool,
     /// True if this worker owns that single group, and it has not been emitted yet.
-    owns_all: bool,
+    owns_scalar_group: bool,
 }
 
 impl WindowAggregate {
@@ -125,8 +125,8 @@ impl WindowAggregate {
         };
         let data_type = |column: usize| input.field(column).data_type().clone();
         WindowAggregate {
-            is_all: window == Window::All,
-            owns_all: false,
+            is_scalar: window == Window::All,
+            owns_scalar_group: false,
             shape: Shape {
                 keys: keys.to_vec(),
                 key_types: keys.iter().map(|&key| data_type(key)).collect(),
@@ -141,7 +141,7 @@ impl WindowAggregate {
             lateness_ms,
             panes: BTreeMap::new(),
             watermark: BEGINNING,
-            due: END,
+            next_deadline: END,
             now: 0,
             restored_watermarks: None,
             hashes: Vec::new(),
@@ -156,25 +156,25 @@ impl WindowAggregate {
     }
 
     /// The watermark at which a slice expires.
-    fn closes(&self, slices: Slices, slice: i64) -> Option<EventTime> {
+    fn expiry(&self, slices: Slices, slice: i64) -> Option<EventTime> {
         let last = slices.windows_of(slice).last()?;
         Some((slices.end_of_window(last) - 1).saturating_add(self.lateness_ms))
     }
 
     /// Processes rows that all belong to `slice`.
-    fn take(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
+    fn process_slice(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
         let Some(slices) = self.slices() else {
             return self.add_unwindowed(&batch, output);
         };
-        let Some(closes) = self.closes(slices, slice) else {
+        let Some(expires_at) = self.expiry(slices, slice) else {
             return;
         };
-        if closes <= self.watermark {
+        if expires_at <= self.watermark {
             return output.emit_to(LATE, batch);
         }
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
         let keys = std::mem::take(&mut self.shape.keys);
-        let rest = self.split_off_late(&batch, &keys, closes, output);
+        let rest = self.split_off_late(&batch, &keys, expires_at, output);
         self.shape.keys = keys;
         let batch = rest.unwrap_or(batch);
         if batch.num_rows() == 0 {
@@ -187,25 +187,25 @@ impl WindowAggregate {
         self.emit_late_updates(slices, slice, &batch, INSERT, output);
     }
 
-    /// Emits as late the rows whose key group has a restored watermark past `closes`. Returns the other rows, or `None`
+    /// Emits as late the rows whose key group has a restored watermark past `expires_at`. Returns the other rows, or `None`
     /// if none is late.
     fn split_off_late(
         &mut self,
         batch: &RecordBatch,
         keys: &[usize],
-        closes: EventTime,
+        expires_at: EventTime,
         output: &mut Output,
     ) -> Option<RecordBatch> {
         let restored_watermarks = self.restored_watermarks.as_ref()?;
         let late: BooleanArray = self
             .hashes
             .iter()
-            .map(|&hash| Some(restored_watermarks.of(hash) >= closes))
+            .map(|&hash| Some(restored_watermarks.for_hash(hash) >= expires_at))
             .collect();
         if late.true_count() == 0 {
             return None;
         }
-        let split = |chosen: &BooleanArray| filter_record_batch(batch, chosen).expect("the mask has one value per row");
+        let split = |mask: &BooleanArray| filter_record_batch(batch, mask).expect("the mask has one value per row");
         output.emit_to(LATE, split(&late));
         let rest = split(&late.iter().map(|late| late.map(|late| !late)).collect());
         key::hashes(&rest, keys, &mut self.hashes);
@@ -213,7 +213,7 @@ impl WindowAggregate {
     }
 
     fn update(&mut self, slice: i64, batch: &RecordBatch) {
-        self.open(slice);
+        self.ensure_pane(slice);
         let times = match self.slicing {
             Slicing::Event { time, .. } => batch.column(time).as_primitive::<TimestampMillisecondType>().values(),
             _ => &[][..],
@@ -230,7 +230,7 @@ impl WindowAggregate {
     }
 
     /// Creates the pane of a slice if it is missing.
-    fn open(&mut self, slice: i64) {
+    fn ensure_pane(&mut self, slice: i64) {
         if self.panes.contains_key(&slice) {
             return;
         }
@@ -238,19 +238,22 @@ impl WindowAggregate {
             let ends = slices.windows_of(slice).map(|window| slices.end_of_window(window) - 1);
             ends.filter(|end| *end > self.watermark).min()
         });
-        self.due = self.due.min(first.unwrap_or(END));
-        let before = self.panes.range(..slice).next_back();
-        let pane = before.map_or_else(|| Pane::new(&self.shape), |(_, before)| before.next(&self.shape));
+        self.next_deadline = self.next_deadline.min(first.unwrap_or(END));
+        let previous = self.panes.range(..slice).next_back();
+        let pane = previous.map_or_else(
+            || Pane::new(&self.shape),
+            |(_, previous)| previous.next_slice(&self.shape),
+        );
         self.panes.insert(slice, pane);
     }
 
     fn add_unwindowed(&mut self, batch: &RecordBatch, output: &mut Output) {
         key::hashes(batch, &self.shape.keys, &mut self.hashes);
-        let before = self.panes.get(&0).map_or(0, |pane| pane.groups.len());
+        let previous = self.panes.get(&0).map_or(0, |pane| pane.groups.len());
         self.update(0, batch);
         if self.shape.aggregates.is_empty() {
             let pane = &self.panes[&0];
-            let new: Vec<u32> = (before as u32..pane.groups.len() as u32).collect();
+            let new: Vec<u32> = (previous as u32..pane.groups.len() as u32).collect();
             self.emit(pane, &new, None, output);
         }
     }
@@ -267,7 +270,7 @@ impl WindowAggregate {
             .iter()
             .map(|&key| Arc::clone(batch.column(key)))
             .collect();
-        let furthest = self
+        let highest_watermark = self
             .restored_watermarks
             .as_ref()
             .map_or(BEGINNING, RestoredWatermarks::highest)
@@ -276,8 +279,8 @@ impl WindowAggregate {
         for window in slices.windows_of(slice) {
             // A slice outlives all but its last window. The others have lost slices once their lateness is over.
             let last = slices.end_of_window(window) - 1;
-            let takes_rows = last..last.saturating_add(self.lateness_ms);
-            if furthest < takes_rows.start || self.watermark >= takes_rows.end {
+            let lateness_range = last..last.saturating_add(self.lateness_ms);
+            if highest_watermark < lateness_range.start || self.watermark >= lateness_range.end {
                 continue;
             }
             let merged = (!slices.has_one_slice_per_window()).then(|| self.merged(slices, window));
@@ -286,7 +289,7 @@ impl WindowAggregate {
             };
             pane.groups.find(&keys, &self.hashes, &mut slots);
             slots.retain(|&slot| {
-                slot != NO_SLOT && takes_rows.contains(&self.effective_watermark(pane.groups.hash(slot as usize)))
+                slot != NO_SLOT && lateness_range.contains(&self.effective_watermark(pane.groups.hash(slot as usize)))
             });
             slots.sort_unstable();
             slots.dedup();
@@ -299,7 +302,7 @@ impl WindowAggregate {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored| restored.of(hash));
+            .map_or(BEGINNING, |restored| restored.for_hash(hash));
         self.watermark.max(floor)
     }
 
@@ -314,19 +317,19 @@ impl WindowAggregate {
     /// Emits the results of a window.
     fn fire(&self, slices: Slices, window: i64, output: &mut Output) {
         let last = slices.end_of_window(window) - 1;
-        let made;
+        let merged;
         let pane = if slices.has_one_slice_per_window() {
             let Some(pane) = self.panes.get(&window) else { return };
             pane
         } else {
-            made = self.merged(slices, window);
-            &made
+            merged = self.merged(slices, window);
+            &merged
         };
         let all = 0..pane.groups.len() as u32;
         let slots: Vec<u32> = match &self.restored_watermarks {
             None => all.collect(),
             Some(restored_watermarks) => all
-                .filter(|&slot| restored_watermarks.of(pane.groups.hash(slot as usize)) < last)
+                .filter(|&slot| restored_watermarks.for_hash(pane.groups.hash(slot as usize)) < last)
                 .collect(),
         };
         self.emit(pane, &slots, Some((slices, window)), output);
@@ -370,17 +373,17 @@ impl WindowAggregate {
             self.fire(slices, window, output);
         }
         self.watermark = watermark;
-        let closes: Vec<(i64, Option<EventTime>)> = self
+        let expires_at: Vec<(i64, Option<EventTime>)> = self
             .panes
             .keys()
-            .map(|&slice| (slice, self.closes(slices, slice)))
+            .map(|&slice| (slice, self.expiry(slices, slice)))
             .collect();
-        for (slice, closes) in closes {
-            if closes.is_none_or(|closes| closes <= watermark) {
+        for (slice, expires_at) in expires_at {
+            if expires_at.is_none_or(|expires_at| expires_at <= watermark) {
                 self.panes.remove(&slice);
             }
         }
-        self.due = self.next_due(slices);
+        self.next_deadline = self.next_due(slices);
     }
 
     fn next_due(&self, slices: Slices) -> EventTime {
@@ -388,7 +391,7 @@ impl WindowAggregate {
             let ends = slices
                 .windows_of(slice)
                 .map(move |window| slices.end_of_window(window) - 1);
-            ends.chain(self.closes(slices, slice))
+            ends.chain(self.expiry(slices, slice))
         });
         ends.filter(|&end| end > self.watermark).min().unwrap_or(END)
     }
@@ -399,15 +402,15 @@ impl WindowAggregate {
         let slice = batch.column(count).as_primitive::<TimestampMillisecondType>().values()[0];
         let keys: Vec<usize> = (0..count).collect();
         key::hashes(&batch, &keys, &mut self.hashes);
-        let batch = match self.slices().and_then(|slices| self.closes(slices, slice)) {
-            Some(closes) => self.split_off_late(&batch, &keys, closes, output).unwrap_or(batch),
+        let batch = match self.slices().and_then(|slices| self.expiry(slices, slice)) {
+            Some(expires_at) => self.split_off_late(&batch, &keys, expires_at, output).unwrap_or(batch),
             None => batch,
         };
         if batch.num_rows() == 0 {
             return Some(());
         }
         let partials = batch.column(count + 1).as_binary();
-        self.open(slice);
+        self.ensure_pane(slice);
         let pane = self.panes.get_mut(&slice)?;
         pane.merge_combined(&self.shape, &batch.columns()[..count], &self.hashes, partials)
     }
@@ -415,45 +418,46 @@ impl WindowAggregate {
 
 impl Operator for WindowAggregate {
     fn owns(&mut self, groups: Range<usize>) {
-        self.owns_all = groups.contains(&usize::from(key::group(0)));
+        self.owns_scalar_group = groups.contains(&usize::from(key::group(0)));
     }
 
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        if port == COMBINED {
-            let taken = self.merge_combined(batch, output);
-            return taken
+        if port == PARTIALS_PORT {
+            let merged = self.merge_combined(batch, output);
+            return merged
                 .ok_or_else(|| OperatorError("failed to decode partial aggregates from another worker".to_owned()));
         }
         match self.slicing {
             Slicing::Event { time, slices } => {
                 for (slice, part) in slices.split(batch, time) {
                     match slice {
-                        Some(slice) => self.take(slice, part, output),
+                        Some(slice) => self.process_slice(slice, part, output),
                         // A row with a NULL event time belongs to no window.
                         None => output.emit_to(LATE, part),
                     }
                 }
             }
-            Slicing::Clock { slices } => self.take(slices.slice_of(self.now), batch, output),
-            Slicing::Unwindowed => self.take(0, batch, output),
+            Slicing::Clock { slices } => self.process_slice(slices.slice_of(self.now), batch, output),
+            Slicing::Unwindowed => self.accumulate(0, batch, output),
         }
         Ok(())
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         match self.slicing {
-            Slicing::Event { slices, .. } if watermark >= self.due => self.advance(slices, watermark, output),
+            Slicing::Event { slices, .. } if watermark >= self.next_deadline => self.advance(slices, watermark, output),
             Slicing::Event { .. } => self.watermark = watermark,
             Slicing::Clock { slices } if watermark == END => self.advance(slices, watermark, output),
             Slicing::Unwindowed if watermark == END => {
-                let none = (self.is_all && self.owns_all).then(|| Pane::with_empty_group(&self.shape));
+                let empty_pane =
+                    (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.shape));
                 if let Some(pane) = self
                     .panes
                     .remove(&0)
-                    .or(none)
+                    .or(empty_pane)
                     .filter(|_| !self.shape.aggregates.is_empty())
                 {
                     let effective_watermark = |slot: &u32| self.effective_watermark(pane.groups.hash(*slot as usize));
@@ -477,9 +481,9 @@ impl Operator for WindowAggregate {
         };
         self.now = self.now.max(now_ms);
         // A processing-time window fires once the clock has passed its end.
-        let over = slices.slice_of(self.now) - 1;
-        if over >= self.due {
-            self.advance(slices, over, output);
+        let last_closed = slices.slice_of(self.now) - 1;
+        if last_closed >= self.next_deadline {
+            self.advance(slices, last_closed, output);
         }
         Ok(Some(slices.end_of_slice(slices.slice_of(self.now))))
     }
@@ -524,7 +528,7 @@ impl Operator for WindowAggregate {
             }
             Some(())
         })?;
-        self.due = self.slices().map_or(END, |slices| self.next_due(slices));
+        self.next_deadline = self.slices().map_or(END, |slices| self.next_due(slices));
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{self, Accumulator, Rows, digits, other};
+use super::accumulator::{self, Accumulator, Rows, digits, downcast};
 use super::first_last::times_and_values;
 use super::statistic::{ratio, unit_of};
 use crate::batch::DataType;
@@ -18,7 +18,7 @@ use crate::plan::Aggregate;
 use crate::state::codec::{Reader, put_bytes};
 
 /// The denominator of a percentile's fraction, so that 0.7 is exactly seven tenths and not the nearest DOUBLE.
-const PARTS: i128 = 1_000_000_000_000_000;
+const FRACTION_SCALE: i128 = 1_000_000_000_000_000;
 
 /// The function computed from the multiset.
 #[derive(Debug)]
@@ -41,22 +41,22 @@ pub(super) enum MultisetFunction {
 /// The stored state of a group is the number of values (u32), then each value in the row format with its count (i64).
 #[derive(Debug)]
 pub(super) struct Multiset {
-    choice: MultisetFunction,
+    function: MultisetFunction,
     format: RowFormat,
     values: Vec<BTreeMap<Box<[u8]>, i64>>,
     size: usize,
 }
 
 impl Multiset {
-    pub(super) fn new(choice: MultisetFunction, argument: Option<&DataType>) -> Multiset {
-        let types = match (&choice, argument) {
+    pub(super) fn new(function: MultisetFunction, argument: Option<&DataType>) -> Multiset {
+        let types = match (&function, argument) {
             (MultisetFunction::ByTime { .. }, Some(DataType::Struct(fields))) => {
                 vec![DataType::Int64, fields[1].data_type().clone()]
             }
             _ => argument.into_iter().cloned().collect(),
         };
         Multiset {
-            choice,
+            function,
             format: RowFormat::new(types.into_iter().map(|data_type| (data_type, false))),
             values: Vec::new(),
             size: 0,
@@ -64,7 +64,7 @@ impl Multiset {
     }
 
     /// The values of a group in ascending order, with their counts.
-    fn present(&self, slot: u32) -> impl DoubleEndedIterator<Item = (&[u8], i64)> {
+    fn entries(&self, slot: u32) -> impl DoubleEndedIterator<Item = (&[u8], i64)> {
         let values = self.values[slot as usize].iter().filter(|(_, count)| **count > 0);
         values.map(|(value, count)| (&**value, *count))
     }
@@ -75,83 +75,83 @@ impl Multiset {
         columns.pop().expect("the value is the last column")
     }
 
-    /// The values below and above a percentile, and the interpolation weight in [`PARTS`].
+    /// The values below and above a percentile, and the interpolation weight in [`FRACTION_SCALE`].
     fn neighbours(&self, slot: u32, fraction: f64) -> Option<([&[u8]; 2], i128)> {
-        let count: i64 = self.present(slot).map(|(_, count)| count).sum();
-        let position = (fraction * PARTS as f64).round() as i128 * i128::from(count - 1);
-        let (rank, share) = (position / PARTS, position % PARTS);
+        let count: i64 = self.entries(slot).map(|(_, count)| count).sum();
+        let position = (fraction * FRACTION_SCALE as f64).round() as i128 * i128::from(count - 1);
+        let (rank, weight) = (position / FRACTION_SCALE, position % FRACTION_SCALE);
         let mut seen = 0;
-        let mut values = self.present(slot);
+        let mut values = self.entries(slot);
         let (below, _) = values.find(|(_, count)| {
             seen += i128::from(*count);
             seen > rank
         })?;
-        let is_same = share == 0 || seen > rank + 1;
-        Some(([below, if is_same { below } else { values.next()?.0 }], share))
+        let is_same = weight == 0 || seen > rank + 1;
+        Some(([below, if is_same { below } else { values.next()?.0 }], weight))
     }
 
     fn percentiles(&self, slots: &[u32], fraction: f64) -> ArrayRef {
         let found: Vec<_> = slots.iter().map(|&slot| self.neighbours(slot, fraction)).collect();
         let side = |side: usize| self.column(found.iter().map(|found| found.map(|(values, _)| values[side])));
         let (below, above) = (side(0), side(1));
-        let between: Box<dyn Fn(usize, i128) -> f64> = match below.as_primitive_opt::<Float64Type>() {
-            Some(below) => Box::new(|row, share| {
+        let interpolate: Box<dyn Fn(usize, i128) -> f64> = match below.as_primitive_opt::<Float64Type>() {
+            Some(below) => Box::new(|row, weight| {
                 let (below, above) = (below.value(row), above.as_primitive::<Float64Type>().value(row));
-                let share = share as f64 / PARTS as f64;
+                let weight = weight as f64 / FRACTION_SCALE as f64;
                 if below == above {
                     below
                 } else {
-                    below * (1.0 - share) + above * share
+                    below * (1.0 - weight) + above * weight
                 }
             }),
             None => {
                 let (units, below, above) = (unit_of(below.data_type()), digits(&below), digits(&above));
                 let times = |value: i128, parts: i128| i256::from(value).wrapping_mul(parts.into());
-                Box::new(move |row, share| {
-                    let parts = times(below(row), PARTS - share).wrapping_add(times(above(row), share));
-                    ratio(parts, units.wrapping_mul(PARTS.into()))
+                Box::new(move |row, weight| {
+                    let parts = times(below(row), FRACTION_SCALE - weight).wrapping_add(times(above(row), weight));
+                    ratio(parts, units.wrapping_mul(FRACTION_SCALE.into()))
                 })
             }
         };
         let results = found.iter().enumerate();
-        let results = results.map(|(row, found)| found.map(|(_, share)| between(row, share)));
+        let results = results.map(|(row, found)| found.map(|(_, weight)| interpolate(row, weight)));
         Arc::new(results.collect::<Float64Array>())
     }
 
     fn recomputed(&self, slots: &[u32], aggregate: &Aggregate) -> ArrayRef {
         let (mut groups, mut values) = (Vec::new(), Vec::new());
         for (group, &slot) in (0..).zip(slots) {
-            for (value, count) in self.present(slot) {
+            for (value, count) in self.entries(slot) {
                 let count = if aggregate.distinct { 1 } else { count as usize };
                 groups.extend(std::iter::repeat_n(group, count));
                 values.extend(std::iter::repeat_n(Some(value), count));
             }
         }
         let values = self.column(values.into_iter());
-        let plain = Aggregate {
+        let without_distinct = Aggregate {
             distinct: false,
             ..aggregate.clone()
         };
-        let mut accumulator = accumulator::new(&plain, Some(values.data_type()));
+        let mut accumulator = accumulator::new(&without_distinct, Some(values.data_type()));
         accumulator.resize(slots.len());
-        accumulator.update(&groups, &Rows::of(Some(&values)));
+        accumulator.update(&groups, &Rows::unfiltered(Some(&values)));
         accumulator.finish(&(0..slots.len() as u32).collect::<Vec<_>>())
     }
 
-    fn take(&mut self, slot: usize, value: &[u8], more: i64) {
+    fn accumulate(&mut self, slot: usize, value: &[u8], delta: i64) {
         let values = &mut self.values[slot];
         match values.get_mut(value) {
             Some(count) => {
-                *count += more;
+                *count += delta;
                 if *count == 0 {
                     values.remove(value);
                     self.size -= value.len();
                 }
             }
-            None if more == 0 => {}
+            None if delta == 0 => {}
             None => {
                 self.size += value.len();
-                values.insert(value.into(), more);
+                values.insert(value.into(), delta);
             }
         }
     }
@@ -164,8 +164,8 @@ impl Accumulator for Multiset {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
-        // Rows in which `counted` is NULL are skipped.
-        let (columns, counted) = match (&self.choice, argument.as_struct_opt()) {
+        // Rows in which `null_source` is NULL are skipped.
+        let (columns, null_source) = match (&self.function, argument.as_struct_opt()) {
             (MultisetFunction::ByTime { last }, _) => {
                 let (times, values) = times_and_values(argument, *last);
                 (vec![Arc::new(times) as ArrayRef, Arc::clone(values)], values)
@@ -176,30 +176,30 @@ impl Accumulator for Multiset {
             _ => (vec![canonical_doubles(argument)], argument),
         };
         let values = self.format.rows(&columns);
-        rows.each(slots, |row, slot| {
-            if counted.is_valid(row) {
-                self.take(slot, values.row(row).data(), rows.sign(row));
+        rows.for_each(slots, |row, slot| {
+            if null_source.is_valid(row) {
+                self.accumulate(slot, values.row(row).data(), rows.sign(row));
             }
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        for (value, count) in &other::<Multiset>(accumulator).values[from] {
-            self.take(slot, value, *count);
+        for (value, count) in &downcast::<Multiset>(accumulator).values[from] {
+            self.accumulate(slot, value, *count);
         }
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        match &self.choice {
+        match &self.function {
             MultisetFunction::Count => {
-                let counts = slots.iter().map(|&slot| self.present(slot).count() as i64);
+                let counts = slots.iter().map(|&slot| self.entries(slot).count() as i64);
                 Arc::new(Int64Array::from_iter_values(counts))
             }
             MultisetFunction::Least | MultisetFunction::Any | MultisetFunction::ByTime { last: false } => {
-                self.column(slots.iter().map(|&slot| Some(self.present(slot).next()?.0)))
+                self.column(slots.iter().map(|&slot| Some(self.entries(slot).next()?.0)))
             }
             MultisetFunction::Greatest | MultisetFunction::ByTime { last: true } => {
-                self.column(slots.iter().map(|&slot| Some(self.present(slot).next_back()?.0)))
+                self.column(slots.iter().map(|&slot| Some(self.entries(slot).next_back()?.0)))
             }
             MultisetFunction::Percentile(fraction) => self.percentiles(slots, *fraction),
             MultisetFunction::Recomputed(aggregate) => self.recomputed(slots, aggregate),
@@ -216,11 +216,11 @@ impl Accumulator for Multiset {
     }
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let before = std::mem::take(&mut self.values[slot]);
-        self.size -= before.keys().map(|value| value.len()).sum::<usize>();
+        let previous = std::mem::take(&mut self.values[slot]);
+        self.size -= previous.keys().map(|value| value.len()).sum::<usize>();
         for _ in 0..reader.u32()? {
             let (value, count) = (reader.bytes()?, reader.i64()?);
-            self.take(slot, value, count);
+            self.accumulate(slot, value, count);
         }
         Some(())
     }

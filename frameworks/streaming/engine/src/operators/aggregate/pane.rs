@@ -70,7 +70,7 @@ impl Pane {
     }
 
     /// An empty pane for the next slice, sized for as many groups as this one.
-    pub(super) fn next(&self, shape: &Shape) -> Pane {
+    pub(super) fn next_slice(&self, shape: &Shape) -> Pane {
         Pane {
             groups: self.groups.with_same_capacity(&shape.key_types),
             ..Pane::new(shape)
@@ -156,13 +156,13 @@ impl Pane {
 
     /// Merges serialized partial aggregates into the groups that [`Pane::find`] looked up.
     pub(super) fn merge_partials(&mut self, shape: &Shape, partials: &BinaryArray) -> Option<()> {
-        let mut one = Pane::new(shape).accumulators;
-        one.iter_mut().for_each(|accumulator| accumulator.resize(1));
+        let mut scratch = Pane::new(shape).accumulators;
+        scratch.iter_mut().for_each(|accumulator| accumulator.resize(1));
         for (&slot, partials) in self.slots.iter().zip(partials) {
             let mut reader = Reader(partials?);
-            for (mine, theirs) in self.accumulators.iter_mut().zip(&mut one) {
-                theirs.get(0, &mut reader)?;
-                mine.merge(slot as usize, &**theirs, 0);
+            for (target, source) in self.accumulators.iter_mut().zip(&mut scratch) {
+                source.get(0, &mut reader)?;
+                target.merge(slot as usize, &**source, 0);
             }
         }
         Some(())
@@ -228,8 +228,8 @@ impl Pane {
         for from in slots {
             let slot = self.groups.insert_from(&other.groups, from) as usize;
             self.grow();
-            for (mine, theirs) in self.accumulators.iter_mut().zip(&other.accumulators) {
-                mine.merge(slot, &**theirs, from);
+            for (target, source) in self.accumulators.iter_mut().zip(&other.accumulators) {
+                target.merge(slot, &**source, from);
             }
         }
     }
@@ -295,16 +295,18 @@ pub(in crate::operators) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
     if slots.len() < KEY_GROUPS / 4 {
         return slots.sort_unstable();
     }
-    let mut places = vec![0; KEY_GROUPS + 1];
-    slots.iter().for_each(|(group, _)| places[usize::from(*group) + 1] += 1);
+    let mut offsets = vec![0; KEY_GROUPS + 1];
+    slots
+        .iter()
+        .for_each(|(group, _)| offsets[usize::from(*group) + 1] += 1);
     for group in 0..KEY_GROUPS {
-        places[group + 1] += places[group];
+        offsets[group + 1] += offsets[group];
     }
     let mut sorted = vec![(0, 0); slots.len()];
     for &(group, slot) in slots.iter() {
-        let place = &mut places[usize::from(group)];
-        sorted[*place] = (group, slot);
-        *place += 1;
+        let offset = &mut offsets[usize::from(group)];
+        sorted[*offset] = (group, slot);
+        *offset += 1;
     }
     *slots = sorted;
 }

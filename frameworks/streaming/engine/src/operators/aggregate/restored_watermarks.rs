@@ -19,7 +19,7 @@ impl RestoredWatermarks {
     }
 
     /// The restored watermark for the key with this hash.
-    pub(crate) fn of(&self, hash: u64) -> EventTime {
+    pub(crate) fn for_hash(&self, hash: u64) -> EventTime {
         self.0[usize::from(key::group(hash))]
     }
 

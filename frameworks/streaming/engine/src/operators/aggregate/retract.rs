@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
 
-use super::accumulator::{Accumulator, Count, Rows, digits, floats, other};
+use super::accumulator::{Accumulator, Count, Rows, digits, downcast, floats};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
@@ -16,8 +16,8 @@ use crate::state::codec::Reader;
 
 /// Creates the accumulator for an aggregate that supports retractions.
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
-    let float = argument == Some(&DataType::Float64);
-    let all_values = |choice| Box::new(Multiset::new(choice, argument));
+    let is_float = argument == Some(&DataType::Float64);
+    let all_values = |function| Box::new(Multiset::new(function, argument));
     match (aggregate.function, argument) {
         (Function::Count, _) if aggregate.distinct => all_values(MultisetFunction::Count),
         (Function::Count, _) => Box::<Count>::default(),
@@ -32,11 +32,13 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Sum | Function::Statistic(_), _) if aggregate.distinct => {
             all_values(MultisetFunction::Recomputed(aggregate.clone()))
         }
-        (Function::Sum, _) if !float => Box::new(ExactSum {
+        (Function::Sum, _) if !is_float => Box::new(ExactSum {
             data_type: aggregate.data_type.clone(),
             sums: Vec::new(),
         }),
-        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(ExactMoments::new(statistic, argument)),
+        (Function::Statistic(statistic), Some(argument)) if !is_float => {
+            Box::new(ExactMoments::new(statistic, argument))
+        }
         (
             Function::Sum
             | Function::Avg
@@ -63,7 +65,7 @@ struct ExactSum {
 }
 
 impl ExactSum {
-    fn take(&mut self, slot: usize, sign: i64, value: i128) {
+    fn accumulate(&mut self, slot: usize, sign: i64, value: i128) {
         let (count, sum) = &mut self.sums[slot];
         *count += sign;
         *sum = sum.wrapping_add(value.wrapping_mul(i128::from(sign)));
@@ -78,13 +80,13 @@ impl Accumulator for ExactSum {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = digits(argument);
-        rows.each(slots, |row, slot| self.take(slot, rows.sign(row), values(row)));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, rows.sign(row), values(row)));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let (more, added) = other::<ExactSum>(accumulator).sums[from];
+        let (other, added) = downcast::<ExactSum>(accumulator).sums[from];
         let (count, sum) = &mut self.sums[slot];
-        *count += more;
+        *count += other;
         *sum = sum.wrapping_add(added);
     }
 
@@ -95,8 +97,8 @@ impl Accumulator for ExactSum {
             let sums = sums.map(|sum| sum.and_then(|sum| i64::try_from(sum).ok()));
             return Arc::new(sums.collect::<Int64Array>());
         };
-        let most = 10_u128.pow(precision.into());
-        let sums: Decimal128Array = sums.map(|sum| sum.filter(|sum| sum.unsigned_abs() < most)).collect();
+        let limit = 10_u128.pow(precision.into());
+        let sums: Decimal128Array = sums.map(|sum| sum.filter(|sum| sum.unsigned_abs() < limit)).collect();
         match sums.with_precision_and_scale(precision, scale) {
             Ok(sums) => Arc::new(sums),
             Err(_) => new_null_array(&self.data_type, slots.len()),
@@ -146,7 +148,7 @@ impl FloatStats {
         self.sum = sum;
     }
 
-    fn take(&mut self, sign: i64, value: f64) {
+    fn accumulate(&mut self, sign: i64, value: f64) {
         if !value.is_finite() {
             let kind = if value.is_nan() {
                 0
@@ -157,38 +159,38 @@ impl FloatStats {
             return;
         }
         self.add(value * sign as f64);
-        let before = value - self.mean;
+        let deviation = value - self.mean;
         self.count += sign;
         if self.count == 0 {
             // Discard the accumulated rounding error with the last value.
             (self.sum, self.compensation, self.mean, self.squares) = (0.0, 0.0, 0.0, 0.0);
             return;
         }
-        self.mean += sign as f64 * before / self.count as f64;
-        self.squares += sign as f64 * before * (value - self.mean);
+        self.mean += sign as f64 * deviation / self.count as f64;
+        self.squares += sign as f64 * deviation * (value - self.mean);
     }
 
     /// Computes `statistic`, or the sum if it is `None`.
     fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
-        let [nans, infinite, small] = self.non_finite;
-        let all = self.count + nans + infinite + small;
-        let divisor = statistic.map_or(all, |statistic| statistic.divisor(all));
+        let [nans, infinite, negative_infinite] = self.non_finite;
+        let total = self.count + nans + infinite + negative_infinite;
+        let divisor = statistic.map_or(total, |statistic| statistic.divisor(total));
         if divisor <= 0 {
             return None;
         }
-        let spread = !matches!(statistic, None | Some(Statistic::Mean));
-        if nans != 0 || (infinite != 0 && small != 0) || (spread && all != self.count) {
+        let is_spread = !matches!(statistic, None | Some(Statistic::Mean));
+        if nans != 0 || (infinite != 0 && negative_infinite != 0) || (is_spread && total != self.count) {
             return Some(f64::NAN);
         }
-        let sum = match (infinite, small) {
+        let sum = match (infinite, negative_infinite) {
             (0, 0) => self.sum + self.compensation,
             (0, _) => f64::NEG_INFINITY,
             _ => f64::INFINITY,
         };
         Some(match statistic {
             None => sum,
-            Some(Statistic::Mean) => sum / all as f64,
-            Some(spread) => spread.of_variance(self.squares.max(0.0) / divisor as f64),
+            Some(Statistic::Mean) => sum / total as f64,
+            Some(is_spread) => is_spread.of_variance(self.squares.max(0.0) / divisor as f64),
         })
     }
 }
@@ -208,25 +210,28 @@ impl Accumulator for Moments {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
-        rows.each(slots, |row, slot| self.values[slot].take(rows.sign(row), values(row)));
+        rows.for_each(slots, |row, slot| {
+            self.values[slot].accumulate(rows.sign(row), values(row))
+        });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let more = other::<Moments>(accumulator).values[from];
-        let known = &mut self.values[slot];
-        for (count, more) in known.non_finite.iter_mut().zip(more.non_finite) {
-            *count += more;
+        let other = downcast::<Moments>(accumulator).values[from];
+        let stats = &mut self.values[slot];
+        for (count, other) in stats.non_finite.iter_mut().zip(other.non_finite) {
+            *count += other;
         }
-        let all = known.count + more.count;
-        if more.count == 0 || all == 0 {
+        let total = stats.count + other.count;
+        if other.count == 0 || total == 0 {
             return;
         }
-        known.add(more.sum);
-        known.compensation += more.compensation;
-        let apart = more.mean - known.mean;
-        known.squares += more.squares + apart * apart * (known.count as f64 * more.count as f64 / all as f64);
-        known.mean += apart * (more.count as f64 / all as f64);
-        known.count = all;
+        stats.add(other.sum);
+        stats.compensation += other.compensation;
+        let mean_difference = other.mean - stats.mean;
+        stats.squares += other.squares
+            + mean_difference * mean_difference * (stats.count as f64 * other.count as f64 / total as f64);
+        stats.mean += mean_difference * (other.count as f64 / total as f64);
+        stats.count = total;
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -237,12 +242,12 @@ impl Accumulator for Moments {
     }
 
     fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let known = &self.values[slot];
-        bytes.extend_from_slice(&known.count.to_le_bytes());
-        for number in [known.sum, known.compensation, known.mean, known.squares] {
+        let stats = &self.values[slot];
+        bytes.extend_from_slice(&stats.count.to_le_bytes());
+        for number in [stats.sum, stats.compensation, stats.mean, stats.squares] {
             bytes.extend_from_slice(&number.to_bits().to_le_bytes());
         }
-        for count in known.non_finite {
+        for count in stats.non_finite {
             bytes.extend_from_slice(&count.to_le_bytes());
         }
     }

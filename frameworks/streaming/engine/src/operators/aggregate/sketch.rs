@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array};
 
-use super::accumulator::{Accumulator, Rows, floats, other};
+use super::accumulator::{Accumulator, Rows, downcast, floats};
 use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
-const RATIO: f64 = 1.01 / 0.99;
+const GAMMA: f64 = 1.01 / 0.99;
 /// Smaller magnitudes count as zero.
-const LEAST: f64 = 1e-9;
+const MAGNITUDE_MIN: f64 = 1e-9;
 
 /// The histogram of one group.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -55,7 +55,7 @@ impl Sketch {
         for (bucket, count) in &self.buckets {
             below += count;
             if below > rank {
-                return Some(middle(*bucket));
+                return Some(bucket_value(*bucket));
             }
         }
         None
@@ -88,16 +88,16 @@ impl Sketch {
 
 /// The bucket of a value. Buckets sort like their values.
 fn bucket(value: f64) -> (i8, i32) {
-    if value.abs() < LEAST {
+    if value.abs() < MAGNITUDE_MIN {
         return (0, 0);
     }
-    let index = (value.abs().min(f64::MAX).ln() / RATIO.ln()).ceil() as i32;
+    let index = (value.abs().min(f64::MAX).ln() / GAMMA.ln()).ceil() as i32;
     if value > 0.0 { (1, index) } else { (-1, -index) }
 }
 
-fn middle((sign, index): (i8, i32)) -> f64 {
+fn bucket_value((sign, index): (i8, i32)) -> f64 {
     let index = if sign < 0 { -index } else { index };
-    f64::from(sign) * 2.0 * RATIO.powi(index) / (1.0 + RATIO)
+    f64::from(sign) * 2.0 * GAMMA.powi(index) / (1.0 + GAMMA)
 }
 
 /// The accumulator of approximate percentiles.
@@ -124,11 +124,11 @@ impl Accumulator for Percentile {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
-        rows.each(slots, |row, slot| self.sketches[slot].add(values(row), rows.sign(row)));
+        rows.for_each(slots, |row, slot| self.sketches[slot].add(values(row), rows.sign(row)));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        self.sketches[slot].merge(&other::<Percentile>(accumulator).sketches[from]);
+        self.sketches[slot].merge(&downcast::<Percentile>(accumulator).sketches[from]);
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -179,7 +179,7 @@ mod tests {
             let rank: f64 = fraction * (sorted.len() - 1) as f64;
             let exact = sorted[rank.round() as usize];
             let found = sketch.value_at(fraction).unwrap();
-            prop_assert!((found - exact).abs() <= exact.abs() * 0.0101 + LEAST, "{found} for {exact}");
+            prop_assert!((found - exact).abs() <= exact.abs() * 0.0101 + MAGNITUDE_MIN, "{found} for {exact}");
         }
     }
 

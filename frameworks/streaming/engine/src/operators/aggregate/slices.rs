@@ -55,12 +55,11 @@ impl Slices {
         if times.null_count() == 0 {
             // Folded, because `Iterator::min` calls a function for each row.
             let bounds = (i64::MAX, i64::MIN);
-            let (least, most) = times
-                .values()
-                .iter()
-                .fold(bounds, |(least, most), &time| (least.min(time), most.max(time)));
-            let slice = self.slice_of(least);
-            if most < self.end_of_slice(slice) {
+            let (min_time, max_time) = times.values().iter().fold(bounds, |(min_time, max_time), &time| {
+                (min_time.min(time), max_time.max(time))
+            });
+            let slice = self.slice_of(min_time);
+            if max_time < self.end_of_slice(slice) {
                 return vec![(Some(slice), batch)];
             }
         }
@@ -96,7 +95,7 @@ impl Slices {
     /// The starts of the slices of a window, in order.
     pub(crate) fn slices_of(&self, window: i64) -> impl Iterator<Item = i64> + use<> {
         let Slices { size, slice, .. } = *self;
-        (0..size / slice).map(move |place| window.saturating_add(place * slice))
+        (0..size / slice).map(move |index| window.saturating_add(index * slice))
     }
 
     /// Returns true if each window consists of one slice.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Float64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{Accumulator, Rows, digits, floats, other};
+use super::accumulator::{Accumulator, Rows, digits, downcast, floats};
 use crate::batch::DataType;
 use crate::plan::Statistic;
 use crate::state::codec::Reader;
@@ -76,9 +76,9 @@ impl ExactMoments {
     }
 
     #[inline]
-    fn add(&mut self, slot: usize, more: i64, added: i256, squared: impl FnOnce() -> i256) {
+    fn add(&mut self, slot: usize, added_count: i64, added: i256, squared: impl FnOnce() -> i256) {
         let (count, sum) = &mut self.sums[slot];
-        *count += more;
+        *count += added_count;
         *sum = sum.wrapping_add(added);
         if let Some(squares) = self.squares.get_mut(slot) {
             *squares = squares.wrapping_add(squared());
@@ -97,7 +97,7 @@ impl Accumulator for ExactMoments {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = digits(argument);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             let (sign, value) = (rows.sign(row), values(row));
             let signed = i256::from(if sign < 0 { -value } else { value });
             self.add(slot, sign, signed, || signed.wrapping_mul(value.into()));
@@ -105,9 +105,9 @@ impl Accumulator for ExactMoments {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let theirs = other::<ExactMoments>(accumulator);
-        let (count, sum) = theirs.sums[from];
-        self.add(slot, count, sum, || theirs.squares[from]);
+        let other = downcast::<ExactMoments>(accumulator);
+        let (count, sum) = other.sums[from];
+        self.add(slot, count, sum, || other.squares[from]);
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -126,10 +126,10 @@ impl Accumulator for ExactMoments {
 
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.i64()?;
-        let mut wide = || Some(i256::from_le_bytes(reader.take(32)?.try_into().ok()?));
-        self.sums[slot] = (count, wide()?);
+        let mut read_i256 = || Some(i256::from_le_bytes(reader.take(32)?.try_into().ok()?));
+        self.sums[slot] = (count, read_i256()?);
         if let Some(squares) = self.squares.get_mut(slot) {
-            *squares = wide()?;
+            *squares = read_i256()?;
         }
         Some(())
     }
@@ -169,27 +169,28 @@ impl Accumulator for Moments {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
-        rows.each(slots, |row, slot| {
+        rows.for_each(slots, |row, slot| {
             let value = values(row);
             let (count, mean, squares) = &mut self.values[slot];
             *count += 1;
-            let before = value - *mean;
-            *mean += before / *count as f64;
-            *squares += before * (value - *mean);
+            let deviation = value - *mean;
+            *mean += deviation / *count as f64;
+            *squares += deviation * (value - *mean);
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let (more, their_mean, their_squares) = other::<Moments>(accumulator).values[from];
+        let (added_count, other_mean, other_squares) = downcast::<Moments>(accumulator).values[from];
         let (count, mean, squares) = &mut self.values[slot];
-        let all = *count + more;
-        if more == 0 {
+        let total = *count + added_count;
+        if added_count == 0 {
             return;
         }
-        let apart = their_mean - *mean;
-        *squares += their_squares + apart * apart * (*count as f64 * more as f64 / all as f64);
-        *mean += apart * (more as f64 / all as f64);
-        *count = all;
+        let mean_difference = other_mean - *mean;
+        *squares +=
+            other_squares + mean_difference * mean_difference * (*count as f64 * added_count as f64 / total as f64);
+        *mean += mean_difference * (added_count as f64 / total as f64);
+        *count = total;
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_ratio_is_rounded_once() {
-        let wide = i256::from(10).wrapping_pow(50);
+        let read_i256 = i256::from(10).wrapping_pow(50);
         for (numerator, denominator) in [
             (1, 3),
             (-15, 100),
@@ -232,14 +233,17 @@ mod tests {
             (2, 1_i64 << 52),
         ] {
             let found = ratio(
-                wide.wrapping_mul(numerator.into()),
-                wide.wrapping_mul(denominator.into()),
+                read_i256.wrapping_mul(numerator.into()),
+                read_i256.wrapping_mul(denominator.into()),
             );
             assert_eq!(found, numerator as f64 / denominator as f64);
         }
         // Just above the middle between two DOUBLEs.
-        let middle = i256::from((1_i64 << 53) + 1).wrapping_mul(wide);
-        assert_eq!(ratio(middle, wide), 9_007_199_254_740_992.0);
-        assert_eq!(ratio(middle.wrapping_add(i256::ONE), wide), 9_007_199_254_740_994.0);
+        let middle = i256::from((1_i64 << 53) + 1).wrapping_mul(read_i256);
+        assert_eq!(ratio(middle, read_i256), 9_007_199_254_740_992.0);
+        assert_eq!(
+            ratio(middle.wrapping_add(i256::ONE), read_i256),
+            9_007_199_254_740_994.0
+        );
     }
 }

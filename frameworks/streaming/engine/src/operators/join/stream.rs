@@ -181,7 +181,8 @@ impl StreamJoin {
         };
         for side in &mut self.sides {
             side.read = HashMap::new();
-            side.buffer.compact(|hash, end| end > restored_watermarks.of(hash))?;
+            side.buffer
+                .compact(|hash, end| end > restored_watermarks.for_hash(hash))?;
         }
         Ok(())
     }
@@ -228,7 +229,7 @@ impl StreamJoin {
             let floor = self
                 .restored_watermarks
                 .as_ref()
-                .map_or(BEGINNING, |restored| restored.of(*hash));
+                .map_or(BEGINNING, |restored| restored.for_hash(*hash));
             let time = times.map_or(0, |times| times[row]);
             side.buffer.is_expired(time, self.watermark.max(floor))
         };

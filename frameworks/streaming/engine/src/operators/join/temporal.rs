@@ -172,7 +172,7 @@ impl TemporalJoin {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored| restored.of(hash));
+            .map_or(BEGINNING, |restored| restored.for_hash(hash));
         self.watermark.max(floor)
     }
 
@@ -268,7 +268,7 @@ impl Operator for TemporalJoin {
             let restored_watermarks = self.restored_watermarks.as_ref();
             let rows = rows
                 .into_iter()
-                .filter(|(hash, ..)| restored_watermarks.is_none_or(|restored| restored.of(*hash) < time));
+                .filter(|(hash, ..)| restored_watermarks.is_none_or(|restored| restored.for_hash(*hash) < time));
             due.extend(rows.map(|(_, row, _)| row));
             if due.len() >= ROWS_MAX {
                 self.emit(&std::mem::take(&mut due), output)?;

@@ -349,9 +349,9 @@ impl UpdatingJoin {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = restored_watermarks
-                    .as_ref()
-                    .map_or(BEGINNING, |restored| restored.of(self.groups.hash(row.slot as usize)));
+                let floor = restored_watermarks.as_ref().map_or(BEGINNING, |restored| {
+                    restored.for_hash(self.groups.hash(row.slot as usize))
+                });
                 if row.since > UNKNOWN && i64::from(row.since) <= floor {
                     side.rows.remove(number);
                 }

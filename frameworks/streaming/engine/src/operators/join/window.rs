@@ -119,7 +119,7 @@ impl WindowJoin {
         let drop_late: BooleanArray = self
             .hashes
             .iter()
-            .map(|&hash| Some(restored_watermarks.of(hash) < last))
+            .map(|&hash| Some(restored_watermarks.for_hash(hash) < last))
             .collect();
         if drop_late.true_count() == batch.num_rows() {
             return Ok(batch);

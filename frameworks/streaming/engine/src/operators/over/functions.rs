@@ -262,7 +262,10 @@ fn accumulated(
     let rows = parts.iter().flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
     let values = argument.map(|argument| take(argument, &UInt32Array::from_iter_values(rows), None));
     let slots = parts.iter().flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
-    accumulator.update(&slots.collect::<Vec<_>>(), &Rows::of(values.transpose()?.as_ref()));
+    accumulator.update(
+        &slots.collect::<Vec<_>>(),
+        &Rows::unfiltered(values.transpose()?.as_ref()),
+    );
     Ok(accumulator.finish(&parts.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
 }
 

@@ -134,7 +134,7 @@ impl Over {
         let restored_watermarks = self.restored_watermarks.as_ref();
         let effective_watermark = |row: usize| {
             restored_watermarks
-                .map_or(BEGINNING, |restored| restored.of(self.hashes[row]))
+                .map_or(BEGINNING, |restored| restored.for_hash(self.hashes[row]))
                 .max(self.watermark)
         };
         let is_late = |row: &usize| times[*row] <= effective_watermark(*row);

@@ -102,7 +102,7 @@ impl SessionAggregate {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored| restored.of(hash));
+            .map_or(BEGINNING, |restored| restored.for_hash(hash));
         self.watermark.max(floor)
     }
 
@@ -255,7 +255,7 @@ impl Operator for SessionAggregate {
             if let Some(restored_watermarks) = &self.restored_watermarks {
                 given.retain(|&slot| {
                     let hash = self.groups.hash(self.open.key_of(slot) as usize);
-                    restored_watermarks.of(hash) < self.open.last_millisecond(slot)
+                    restored_watermarks.for_hash(hash) < self.open.last_millisecond(slot)
                 });
             }
             self.emit(&given, output);

@@ -206,7 +206,7 @@ impl TopN {
     fn emit(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), OperatorError> {
         let is_due = |slot: usize| {
             let restored_watermarks = self.restored_watermarks.as_ref();
-            restored_watermarks.is_none_or(|restored| restored.of(pane.groups.hash(slot)) < window.0)
+            restored_watermarks.is_none_or(|restored| restored.for_hash(pane.groups.hash(slot)) < window.0)
         };
         let slots = (0..pane.rows.len()).filter(|&slot| is_due(slot));
         let rows: Vec<(i64, &[u8])> = slots

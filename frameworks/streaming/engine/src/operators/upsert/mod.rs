@@ -127,7 +127,7 @@ impl UpsertMaterializer {
         RestoredWatermarks::restore(&mut restored_watermarks, part)?;
         if let Some(restored_watermarks) = restored_watermarks.filter(|restored| restored.highest() == END) {
             for slot in self.rows.all_slots() {
-                if restored_watermarks.of(self.rows.keys().hash(slot as usize)) == END {
+                if restored_watermarks.for_hash(self.rows.keys().hash(slot as usize)) == END {
                     self.rows.forget(slot);
                 }
             }

@@ -109,7 +109,10 @@ fn changes_insert_replace_and_delete() {
         (r#"{"id": 1}"#, "not a Debezium record: `op` is missing"),
         (r#"{"op": "create"}"#, "unknown `op`"),
         (r#"{"op": "d", "before": null}"#, "the change record has no row"),
-        (r#"{"op": "c", "after": "{}"}"#, "the row is not a JSON object"),
+        (
+            r#"{"op": "c", "after": "{}"}"#,
+            "the row of the Debezium record is not a JSON object",
+        ),
         (
             r#"{"op": "d", "before": {"id": null, "v": 1}}"#,
             "a deletion lacks the primary key",
