@@ -234,7 +234,7 @@ impl Remote {
     /// Returns the version history of a service.
     pub async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
         let versions = self.call(|reply| Message::Versions(id.to_owned(), reply)).await?;
-        Ok(versions.and_then(|versions| versions.seen_by(&self.caller, &self.role)))
+        Ok(versions.and_then(|versions| versions.visible_to(&self.caller, &self.role)))
     }
 
     /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.
@@ -250,7 +250,7 @@ impl Remote {
 
     /// The current catalogue, filtered for the caller.
     pub fn catalogue(&self) -> Catalogue {
-        self.catalogue.borrow().seen_by(&self.caller)
+        self.catalogue.borrow().visible_to(&self.caller)
     }
 
     /// Returns true if the scheduler is subscribed to a master.

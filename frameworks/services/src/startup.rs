@@ -20,7 +20,7 @@ use crate::{
     web_ui,
 };
 
-/// How long a standby scheduler waits before it warns that its initial services are pending.
+/// The time after which a standby scheduler warns that its initial services are pending.
 const STANDBY_WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
@@ -36,9 +36,9 @@ pub struct ServicesProgram {
     /// The services to apply at the first activation.
     specs: Vec<ServiceSpec>,
     /// The start of the standby period; `None` after the warning.
-    waiting: Option<Instant>,
+    standby_since: Option<Instant>,
     /// The discovery directory, from this scheduler or mirrored from the active one.
-    known: watch::Sender<LatestDirectory>,
+    directory: watch::Sender<LatestDirectory>,
     dns: Option<dns::Server>,
     mirror: Option<Mirror>,
 }
@@ -67,16 +67,16 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
     let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
     let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::WRITE_TIMEOUT));
-    let (known, guard) = watch::channel(None);
-    let names = config
+    let (directory, directory_rx) = watch::channel(None);
+    let dns_server = config
         .dns
         .as_ref()
-        .map(|dns| dns::Server::start(dns, &config.program.role, guard));
+        .map(|dns| dns::Server::start(dns, &config.program.role, directory_rx));
     let program = ServicesProgram {
         specs,
-        waiting: Some(Instant::now()),
-        known,
-        dns: names.transpose()?,
+        standby_since: Some(Instant::now()),
+        directory,
+        dns: dns_server.transpose()?,
         mirror: None,
         config: config.clone(),
     };
@@ -84,9 +84,9 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
 }
 
 /// Sets `TCP_USER_TIMEOUT`, so that the kernel closes a connection whose peer stops reading.
-fn close_if_stalled(stream: &TcpStream, stall: Duration) {
-    let stall_ms = u32::try_from(stall.as_millis()).unwrap_or(u32::MAX);
-    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, stall_ms) {
+fn close_if_stalled(stream: &TcpStream, timeout: Duration) {
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, timeout_ms) {
         tracing::debug!(%error, "failed to set the write timeout of a connection");
     }
 }
@@ -97,40 +97,40 @@ impl ServicesProgram {
         self.dns.as_ref().map(dns::Server::address)
     }
 
-    async fn open(&self, turn: &LeadershipTerm) -> Result<(Store, Recovered), Error> {
+    async fn open_store(&self, term: &LeadershipTerm) -> Result<(Store, Recovered), Error> {
         let namespace = match &self.config.state {
             StateLocation::Directory(path) => return Ok(Store::directory(path)?),
             StateLocation::Masters(namespace) => namespace,
         };
         let opened =
-            retry_while_unavailable(|| Store::replicated(turn.masters(), namespace, turn.fence().clone())).await?;
+            retry_while_unavailable(|| Store::replicated(term.masters(), namespace, term.fence().clone())).await?;
         tracing::info!("this scheduler is now active");
         Ok(opened)
     }
 
     /// Starts mirroring the directory of the scheduler at `active`, if the DNS server is enabled.
     fn start_mirror(&mut self, active: &str) {
-        let is_repeated = self.mirror.as_ref().is_some_and(|mirror| mirror.active == active);
-        if self.dns.is_some() && !is_repeated {
+        let is_unchanged = self.mirror.as_ref().is_some_and(|mirror| mirror.active == active);
+        if self.dns.is_some() && !is_unchanged {
             self.mirror = Some(Mirror {
                 active: active.to_owned(),
                 task: tokio::spawn(discovery::mirror(
                     active.to_owned(),
                     self.config.program.masters.clone(),
                     State::of(self.config.program.masters.clone(), &*self.config.program.namespace),
-                    self.known.clone(),
+                    self.directory.clone(),
                 )),
             });
         }
     }
 
     /// Warns once that the initial services are pending.
-    fn warn_of_waiting(&mut self) {
+    fn warn_if_services_pending(&mut self) {
         let is_late = self
-            .waiting
+            .standby_since
             .is_some_and(|since| since.elapsed() >= STANDBY_WARNING_DELAY);
         if is_late && !self.specs.is_empty() {
-            self.waiting = None;
+            self.standby_since = None;
             tracing::warn!(
                 "another scheduler with this name is active, so the --service files are not applied yet; use \
                  `proffer service run FILE` to apply them now"
@@ -144,9 +144,9 @@ impl Program for ServicesProgram {
     type Remote = Remote;
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut LeadershipTerm) -> Result<(Driver<Services>, Remote), Error> {
-        let (mut store, mut recovered) = self.open(turn).await?;
-        if turn.is_new_framework() {
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> Result<(Driver<Services>, Remote), Error> {
+        let (mut store, mut recovered) = self.open_store(term).await?;
+        if term.is_new_framework() {
             tracing::warn!("the framework was removed; registering a new one and restarting all services");
             recovered.framework_id = None;
             for launch in recovered.launches.drain(..) {
@@ -155,36 +155,36 @@ impl Program for ServicesProgram {
         }
         let role = self.config.program.role.clone();
         let framework_id = recovered.framework_id.clone();
-        let (published, catalogue) = watch::channel(Catalogue::default());
+        let (catalogue_tx, catalogue) = watch::channel(Catalogue::default());
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
-        let masters = turn.masters().clone();
-        let roles = Roles::new(role.clone(), turn.framework(), masters.clone());
-        let (mut services, known) = Services::new(store, recovered, published, roles, seed);
+        let masters = term.masters().clone();
+        let roles = Roles::new(role.clone(), term.framework(), masters.clone());
+        let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, seed);
         let options = Options::new(masters.clone(), services.description())
             .framework_id(framework_id.map(Into::into))
-            .known_tasks(known)
+            .known_tasks(known_tasks)
             // Launches are stored first, so there are no unknown tasks to wait for.
             .reconcile_patience(Duration::ZERO);
         let driver = Driver::new(services, options);
         self.mirror = None;
-        let guard = ClearDirectoryOnDrop(self.known.clone());
-        let follows = discovery::follow(catalogue.clone(), self.known.clone());
-        let listens = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
+        let guard = ClearDirectoryOnDrop(self.directory.clone());
+        let discovery_task = discovery::follow(catalogue.clone(), self.directory.clone());
+        let liveness_task = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
-        let publishes = web_ui::follow(catalogue.clone(), driver.publisher());
-        turn.spawn(async {
+        let web_ui_task = web_ui::follow(catalogue.clone(), driver.publisher());
+        term.spawn(async {
             let _guard = guard;
             tokio::select! {
-                () = follows => {}
-                () = listens => {}
+                () = discovery_task => {}
+                () = liveness_task => {}
                 () = heartbeats => {}
-                () = publishes => {}
+                () = web_ui_task => {}
             }
         });
-        let remote = Remote::new(driver.sender(), catalogue, self.known.subscribe(), masters, role);
-        turn.answer(http_api::router(remote.clone()));
+        let remote = Remote::new(driver.sender(), catalogue, self.directory.subscribe(), masters, role);
+        term.answer(http_api::router(remote.clone()));
         for path in ["/v1/discovery", "/v1/endpoints"] {
-            turn.open(path);
+            term.open(path);
         }
         Ok((driver, remote))
     }
@@ -206,7 +206,7 @@ impl Program for ServicesProgram {
     fn stand_by(&mut self, active: Option<&str>) {
         if let Some(active) = active {
             self.start_mirror(active);
-            self.warn_of_waiting();
+            self.warn_if_services_pending();
         }
     }
 

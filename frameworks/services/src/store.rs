@@ -209,17 +209,17 @@ impl Store {
     }
 
     /// Rewrites the state that the masters lost in a restore from a backup.
-    pub(crate) async fn repair(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
+    pub(crate) async fn repair(&mut self, live_state: LiveState<'_>) -> Result<(), StoreError> {
         match self {
             Self::Directory(_) => Ok(()),
-            Self::Masters(replicated) => replicated.repair(known).await,
+            Self::Masters(replicated) => replicated.repair(live_state).await,
         }
     }
 
     /// Keeps a snapshot in this process when the scheduler stops, in case it becomes active again.
-    pub(crate) fn remember(&mut self, known: LiveState<'_>) {
+    pub(crate) fn save_snapshot(&mut self, live_state: LiveState<'_>) {
         if let Self::Masters(replicated) = self {
-            replicated.remember(known);
+            replicated.save_snapshot(live_state);
         }
     }
 

@@ -106,7 +106,7 @@ impl Versions {
                 ..self.current.spec.clone()
             },
             Change::Restart => self.current.spec.clone(),
-            Change::Rollback(wanted) => self.past(wanted)?.spec.clone(),
+            Change::Rollback(requested) => self.find_version(requested)?.spec.clone(),
             Change::Revert(_) => {
                 let stable = self.revert_target();
                 let stable = stable.filter(|stable| stable.instance_version != self.current.instance_version)?;
@@ -120,9 +120,10 @@ impl Versions {
         let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
         // A failed restart has the same specification as the version that it is reverted to.
         let reverted = reverts.as_ref().and(self.revert_target());
-        let known = reverted.or_else(|| all.find(|known| !is_restart && known.spec.same_instance(&spec)));
-        let instance_version = known.map_or(version, |known| known.instance_version);
-        let done = known.map_or(Some(false), |known| known.done);
+        let equivalent =
+            reverted.or_else(|| all.find(|equivalent| !is_restart && equivalent.spec.same_instance(&spec)));
+        let instance_version = equivalent.map_or(version, |equivalent| equivalent.instance_version);
+        let done = equivalent.map_or(Some(false), |equivalent| equivalent.done);
         let mut history = self.history.clone();
         history.push(self.current.clone());
         let stable = self.stable;
@@ -151,9 +152,9 @@ impl Versions {
     }
 
     /// Sets the scheduler's role in the versions that have none, so that naming this role later restarts nothing.
-    pub(crate) fn pin_role(&mut self, of_scheduler: &str) {
+    pub(crate) fn pin_role(&mut self, default_role: &str) {
         for version in self.history.iter_mut().chain([&mut self.current]) {
-            version.spec.role.get_or_insert_with(|| of_scheduler.to_owned());
+            version.spec.role.get_or_insert_with(|| default_role.to_owned());
         }
     }
 
@@ -167,19 +168,19 @@ impl Versions {
 
     /// Returns true if the current instances equal those of the last stable version.
     pub fn is_stable(&self) -> bool {
-        let stable = self.stable.and_then(|stable| self.past(Some(stable)));
+        let stable = self.stable.and_then(|stable| self.find_version(Some(stable)));
         stable.is_some_and(|stable| stable.instance_version == self.current.instance_version)
     }
 
     /// The target of an automatic rollback: the last stable version, or else the previous one.
     pub(crate) fn revert_target(&self) -> Option<&Version> {
-        self.past(self.stable)
+        self.find_version(self.stable)
     }
 
     /// The version that a change rolls back to, if any.
     pub fn target(&self, change: &Change) -> Option<u64> {
         match change {
-            Change::Rollback(wanted) => self.past(*wanted).map(|past| past.version),
+            Change::Rollback(requested) => self.find_version(*requested).map(|past| past.version),
             Change::Revert(_) => self.revert_target().map(|past| past.version),
             Change::Spec(_) | Change::Scale(_) | Change::Restart => None,
         }
@@ -187,7 +188,7 @@ impl Versions {
 
     /// Finds a version in the history. Without a number, picks the latest successful one with different instances, or
     /// else one that at least did not fail.
-    fn past(&self, version: Option<u64>) -> Option<&Version> {
+    fn find_version(&self, version: Option<u64>) -> Option<&Version> {
         let mut past = self.history.iter().rev().chain([&self.current]);
         if let Some(version) = version {
             return past.find(|past| past.version == version);
@@ -203,7 +204,7 @@ impl Versions {
     }
 
     /// The versions available for a rollback.
-    pub fn numbers(&self) -> Vec<u64> {
+    pub fn version_numbers(&self) -> Vec<u64> {
         self.history.iter().map(|past| past.version).collect()
     }
 }
@@ -240,7 +241,10 @@ mod tests {
         let back = same.after(Change::Rollback(Some(4)), 8, 0).unwrap();
         assert_eq!((numbers(&back), back.current.spec.instances), ((8, 3), 5));
         let before = back.after(Change::Rollback(None), 9, 0).unwrap();
-        assert_eq!((numbers(&before), before.numbers()), ((9, 6), vec![3, 4, 5, 6, 7, 8]));
+        assert_eq!(
+            (numbers(&before), before.version_numbers()),
+            ((9, 6), vec![3, 4, 5, 6, 7, 8])
+        );
         assert_eq!(before.after(Change::Rollback(Some(99)), 10, 0), None);
         assert_eq!(first.after(Change::Rollback(None), 10, 0), None);
     }
@@ -300,6 +304,6 @@ mod tests {
             versions = versions.after(change, version, 0).unwrap();
         }
         assert_eq!(versions.history.len(), HISTORY_MAX + 1);
-        assert_eq!(versions.numbers()[0], 1);
+        assert_eq!(versions.version_numbers()[0], 1);
     }
 }

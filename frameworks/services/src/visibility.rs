@@ -9,9 +9,9 @@ use crate::versions::Versions;
 
 impl Catalogue {
     /// Filters the catalogue for a caller.
-    pub(crate) fn seen_by(&self, asker: &Caller) -> Self {
+    pub(crate) fn visible_to(&self, caller: &Caller) -> Self {
         let services = self.services.iter();
-        let services = services.filter_map(|(id, service)| Some((id.clone(), service.seen_by(asker)?)));
+        let services = services.filter_map(|(id, service)| Some((id.clone(), service.visible_to(caller)?)));
         let services: BTreeMap<_, _> = services.collect();
         Self {
             framework_id: self.framework_id.clone(),
@@ -28,26 +28,29 @@ impl Catalogue {
 }
 
 impl ServiceStatus {
-    fn seen_by(&self, asker: &Caller) -> Option<Self> {
-        let mut seen = asker.lists_in(&self.role).then(|| self.clone())?;
-        if !asker.reads_in(&self.role) {
-            seen.spec.hide_contents();
-            seen.instances.iter_mut().for_each(|one| one.check_output = None);
+    fn visible_to(&self, caller: &Caller) -> Option<Self> {
+        let mut visible = caller.lists_in(&self.role).then(|| self.clone())?;
+        if !caller.reads_in(&self.role) {
+            visible.spec.hide_contents();
+            visible
+                .instances
+                .iter_mut()
+                .for_each(|instance| instance.check_output = None);
         }
-        Some(seen)
+        Some(visible)
     }
 }
 
 impl Versions {
     /// Filters the history for a caller. Each version is checked by its own role, because a service can change roles.
-    pub(crate) fn seen_by(mut self, asker: &Caller, default_role: &str) -> Option<Self> {
+    pub(crate) fn visible_to(mut self, caller: &Caller, default_role: &str) -> Option<Self> {
         self.history
-            .retain(|past| asker.lists_in(past.spec.role_or(default_role)));
+            .retain(|past| caller.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {
-            if !asker.reads_in(version.spec.role_or(default_role)) {
+            if !caller.reads_in(version.spec.role_or(default_role)) {
                 version.spec.hide_contents();
             }
         }
-        asker.lists_in(self.current.spec.role_or(default_role)).then_some(self)
+        caller.lists_in(self.current.spec.role_or(default_role)).then_some(self)
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
                 .services
                 .iter()
                 .filter(|(_, service)| service.blocked.is_none());
-            publisher.publish_all(KIND, services.map(|(id, service)| subject(id, service)));
+            publisher.publish_all(KIND, services.map(|(id, service)| to_workload(id, service)));
         }
         tokio::time::sleep(INTERVAL).await;
         if catalogue.changed().await.is_err() {
@@ -46,10 +46,10 @@ struct HealthSummary {
     reason: Option<String>,
 }
 
-fn subject(id: &str, service: &ServiceStatus) -> Subject {
+fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
     let health = summarize(id, service, wanted);
-    let figure = |name: &str, value: f64| Figure {
+    let metric = |name: &str, value: f64| Figure {
         name: name.to_owned(),
         value,
         unit: None,
@@ -72,12 +72,12 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
         text: Some(health.text),
         since: None,
         figures: vec![
-            figure("ready", service.ready.into()),
-            figure("wanted", wanted.into()),
-            figure("minimum", minimum.ceil().max(f64::from(wanted.min(1)))),
-            figure("outdated", service.update.outdated.into()),
-            figure("version", service.version as f64),
-            figure("restarts", service.restarts as f64),
+            metric("ready", service.ready.into()),
+            metric("wanted", wanted.into()),
+            metric("minimum", minimum.ceil().max(f64::from(wanted.min(1)))),
+            metric("outdated", service.update.outdated.into()),
+            metric("version", service.version as f64),
+            metric("restarts", service.restarts as f64),
         ],
         parts: instances.into_iter().map(part).collect(),
         path: Some(format!("/v1/services/{id}")),
@@ -89,7 +89,7 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
 
 fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     let (ready, update) = (service.ready, &service.update);
-    let is_short = ready < wanted;
+    let is_under_replicated = ready < wanted;
     let summary = |condition, state, text: String| HealthSummary {
         condition,
         state,
@@ -97,17 +97,17 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         finding: None,
         reason: None,
     };
-    let fails = |state, text: String, reason: &str| HealthSummary {
+    let failing_summary = |state, text: String, reason: &str| HealthSummary {
         finding: Some("service-failing"),
         reason: Some(reason.to_owned()),
         ..summary(Condition::Bad, state, text)
     };
     if service.removed {
-        let left = service.instances.len();
+        let remaining = service.instances.len();
         return summary(
             Condition::Changing,
             "stopping",
-            format!("{id} is stopping: {left} instances remain."),
+            format!("{id} is stopping: {remaining} instances remain."),
         );
     }
     let silent = service.instances.iter().find(|instance| instance.silent);
@@ -121,26 +121,33 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         }
         None => format!("Agent {} is unresponsive.", instance.host),
     });
-    if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_short) {
-        return fails("unresponsive", format!("{id} has no responsive instance."), reason);
+    if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_under_replicated) {
+        return failing_summary("unresponsive", format!("{id} has no responsive instance."), reason);
     }
     if let Some(reason) = &update.reverts {
-        return fails("rolled back", format!("An update of {id} was rolled back."), reason);
+        return failing_summary("rolled back", format!("An update of {id} was rolled back."), reason);
     }
     if update.state == UpdateState::Paused {
         let reason = update.reason.as_deref().unwrap_or_default();
-        return fails("paused", format!("The update of {id} is paused."), reason);
+        return failing_summary("paused", format!("The update of {id} is paused."), reason);
     }
-    let failing: Vec<&Instance> = service.instances.iter().filter(|one| one.crash_looping).collect();
+    let failing: Vec<&Instance> = service
+        .instances
+        .iter()
+        .filter(|instance| instance.crash_looping)
+        .collect();
     if let Some(first) = failing.first() {
         let text = match failing.len() {
             1 => format!("An instance of {id} is in a crash loop."),
-            several => format!("{several} instances of {id} are in a crash loop."),
+            count => format!("{count} instances of {id} are in a crash loop."),
         };
-        return fails("crash loop", text, first.last_end.as_deref().unwrap_or_default());
+        return failing_summary("crash loop", text, first.last_end.as_deref().unwrap_or_default());
     }
-    let restarting = service.instances.iter().filter(|one| restarts_frequently(one));
-    if let Some(worst) = restarting.max_by_key(|one| one.recent_restarts) {
+    let restarting = service
+        .instances
+        .iter()
+        .filter(|instance| restarts_frequently(instance));
+    if let Some(worst) = restarting.max_by_key(|instance| instance.recent_restarts) {
         let (index, times, minutes) = (worst.index, worst.recent_restarts, RESTART_WINDOW / 60_000);
         let text = format!("{id} restarts frequently: instance {index} exited {times} times in {minutes} minutes.");
         return HealthSummary {
@@ -150,11 +157,11 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         };
     }
     let text = match wanted {
-        1 if is_short => format!("{id} has no ready instance."),
+        1 if is_under_replicated => format!("{id} has no ready instance."),
         _ => format!("{id} has {ready} of {wanted} instances."),
     };
-    let rolls = update.state == UpdateState::Rolling;
-    let health = match (is_short, rolls) {
+    let is_rolling = update.state == UpdateState::Rolling;
+    let health = match (is_under_replicated, is_rolling) {
         (_, true) if ready == 0 && update.outdated == 0 => summary(Condition::Changing, "starting", text),
         (_, true) => summary(Condition::Changing, "updating", text),
         (true, false) => summary(Condition::Troubled, "degraded", text),
@@ -162,8 +169,8 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         (false, false) => summary(Condition::Good, "healthy", text),
     };
     HealthSummary {
-        finding: is_short.then_some("service-short"),
-        reason: silent.filter(|_| is_short),
+        finding: is_under_replicated.then_some("service-short"),
+        reason: silent.filter(|_| is_under_replicated),
         ..health
     }
 }
@@ -203,43 +210,46 @@ mod tests {
     use crate::discovery::directory::tests::web;
 
     /// The published status of a service with `wanted` instances.
-    fn told_of(ready: &[bool], wanted: u32, change: impl FnOnce(&mut ServiceStatus)) -> Subject {
+    fn published(ready: &[bool], wanted: u32, change: impl FnOnce(&mut ServiceStatus)) -> Subject {
         let mut catalogue = web(ready);
         let service = catalogue.services.get_mut("web").unwrap();
         service.ready = u32::try_from(ready.iter().filter(|ready| **ready).count()).unwrap();
         service.spec.instances = wanted;
         change(service);
         service.role = "shop".to_owned();
-        subject("web", service)
+        to_workload("web", service)
     }
 
-    fn said(subject: &Subject) -> (&str, &str, Option<&str>) {
+    fn summary_of(subject: &Subject) -> (&str, &str, Option<&str>) {
         (subject.state(), subject.text(), subject.finding.as_deref())
     }
 
     #[test]
     fn a_service_shows_its_problems_first() {
-        let works = told_of(&[true, true], 2, |_| {});
-        assert_eq!(said(&works), ("healthy", "web has 2 of 2 instances.", None));
+        let works = published(&[true, true], 2, |_| {});
+        assert_eq!(summary_of(&works), ("healthy", "web has 2 of 2 instances.", None));
         assert_eq!((works.role(), works.path()), ("shop", "/v1/services/web"));
-        let short = told_of(&[true, false], 3, |_| {});
+        let short = published(&[true, false], 3, |_| {});
         assert_eq!(
-            said(&short),
+            summary_of(&short),
             ("degraded", "web has 1 of 3 instances.", Some("service-short"))
         );
         assert_eq!(short.parts[0].name, "1", "the worst comes first");
-        let rolls = told_of(&[true], 2, |service| {
+        let is_rolling = published(&[true], 2, |service| {
             service.update.state = UpdateState::Rolling;
             service.update.outdated = 1;
         });
-        assert_eq!((rolls.state(), rolls.finding()), ("updating", "service-short"));
-        let failing = told_of(&[true, false], 2, |service| {
+        assert_eq!(
+            (is_rolling.state(), is_rolling.finding()),
+            ("updating", "service-short")
+        );
+        let failing = published(&[true, false], 2, |service| {
             service.instances[1].crash_looping = true;
             service.instances[1].last_end = Some("exit code 1".to_owned());
         });
         assert_eq!((failing.state(), failing.finding()), ("crash loop", "service-failing"));
         assert_eq!(failing.reason(), "exit code 1");
-        let reverted = told_of(&[true], 1, |service| {
+        let reverted = published(&[true], 1, |service| {
             service.update.reverts = Some("the canary failed".to_owned());
         });
         assert_eq!(
@@ -250,15 +260,15 @@ mod tests {
 
     #[test]
     fn frequent_restarts_and_a_silent_last_endpoint_are_findings() {
-        let restarts = |times| told_of(&[true], 1, |service| service.instances[0].recent_restarts = times);
+        let restarts = |times| published(&[true], 1, |service| service.instances[0].recent_restarts = times);
         assert_eq!(restarts(2).finding, None);
         let text = "web restarts frequently: instance 0 exited 3 times in 10 minutes.";
-        assert_eq!(said(&restarts(3)), ("restarts", text, Some("service-restarts")));
-        let silent = told_of(&[true], 1, |service| {
+        assert_eq!(summary_of(&restarts(3)), ("restarts", text, Some("service-restarts")));
+        let silent = published(&[true], 1, |service| {
             (service.ready, service.instances[0].silent) = (0, true)
         });
         let text = "web has no responsive instance.";
-        assert_eq!(said(&silent), ("unresponsive", text, Some("service-failing")));
+        assert_eq!(summary_of(&silent), ("unresponsive", text, Some("service-failing")));
         assert_eq!(silent.reason(), "Agent 10.0.0.1 is unresponsive.");
     }
 }

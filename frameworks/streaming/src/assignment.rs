@@ -24,7 +24,7 @@ pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 /// scheduler does not set it, and then workers neither read nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
-/// How long the cleanup of a job is retried. By then Kafka has aborted transactions with the default timeout.
+/// The time for which the cleanup of a job is retried. By then Kafka has aborted transactions with the default timeout.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The configuration of one worker.

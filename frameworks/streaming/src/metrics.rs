@@ -7,21 +7,21 @@ use crate::report::{Phase, Status, Vertex};
 /// Renders the metrics of jobs and their vertices.
 pub(crate) fn render_reports(reports: &[&Status]) -> String {
     let mut text = String::new();
-    for (name, kind, help, value) in REPORT {
-        head(&mut text, name, kind, help);
+    for (name, kind, help, value) in JOB_METRICS {
+        write_header(&mut text, name, kind, help);
         for report in reports {
-            let job = escaped(&report.job);
+            let job = escape_label(&report.job);
             let _ = writeln!(text, "proffer_stream_{name}{{job=\"{job}\"}} {}", value(report));
         }
     }
-    for (name, kind, help, value) in VERTEX {
-        head(&mut text, name, kind, help);
+    for (name, kind, help, value) in VERTEX_METRICS {
+        write_header(&mut text, name, kind, help);
         for (report, vertex) in reports
             .iter()
-            .flat_map(|report| report.vertices.iter().map(move |one| (report, one)))
+            .flat_map(|report| report.vertices.iter().map(move |vertex| (report, vertex)))
         {
             if let Some(value) = value(vertex) {
-                let (job, vertex) = (escaped(&report.job), escaped(&vertex.name));
+                let (job, vertex) = (escape_label(&report.job), escape_label(&vertex.name));
                 let _ = writeln!(
                     text,
                     "proffer_stream_{name}{{job=\"{job}\",vertex=\"{vertex}\"}} {value}"
@@ -35,7 +35,7 @@ pub(crate) fn render_reports(reports: &[&Status]) -> String {
 /// Name, type, help text and value.
 type JobMetric = (&'static str, &'static str, &'static str, fn(&Status) -> f64);
 
-const REPORT: [JobMetric; 10] = [
+const JOB_METRICS: [JobMetric; 10] = [
     ("attempt", "gauge", "Number of the current attempt", |report| {
         report.attempt as f64
     }),
@@ -85,7 +85,7 @@ const REPORT: [JobMetric; 10] = [
 
 type VertexMetric = (&'static str, &'static str, &'static str, fn(&Vertex) -> Option<f64>);
 
-const VERTEX: [VertexMetric; 10] = [
+const VERTEX_METRICS: [VertexMetric; 10] = [
     ("rows_in_total", "counter", "Number of input rows", |vertex| {
         Some(vertex.rows_in as f64)
     }),
@@ -136,13 +136,13 @@ const VERTEX: [VertexMetric; 10] = [
     ),
 ];
 
-pub(crate) fn head(text: &mut String, name: &str, kind: &str, help: &str) {
+pub(crate) fn write_header(text: &mut String, name: &str, kind: &str, help: &str) {
     let _ = writeln!(
         text,
         "# HELP proffer_stream_{name} {help}\n# TYPE proffer_stream_{name} {kind}"
     );
 }
 
-pub(crate) fn escaped(label: &str) -> String {
+pub(crate) fn escape_label(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

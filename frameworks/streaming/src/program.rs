@@ -18,7 +18,7 @@ use crate::report::Exit;
 use crate::worker;
 
 /// The flag that runs the job locally.
-const LOCAL: &str = "--local";
+const LOCAL_FLAG: &str = "--local";
 
 /// The interval at which a local run prints problems.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,12 +60,12 @@ pub fn main(job: Job) -> ExitCode {
         .skip(1)
         .map(|argument| argument.to_string_lossy().into_owned())
         .collect();
-    let done = match arguments.iter().find_map(|argument| threads(argument)) {
-        Some(Ok(threads)) => run(&job, threads),
+    let result = match arguments.iter().find_map(|argument| parse_local_flag(argument)) {
+        Some(Ok(threads)) => run_locally(&job, threads),
         Some(Err(error)) => Err((Exit::Usage, error)),
-        None => print(&job, &arguments),
+        None => print_specification(&job, &arguments),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err((exit, error)) => {
             eprintln!("{}: {error}", job.name());
@@ -75,8 +75,8 @@ pub fn main(job: Job) -> ExitCode {
 }
 
 /// Parses the thread count, if the argument is `--local`.
-fn threads(argument: &str) -> Option<Result<usize, String>> {
-    let number = match argument.strip_prefix(LOCAL)? {
+fn parse_local_flag(argument: &str) -> Option<Result<usize, String>> {
+    let number = match argument.strip_prefix(LOCAL_FLAG)? {
         "" => return Some(Ok(1)),
         rest => rest.strip_prefix('=')?,
     };
@@ -84,26 +84,26 @@ fn threads(argument: &str) -> Option<Result<usize, String>> {
         .parse::<usize>()
         .ok()
         .filter(|threads| (1..=256).contains(threads));
-    Some(threads.ok_or_else(|| format!("{LOCAL}={number}: expected 1 to 256 threads")))
+    Some(threads.ok_or_else(|| format!("{LOCAL_FLAG}={number}: expected 1 to 256 threads")))
 }
 
 /// Runs the job in this process, and prints problems as they occur.
-fn run(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
+fn run_locally(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
     job.graph().map_err(|error| (Exit::Program, error.to_string()))?;
     let handle = Handle::default();
-    end_when_interrupted(handle.clone());
-    let (tell, ended) = mpsc::channel();
+    drain_on_interrupt(handle.clone());
+    let (outcome_tx, outcome_rx) = mpsc::channel();
     {
         let (job, handle) = (job.clone(), handle.clone());
-        thread::spawn(move || tell.send(job.run_in(Local::new(job.name(), threads), &handle)));
+        thread::spawn(move || outcome_tx.send(job.run_in(Local::new(job.name(), threads), &handle)));
     }
-    let (mut printed_count, mut known) = (0, BTreeMap::new());
+    let (mut printed_count, mut last_printed) = (0, BTreeMap::new());
     let outcome = loop {
-        let outcome = ended.recv_timeout(REPORT_INTERVAL);
+        let outcome = outcome_rx.recv_timeout(REPORT_INTERVAL);
         let troubles = handle.troubles();
         for (step, trouble) in &troubles[printed_count..] {
             // A persistent problem is reported repeatedly, so print only changes.
-            if known.insert(step.clone(), trouble.clone()).as_ref() != Some(trouble) {
+            if last_printed.insert(step.clone(), trouble.clone()).as_ref() != Some(trouble) {
                 eprintln!("{step}: {}", trouble.as_deref().unwrap_or("recovered"));
             }
         }
@@ -116,12 +116,15 @@ fn run(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
     };
     match outcome {
         Ok(Outcome::Finished) => Ok(()),
-        Ok(Outcome::Stopped) => Err((Exit::Fault, "stopped before the end of its input".to_owned())),
+        Ok(Outcome::Stopped) => Err((
+            Exit::Fault,
+            "the job was stopped before the end of its input".to_owned(),
+        )),
         Err(error) => Err((Exit::Fault, with_causes(&error))),
     }
 }
 
-fn end_when_interrupted(handle: Handle) {
+fn drain_on_interrupt(handle: Handle) {
     let listen = async move {
         if tokio::signal::ctrl_c().await.is_ok() {
             handle.drain();
@@ -137,7 +140,7 @@ fn end_when_interrupted(handle: Handle) {
 }
 
 /// Prints the job's specification.
-fn print(job: &Job, arguments: &[String]) -> Result<(), (Exit, String)> {
+fn print_specification(job: &Job, arguments: &[String]) -> Result<(), (Exit, String)> {
     job.graph().map_err(|error| (Exit::Program, error.to_string()))?;
     let program = std::env::current_exe().map_err(|error| {
         (
@@ -151,15 +154,15 @@ fn print(job: &Job, arguments: &[String]) -> Result<(), (Exit, String)> {
 }
 
 fn specification(job: &str, program: &Path, arguments: &[String]) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
-    let name: String = job.chars().map(plain).take(64).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+    let name: String = job.chars().map(sanitize).take(64).collect();
     let name = if name.is_empty() { "job".to_owned() } else { name };
     let program = program.to_string_lossy().into_owned();
     let command: Vec<&String> = std::iter::once(&program).chain(arguments).collect();
     // JSON is YAML, too.
     let command = serde_json::json!(command);
     format!(
-        "# This program is a streaming job. To run it locally, add the argument {LOCAL}.\n# To run it on a \
+        "# This program is a streaming job. To run it locally, add the argument {LOCAL_FLAG}.\n# To run it on a \
          cluster, save this text as {name}.yaml and use `proffer stream run {name}.yaml`.\nname: \
          {name:?}\nprogram: {command}\n"
     )
@@ -186,7 +189,7 @@ mod tests {
     fn only_its_own_argument_is_taken() {
         let found = ["--local", "--local=4", "--locally", "local", "/--local"].map(threads);
         assert_eq!(found, [Some(Ok(1)), Some(Ok(4)), None, None, None]);
-        let refused = threads("--local=0").unwrap().unwrap_err();
+        let refused = parse_local_flag("--local=0").unwrap().unwrap_err();
         assert_eq!(refused, "--local=0: expected 1 to 256 threads");
     }
 }

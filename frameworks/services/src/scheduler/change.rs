@@ -221,7 +221,7 @@ impl Services {
             (Some(stored), change) => {
                 let after = stored.after(change, version, now);
                 after.ok_or_else(|| {
-                    let numbers: Vec<_> = stored.numbers().iter().map(ToString::to_string).collect();
+                    let numbers: Vec<_> = stored.version_numbers().iter().map(ToString::to_string).collect();
                     let accepted = format!("a version in the history: {}", numbers.join(", "));
                     Rejection::new("version", "is not available for a rollback", accepted)
                 })?

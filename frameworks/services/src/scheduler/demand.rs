@@ -19,7 +19,7 @@ impl Services {
         // Volumes pin a role to particular agents, so it sends no constraints or demand.
         let obsolete = self.plan.volume_sets().obsolete();
         let mut with_volumes: BTreeSet<&str> = obsolete
-            .map(|volume_set| volume_set.role_or(self.roles.of_role()))
+            .map(|volume_set| volume_set.role_or(self.roles.own()))
             .collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
@@ -78,7 +78,7 @@ impl Services {
             .plan
             .volume_sets()
             .obsolete()
-            .map(|volume_set| volume_set.role_or(self.roles.of_role()));
+            .map(|volume_set| volume_set.role_or(self.roles.own()));
         let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(obsolete).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()

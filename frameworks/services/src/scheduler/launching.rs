@@ -66,10 +66,7 @@ impl Services {
         let mut by_role: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers.iter() {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
-            by_role
-                .entry(role.unwrap_or(self.roles.of_role()))
-                .or_default()
-                .push(offer);
+            by_role.entry(role.unwrap_or(self.roles.own())).or_default().push(offer);
         }
         let mut result = OfferDecisions::default();
         let is_one_role = by_role.len() == 1;
@@ -180,7 +177,7 @@ impl Services {
         result: &mut OfferDecisions,
     ) {
         let obsolete = self.plan.volume_sets().obsolete();
-        for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.of_role()) == role) {
+        for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
             let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
                 continue;
             };
@@ -345,7 +342,7 @@ impl Services {
     }
 
     pub(super) fn role_of<'a>(&'a self, service: &'a Service) -> &'a str {
-        service.spec.role_or(self.roles.of_role())
+        service.spec.role_or(self.roles.own())
     }
 }
 

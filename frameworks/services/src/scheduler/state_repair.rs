@@ -33,6 +33,6 @@ impl Services {
 /// the state when it becomes active again.
 impl Drop for Services {
     fn drop(&mut self) {
-        self.store.remember(live_state(&self.plan, &self.versions));
+        self.store.save_snapshot(live_state(&self.plan, &self.versions));
     }
 }

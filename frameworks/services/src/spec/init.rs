@@ -109,11 +109,7 @@ mod tests {
             .output()
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        (
-            check_text(output.stdout),
-            check_text(output.stderr),
-            output.status.code(),
-        )
+        (text(output.stdout), text(output.stderr), output.status.code())
     }
 
     #[test]

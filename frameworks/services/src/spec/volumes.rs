@@ -73,7 +73,7 @@ impl VolumeSpec {
             fields.finish(PersistentVolume { size })
         });
         let accepted = "either `host`, an absolute path on the agent's host, or `persistent`";
-        let (source, usual) = match (host, persistent) {
+        let (source, default_mode) = match (host, persistent) {
             (Some(host), None) => (VolumeSource::Host(host), Mode::Ro),
             (None, Some(persistent)) => (VolumeSource::Persistent(persistent), Mode::Rw),
             (None, None) => {
@@ -90,7 +90,7 @@ impl VolumeSpec {
         let volume = Self {
             source,
             path: fields.required("path", "a path in the sandbox, or an absolute one"),
-            mode: fields.optional("mode", "ro or rw").unwrap_or(usual),
+            mode: fields.optional("mode", "ro or rw").unwrap_or(default_mode),
         };
         fields.finish(volume)
     }
@@ -144,14 +144,14 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
     }
     let mut paths = Vec::new();
     for (index, volume) in volumes.iter().enumerate() {
-        let mut of_volume = Problems::from(volume.validate());
-        of_volume.push(only_once(&mut paths, &volume.path));
-        problems.push(of_volume.at(index).within("volumes"));
+        let mut volume_problems = Problems::from(volume.validate());
+        volume_problems.push(check_unique_path(&mut paths, &volume.path));
+        problems.push(volume_problems.at(index).within("volumes"));
     }
     for (index, file) in files.iter().enumerate() {
-        let mut of_file = Problems::from(file_path("path", &file.path, has_image));
-        of_file.push(only_once(&mut paths, &file.path));
-        problems.push(of_file.at(index).within("files"));
+        let mut file_problems = Problems::from(file_path("path", &file.path, has_image));
+        file_problems.push(check_unique_path(&mut paths, &file.path));
+        problems.push(file_problems.at(index).within("files"));
     }
     let bytes: usize = files.iter().map(|file| file.content.len()).sum();
     if bytes > FILES_BYTES_MAX {
@@ -161,7 +161,7 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
     problems
 }
 
-fn only_once<'a>(paths: &mut Vec<&'a str>, path: &'a str) -> Result<(), Rejection> {
+fn check_unique_path<'a>(paths: &mut Vec<&'a str>, path: &'a str) -> Result<(), Rejection> {
     if paths.contains(&path) {
         let problem = format!("repeats {path:?}");
         return Err(Rejection::new(

@@ -31,7 +31,7 @@ use crate::versions::Versions;
 use super::{Recovered, StoreError};
 
 /// The scheduler's entries in the directory. They are private, because specifications contain environments and files.
-const OWN: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
+const PRIVATE_ENTRIES: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
 /// The log is compacted when it has this many obsolete lines.
 const STALE_LINES_MAX: usize = 4_096;
 
@@ -42,8 +42,8 @@ pub struct Directory {
     log: File,
     /// The live launches in the log, by sequence number.
     live: BTreeMap<u64, Launch>,
-    order: HashMap<String, u64>,
-    next: u64,
+    sequences: HashMap<String, u64>,
+    next_sequence: u64,
     lines: usize,
     _lock: File,
 }
@@ -60,10 +60,10 @@ impl Directory {
     pub fn open(directory: &Path) -> Result<(Self, Recovered), StoreError> {
         let [services, volume_sets, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
         for path in [directory, &services, &volume_sets, &restarts] {
-            modes::create_directory(path, PRIVATE_DIRECTORY).map_err(failed("create the directory", path))?;
+            modes::create_directory(path, PRIVATE_DIRECTORY).map_err(io_error("create the directory", path))?;
         }
         let lock = lock(directory)?;
-        if let Err(error) = modes::protect_state(directory, &OWN) {
+        if let Err(error) = modes::protect_state(directory, &PRIVATE_ENTRIES) {
             tracing::warn!(path = %directory.display(), %error, "failed to make the state directory private; tasks may be able to read it");
         }
         let launches = read_log(&directory.join("tasks.log"))?;
@@ -71,7 +71,7 @@ impl Directory {
             framework_id: read_framework_id(&directory.join("framework-id"))?,
             services: read_services(&services)?,
             restarts: read_restarts(&restarts)?,
-            volume_sets: read_all(&volume_sets)?,
+            volume_sets: read_json_files(&volume_sets)?,
             launches: launches.clone(),
         };
         let path = directory.join("tasks.log");
@@ -80,18 +80,18 @@ impl Directory {
             .mode(PRIVATE_FILE)
             .append(true)
             .open(&path)
-            .map_err(failed("open", &path))?;
+            .map_err(io_error("open", &path))?;
         let mut store = Self {
             directory: directory.to_owned(),
             log,
             live: BTreeMap::new(),
-            order: HashMap::new(),
-            next: 0,
+            sequences: HashMap::new(),
+            next_sequence: 0,
             lines: 0,
             _lock: lock,
         };
         for launch in launches {
-            store.remember(launch);
+            store.index_launch(launch);
         }
         store.compact()?;
         Ok((store, recovered))
@@ -103,7 +103,7 @@ impl Directory {
 
     pub(super) fn save_service(&self, versions: &Versions) -> Result<(), StoreError> {
         let path = self.service_path(&versions.current.spec.id);
-        let text = serde_json::to_vec_pretty(versions).map_err(|error| failed("encode", &path)(error.into()))?;
+        let text = serde_json::to_vec_pretty(versions).map_err(|error| io_error("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
@@ -117,13 +117,13 @@ impl Directory {
         let path = self.restarts_path(id);
         let temporary = path.with_file_name(format!(".{id}"));
         let written = fs::write(&temporary, restarts.to_string()).and_then(|()| modes::set(&temporary, PRIVATE_FILE));
-        written.map_err(failed("write", &temporary))?;
-        fs::rename(&temporary, &path).map_err(failed("replace", &path))
+        written.map_err(io_error("write", &temporary))?;
+        fs::rename(&temporary, &path).map_err(io_error("replace", &path))
     }
 
     pub(super) fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
         let path = self.volume_set_path(&volume_set.id);
-        let text = serde_json::to_vec_pretty(volume_set).map_err(|error| failed("encode", &path)(error.into()))?;
+        let text = serde_json::to_vec_pretty(volume_set).map_err(|error| io_error("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
@@ -138,9 +138,9 @@ impl Directory {
             push_line(&mut lines, &LogLine::Launch(std::borrow::Cow::Borrowed(launch)));
         }
         self.append(&lines)?;
-        self.log.sync_data().map_err(failed("sync", &self.log_path()))?;
+        self.log.sync_data().map_err(io_error("sync", &self.log_path()))?;
         for launch in launches {
-            self.remember(launch.clone());
+            self.index_launch(launch.clone());
         }
         Ok(())
     }
@@ -148,9 +148,9 @@ impl Directory {
     /// Replaces stored launches. The log is rewritten, since it may name a task only once.
     pub(super) fn replace_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         for launch in launches {
-            match self.order.get(&launch.task_id) {
-                Some(order) => drop(self.live.insert(*order, launch.clone())),
-                None => self.remember(launch.clone()),
+            match self.sequences.get(&launch.task_id) {
+                Some(sequence) => drop(self.live.insert(*sequence, launch.clone())),
+                None => self.index_launch(launch.clone()),
             }
         }
         self.compact()
@@ -158,10 +158,10 @@ impl Directory {
 
     /// Records that a task has terminated.
     pub(super) fn forget(&mut self, task_id: &str) -> Result<(), StoreError> {
-        let Some(order) = self.order.remove(task_id) else {
+        let Some(sequence) = self.sequences.remove(task_id) else {
             return Ok(());
         };
-        self.live.remove(&order);
+        self.live.remove(&sequence);
         let mut line = Vec::new();
         push_line(&mut line, &LogLine::Forget(task_id.to_owned()));
         self.append(&line)?;
@@ -172,15 +172,17 @@ impl Directory {
         Ok(())
     }
 
-    fn remember(&mut self, launch: Launch) {
-        self.order.insert(launch.task_id.clone(), self.next);
-        self.live.insert(self.next, launch);
-        self.next += 1;
+    fn index_launch(&mut self, launch: Launch) {
+        self.sequences.insert(launch.task_id.clone(), self.next_sequence);
+        self.live.insert(self.next_sequence, launch);
+        self.next_sequence += 1;
         self.lines += 1;
     }
 
     fn append(&mut self, lines: &[u8]) -> Result<(), StoreError> {
-        self.log.write_all(lines).map_err(failed("append to", &self.log_path()))
+        self.log
+            .write_all(lines)
+            .map_err(io_error("append to", &self.log_path()))
     }
 
     /// Rewrites the log with only the live launches.
@@ -194,7 +196,7 @@ impl Directory {
         self.log = OpenOptions::new()
             .append(true)
             .open(&path)
-            .map_err(failed("open", &path))?;
+            .map_err(io_error("open", &path))?;
         self.lines = self.live.len();
         Ok(())
     }
@@ -224,11 +226,11 @@ fn lock(directory: &Path) -> Result<File, StoreError> {
         .mode(PRIVATE_FILE)
         .write(true)
         .open(&path)
-        .map_err(failed("open", &path))?;
+        .map_err(io_error("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(fs::TryLockError::WouldBlock) => Err(StoreError::Locked(directory.to_owned())),
-        Err(fs::TryLockError::Error(error)) => Err(failed("lock", &path)(error)),
+        Err(fs::TryLockError::Error(error)) => Err(io_error("lock", &path)(error)),
     }
 }
 
@@ -236,12 +238,12 @@ fn read_framework_id(path: &Path) -> Result<Option<String>, StoreError> {
     match fs::read_to_string(path) {
         Ok(id) => Ok(Some(id.trim().to_owned()).filter(|id| !id.is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", path)(error)),
+        Err(error) => Err(io_error("read", path)(error)),
     }
 }
 
 fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
-    let mut services: Vec<Versions> = read_all(directory)?;
+    let mut services: Vec<Versions> = read_json_files(directory)?;
     for versions in &mut services {
         // Older releases stored no `instance_version`.
         if versions.current.instance_version == 0 {
@@ -255,8 +257,8 @@ fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
 /// Reads the restart counts. A file that a power loss has corrupted is ignored.
 fn read_restarts(directory: &Path) -> Result<BTreeMap<String, u64>, StoreError> {
     let mut restarts = BTreeMap::new();
-    for entry in fs::read_dir(directory).map_err(failed("read the directory", directory))? {
-        let path = entry.map_err(failed("read the directory", directory))?.path();
+    for entry in fs::read_dir(directory).map_err(io_error("read the directory", directory))? {
+        let path = entry.map_err(io_error("read the directory", directory))?.path();
         let number = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
         if let (Some(id), Some(number)) = (path.file_name().and_then(|name| name.to_str()), number) {
             restarts.insert(id.to_owned(), number);
@@ -266,26 +268,26 @@ fn read_restarts(directory: &Path) -> Result<BTreeMap<String, u64>, StoreError> 
 }
 
 /// Parses all JSON files in a directory.
-fn read_all<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, StoreError> {
+fn read_json_files<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, StoreError> {
     let mut all = Vec::new();
-    for entry in fs::read_dir(directory).map_err(failed("read the directory", directory))? {
-        let path = entry.map_err(failed("read the directory", directory))?.path();
+    for entry in fs::read_dir(directory).map_err(io_error("read the directory", directory))? {
+        let path = entry.map_err(io_error("read the directory", directory))?.path();
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
-        let text = fs::read(&path).map_err(failed("read", &path))?;
-        let one = serde_json::from_slice(&text).map_err(|error| StoreError::Corrupt {
+        let text = fs::read(&path).map_err(io_error("read", &path))?;
+        let value = serde_json::from_slice(&text).map_err(|error| StoreError::Corrupt {
             path: path.clone(),
             reason: error.to_string(),
         })?;
-        all.push(one);
+        all.push(value);
     }
     Ok(all)
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error("remove", path)(error)),
         _ => sync_directory(path),
     }
 }
@@ -295,12 +297,12 @@ fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(failed("read", path)(error)),
+        Err(error) => return Err(io_error("read", path)(error)),
     };
-    let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let complete_len = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let mut launches: BTreeMap<usize, Launch> = BTreeMap::new();
-    let mut order = HashMap::new();
-    for (number, line) in text[..whole]
+    let mut sequences = HashMap::new();
+    for (number, line) in text[..complete_len]
         .split(|byte| *byte == b'\n')
         .enumerate()
         .filter(|(_, line)| !line.is_empty())
@@ -311,11 +313,11 @@ fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
         })?;
         match line {
             LogLine::Launch(launch) => {
-                order.insert(launch.task_id.clone(), number);
+                sequences.insert(launch.task_id.clone(), number);
                 launches.insert(number, launch.into_owned());
             }
             LogLine::Forget(task_id) => {
-                order.remove(&task_id).and_then(|number| launches.remove(&number));
+                sequences.remove(&task_id).and_then(|number| launches.remove(&number));
             }
         }
     }
@@ -329,17 +331,17 @@ fn push_line(lines: &mut Vec<u8>, line: &LogLine<'_>) {
 
 /// Replaces a file atomically and durably.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    atomic::write_private(path, bytes).map_err(failed("replace", path))
+    atomic::write_private(path, bytes).map_err(io_error("replace", path))
 }
 
 fn sync_directory(path: &Path) -> Result<(), StoreError> {
     let parent = path.parent().unwrap_or(path);
     File::open(parent)
         .and_then(|directory| directory.sync_all())
-        .map_err(failed("sync", parent))
+        .map_err(io_error("sync", parent))
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |source| StoreError::Io { action, path, source }
 }
@@ -427,10 +429,10 @@ mod tests {
     fn the_log_does_not_grow_for_ever() {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, _) = Directory::open(directory.path()).unwrap();
-        store.remember(launch("web.0.kept"));
+        store.index_launch(launch("web.0.kept"));
         for number in 0..STALE_LINES_MAX {
             let task_id = format!("web.1.{number}");
-            store.remember(launch(&task_id));
+            store.index_launch(launch(&task_id));
             store.forget(&task_id).unwrap();
         }
         assert!(store.lines < STALE_LINES_MAX);

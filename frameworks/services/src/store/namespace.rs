@@ -71,16 +71,16 @@ pub(super) struct StateSnapshot {
 }
 
 impl StateSnapshot {
-    pub(super) fn new(written: WrittenKeys, known: LiveState<'_>) -> Self {
+    pub(super) fn new(written: WrittenKeys, live_state: LiveState<'_>) -> Self {
         Self {
             written,
-            services: known.services.clone(),
-            volume_sets: known.volume_sets.into_iter().cloned().collect(),
-            launches: known.launches.into_iter().cloned().collect(),
+            services: live_state.services.clone(),
+            volume_sets: live_state.volume_sets.into_iter().cloned().collect(),
+            launches: live_state.launches.into_iter().cloned().collect(),
         }
     }
 
-    pub(super) fn known(&self) -> LiveState<'_> {
+    pub(super) fn as_live_state(&self) -> LiveState<'_> {
         LiveState {
             services: &self.services,
             volume_sets: self.volume_sets.iter().collect(),

@@ -52,8 +52,8 @@ struct StoredService {
     #[serde(flatten)]
     versions: Versions,
     /// The version that is stored under its own `past/` key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    apart: Option<u64>,
+    #[serde(default, rename = "apart", skip_serializing_if = "Option::is_none")]
+    overflow: Option<u64>,
 }
 
 /// The store in the masters' state.
@@ -75,7 +75,7 @@ pub(super) struct WrittenKeys {
     /// The version of each service key, which the next write must match.
     services: HashMap<String, u64>,
     /// The versions under `past/` keys, by service.
-    apart: HashMap<String, u64>,
+    overflow: HashMap<String, u64>,
     /// The ids of the stored tasks.
     live: HashSet<String>,
     /// The restart counts, by service.
@@ -105,14 +105,17 @@ impl Replicated {
     /// Loads all state, and claims the services.
     async fn read(&mut self) -> Result<Recovered, StoreError> {
         let state = &self.state;
-        let id = state.get(FRAMEWORK_ID).await.map_err(failed("get", FRAMEWORK_ID))?;
+        let id = state
+            .get(FRAMEWORK_ID)
+            .await
+            .map_err(state_error("get", FRAMEWORK_ID))?;
         let services = leadership::claim(state, SERVICE).await;
-        let services = services.map_err(failed("claim", SERVICE))?;
-        let mut tasks = state.list(TASK).await.map_err(failed("list", TASK))?;
+        let services = services.map_err(state_error("claim", SERVICE))?;
+        let mut tasks = state.list(TASK).await.map_err(state_error("list", TASK))?;
         // Versions only grow, so this restores the launch order.
         tasks.sort_by_key(|entry| entry.version);
-        let volume_sets = state.list(VOLUME_SET).await.map_err(failed("list", VOLUME_SET))?;
-        let restarts = state.list(RESTARTS).await.map_err(failed("list", RESTARTS))?;
+        let volume_sets = state.list(VOLUME_SET).await.map_err(state_error("list", VOLUME_SET))?;
+        let restarts = state.list(RESTARTS).await.map_err(state_error("list", RESTARTS))?;
         let restarts = restarts.iter().filter_map(|entry| {
             let service = entry.key.strip_prefix(RESTARTS)?.to_owned();
             Some(parse(&entry.key, &entry.value).map(|restarts| (service, restarts)))
@@ -121,18 +124,18 @@ impl Replicated {
         let written = services.iter().map(|entry| (entry.key.clone(), entry.version));
         let written = written.collect();
         let mut past: BTreeMap<String, Version> = BTreeMap::new();
-        for entry in state.list(PAST).await.map_err(failed("list", PAST))? {
+        for entry in state.list(PAST).await.map_err(state_error("list", PAST))? {
             past.insert(entry.key.clone(), parse(&entry.key, &entry.value)?);
         }
-        let mut apart = HashMap::new();
+        let mut overflow = HashMap::new();
         let services = services.iter().map(|entry| {
             let StoredService {
                 mut versions,
-                apart: one,
+                overflow: overflow_version,
             } = parse(&entry.key, &entry.value)?;
             let id = versions.current.spec.id.clone();
-            if let Some(version) = one {
-                apart.insert(id.clone(), version);
+            if let Some(version) = overflow_version {
+                overflow.insert(id.clone(), version);
                 versions.history.extend(past.remove(&past_key(&id, version)));
                 versions.history.sort_by_key(|past| past.version);
             }
@@ -141,7 +144,7 @@ impl Replicated {
         let services = services.collect::<Result<Vec<Versions>, StoreError>>()?;
         for key in past.keys() {
             // No service refers to it any more.
-            state.delete(key).await.map_err(failed("delete", key))?;
+            state.delete(key).await.map_err(state_error("delete", key))?;
         }
         let launches = tasks.iter().map(|entry| parse(&entry.key, &entry.value));
         let id_version = id.as_ref().map_or(0, |entry| entry.version);
@@ -159,7 +162,7 @@ impl Replicated {
             id: recovered.framework_id.clone().unwrap_or_default(),
             id_version,
             services: written,
-            apart,
+            overflow,
             live: recovered.launches.iter().map(|launch| launch.task_id.clone()).collect(),
             restarts: recovered.restarts.clone(),
         };
@@ -170,7 +173,7 @@ impl Replicated {
         let value = id.as_bytes().to_vec();
         let expected = self.written.id_version;
         let set = self.state.compare_and_set(FRAMEWORK_ID, expected, value.clone());
-        match set.await.map_err(failed("set", FRAMEWORK_ID))?.settle(&value) {
+        match set.await.map_err(state_error("set", FRAMEWORK_ID))?.settle(&value) {
             Outcome::Done { version } => (self.written.id, self.written.id_version) = (id.to_owned(), version),
             Outcome::Conflict { .. } | Outcome::Unknown { .. } => {
                 return Err(StoreError::Fenced(FRAMEWORK_ID.to_owned()));
@@ -183,14 +186,14 @@ impl Replicated {
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         let id = &versions.current.spec.id;
         let key = format!("{SERVICE}{id}");
-        let (value, apart) = encode_within_limit(versions.clone())?;
-        let before = self.written.apart.get(id).copied();
-        if let Some(past) = apart.as_ref().filter(|past| before != Some(past.version)) {
+        let (value, overflow) = encode_within_limit(versions.clone())?;
+        let previous = self.written.overflow.get(id).copied();
+        if let Some(past) = overflow.as_ref().filter(|past| previous != Some(past.version)) {
             self.put(&past_key(id, past.version), encode(past)).await?;
         }
         let expected = self.written.services.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_set(&key, expected, value.clone()).await;
-        match outcome.map_err(failed("set", &key))?.settle(&value) {
+        match outcome.map_err(state_error("set", &key))?.settle(&value) {
             Outcome::Done { version } => {
                 let checked = self.fence.check().await.map_err(StoreError::from);
                 if let Err(StoreError::Fenced(_)) = checked
@@ -200,13 +203,13 @@ impl Replicated {
                     let _ = self.state.compare_and_delete(&key, version).await;
                 }
                 self.written.services.insert(key, version);
-                let apart = apart.map(|past| past.version);
-                match apart {
-                    Some(version) => self.written.apart.insert(id.clone(), version),
-                    None => self.written.apart.remove(id),
+                let overflow = overflow.map(|past| past.version);
+                match overflow {
+                    Some(version) => self.written.overflow.insert(id.clone(), version),
+                    None => self.written.overflow.remove(id),
                 };
-                if let Some(before) = before.filter(|before| apart != Some(*before)) {
-                    self.write_behind.delete(past_key(id, before));
+                if let Some(previous) = previous.filter(|previous| overflow != Some(*previous)) {
+                    self.write_behind.delete(past_key(id, previous));
                 }
                 checked
             }
@@ -218,11 +221,11 @@ impl Replicated {
         let key = format!("{SERVICE}{id}");
         let expected = self.written.services.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_delete(&key, expected).await;
-        match outcome.map_err(failed("delete", &key))? {
+        match outcome.map_err(state_error("delete", &key))? {
             // If the response was lost, a missing key still means success.
             Outcome::Done { .. } | Outcome::Conflict { present: None } | Outcome::Unknown { present: None } => {
                 self.written.services.remove(&key);
-                if let Some(version) = self.written.apart.remove(id) {
+                if let Some(version) = self.written.overflow.remove(id) {
                     self.write_behind.delete(past_key(id, version));
                 }
                 if self.written.restarts.remove(id).is_some() {
@@ -256,7 +259,7 @@ impl Replicated {
 
     pub(super) async fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
         let key = format!("{VOLUME_SET}{id}");
-        self.state.delete(&key).await.map_err(failed("delete", &key))
+        self.state.delete(&key).await.map_err(state_error("delete", &key))
     }
 
     pub(super) fn save_restarts(&mut self, id: &str, restarts: u64) {
@@ -274,40 +277,43 @@ impl Replicated {
     pub(super) async fn clear(&mut self) -> Result<(), StoreError> {
         self.written = WrittenKeys::default();
         self.write_behind.flush().await;
-        let keys = self.state.keys("").await.map_err(failed("list", ""))?;
+        let keys = self.state.keys("").await.map_err(state_error("list", ""))?;
         let deletes = keys.iter().map(async |key| {
             let deleted = self.state.delete(&key.name).await;
-            deleted.map_err(failed("delete", &key.name))
+            deleted.map_err(state_error("delete", &key.name))
         });
         try_join_all(deletes).await.map(drop)
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), StoreError> {
         let put = self.state.put(key, value).await;
-        put.map(drop).map_err(failed("put", key))
+        put.map(drop).map_err(state_error("put", key))
     }
 }
 
 /// Encodes a service within the size limit by dropping its oldest history. If even the stable version does not fit next
 /// to the current one, returns it to be stored separately.
 fn encode_within_limit(versions: Versions) -> Result<(Vec<u8>, Option<Version>), StoreError> {
-    let mut kept = StoredService { versions, apart: None };
-    let mut apart = None;
+    let mut stored = StoredService {
+        versions,
+        overflow: None,
+    };
+    let mut overflow = None;
     loop {
-        let value = encode(&kept);
+        let value = encode(&stored);
         if value.len() <= VALUE_BYTES_MAX {
-            return Ok((value, apart));
+            return Ok((value, overflow));
         }
-        let (history, stable) = (&mut kept.versions.history, kept.versions.stable);
+        let (history, stable) = (&mut stored.versions.history, stored.versions.stable);
         let old = history.iter().position(|past| Some(past.version) != stable);
         if let Some(old) = old {
             history.remove(old);
         } else if let Some(stable) = history.pop() {
-            kept.apart = Some(stable.version);
-            apart = Some(stable);
+            stored.overflow = Some(stable.version);
+            overflow = Some(stable);
         } else {
             return Err(StoreError::TooLong {
-                bytes: encode(&kept.versions.current.spec).len(),
+                bytes: encode(&stored.versions.current.spec).len(),
                 max: VALUE_BYTES_MAX,
             });
         }
@@ -329,7 +335,7 @@ fn parse<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, StoreError> 
     })
 }
 
-fn failed(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreError + use<> {
+fn state_error(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreError + use<> {
     let key = key.to_owned();
     move |source| StoreError::State { action, key, source }
 }
@@ -349,10 +355,10 @@ mod tests {
                 .after(Change::Spec(Box::new(spec(version))), version, 0)
                 .unwrap();
         }
-        let (value, apart) = encode_within_limit(versions).unwrap();
-        assert!(value.len() <= 1 << 20 && apart.is_none());
-        let kept = parse::<StoredService>("web", &value).unwrap().versions;
-        let past: Vec<u64> = kept.history.iter().map(|past| past.version).collect();
-        assert_eq!((past, kept.current.version), (vec![1, 4, 5, 6, 7, 8, 9], 10));
+        let (value, overflow) = encode_within_limit(versions).unwrap();
+        assert!(value.len() <= 1 << 20 && overflow.is_none());
+        let stored = parse::<StoredService>("web", &value).unwrap().versions;
+        let past: Vec<u64> = stored.history.iter().map(|past| past.version).collect();
+        assert_eq!((past, stored.current.version), (vec![1, 4, 5, 6, 7, 8, 9], 10));
     }
 }

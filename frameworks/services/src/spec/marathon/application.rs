@@ -350,13 +350,13 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
         other => return Constraint::read(other),
     };
     words.truncate(words.len() - usize::from(words.len() > 2 && words[2] == ""));
-    let is_is_operator = words.get(1).and_then(Value::as_str) == Some("IS");
-    if is_is_operator {
+    let uses_is = words.get(1).and_then(Value::as_str) == Some("IS");
+    if uses_is {
         words[1] = "CLUSTER".into();
     }
     let read = Constraint::read(words.into())?;
     match read.operator {
-        Operator::Cluster(None) if is_is_operator => Err(Rejection::new("[2]", "is missing", "a value after IS")),
+        Operator::Cluster(None) if uses_is => Err(Rejection::new("[2]", "is missing", "a value after IS")),
         _ => Ok(read),
     }
 }

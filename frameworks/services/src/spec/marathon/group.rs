@@ -25,7 +25,7 @@ pub struct Applications {
 /// Returns true if the document has one or more Marathon applications.
 pub(crate) fn is_document(value: &Value) -> bool {
     match value {
-        Value::Array(elements) => !elements.is_empty() && elements.iter().result(is_application),
+        Value::Array(elements) => !elements.is_empty() && elements.iter().all(is_application),
         Value::Object(fields) => {
             let is_list = |name: &str| fields.get(name).is_some_and(Value::is_array);
             let is_native = fields.contains_key("command") || fields.contains_key("argv");

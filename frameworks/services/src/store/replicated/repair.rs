@@ -6,7 +6,9 @@
 use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
 
-use super::{FRAMEWORK_ID, RESTARTS, Replicated, SERVICE, StoreError, TASK, VOLUME_SET, WrittenKeys, encode, failed};
+use super::{
+    FRAMEWORK_ID, RESTARTS, Replicated, SERVICE, StoreError, TASK, VOLUME_SET, WrittenKeys, encode, state_error,
+};
 use crate::store::LiveState;
 use crate::store::namespace::StateSnapshot;
 
@@ -15,7 +17,7 @@ const RESTORE_VERSION_GAP: u64 = 1 << 39;
 
 impl WrittenKeys {
     /// The highest version among the claimed keys.
-    fn newest(&self) -> u64 {
+    fn highest_version(&self) -> u64 {
         let services = self.services.values().copied();
         services.chain([self.id_version]).max().unwrap_or_default()
     }
@@ -23,9 +25,9 @@ impl WrittenKeys {
 
 impl Replicated {
     /// Repeats the writes and deletions that were lost.
-    pub(in crate::store) async fn repair(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
+    pub(in crate::store) async fn repair(&mut self, live_state: LiveState<'_>) -> Result<(), StoreError> {
         self.fence.check().await?;
-        let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
+        let stored = KeyVersions::list(&self.state).await.map_err(state_error("list", ""))?;
         let mut lost = 0;
         let id = self.written.id.clone();
         if !id.is_empty() && stored.is_lost(FRAMEWORK_ID, self.written.id_version) {
@@ -33,32 +35,32 @@ impl Replicated {
             self.save_framework_id(&id).await?;
             lost += 1;
         }
-        for (id, versions) in known.services {
+        for (id, versions) in live_state.services {
             let key = format!("{SERVICE}{id}");
             if stored.is_lost(&key, self.written.services.get(&key).copied().unwrap_or_default()) {
                 let version = stored.get(&key).unwrap_or_default();
                 self.written.services.insert(key, version);
-                self.written.apart.remove(id);
+                self.written.overflow.remove(id);
                 self.save_service(versions).await?;
                 lost += 1;
             }
         }
-        let is_terminal = |key: &&str| match (key.strip_prefix(TASK), key.strip_prefix(RESTARTS)) {
+        let is_obsolete = |key: &&str| match (key.strip_prefix(TASK), key.strip_prefix(RESTARTS)) {
             (Some(task), _) => !self.written.live.contains(task),
-            (_, Some(service)) => !known.services.contains_key(service),
+            (_, Some(service)) => !live_state.services.contains_key(service),
             _ => key.starts_with(SERVICE) && !self.written.services.contains_key(*key),
         };
-        for key in stored.keys().filter(is_terminal) {
+        for key in stored.keys().filter(is_obsolete) {
             if key.starts_with(SERVICE) {
-                self.state.delete(key).await.map_err(failed("delete", key))?;
+                self.state.delete(key).await.map_err(state_error("delete", key))?;
                 lost += 1;
             } else {
                 self.write_behind.delete(key.to_owned());
             }
         }
-        let launches = known.launches.into_iter();
+        let launches = live_state.launches.into_iter();
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
-        let volume_sets = known.volume_sets.into_iter();
+        let volume_sets = live_state.volume_sets.into_iter();
         let volume_sets = volume_sets.map(|volume_set| (format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set)));
         // A volume set may have changed without a recorded version, so after any loss all are rewritten.
         let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
@@ -80,40 +82,40 @@ impl Replicated {
 
     /// Repairs the store from this process's snapshot, unless another scheduler has been active since.
     pub(super) async fn repair_from_snapshot(&mut self) -> Result<(), StoreError> {
-        let Some(mut remembered) = self.snapshot.lock().clone() else {
+        let Some(mut snapshot) = self.snapshot.lock().clone() else {
             return Ok(());
         };
-        let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
+        let stored = KeyVersions::list(&self.state).await.map_err(state_error("list", ""))?;
         let latest = stored.latest(&[FRAMEWORK_ID, SERVICE]);
-        let newest = remembered.written.newest();
+        let newest = snapshot.written.highest_version();
         if latest <= newest {
-            self.written = remembered.written.clone();
-            if let Err(error) = self.repair(remembered.known()).await {
+            self.written = snapshot.written.clone();
+            if let Err(error) = self.repair(snapshot.as_live_state()).await {
                 // The next attempt continues after the writes that succeeded.
-                remembered.written = self.written.clone();
-                *self.snapshot.lock() = Some(remembered);
+                snapshot.written = self.written.clone();
+                *self.snapshot.lock() = Some(snapshot);
                 return Err(error);
             }
         } else if latest - newest > RESTORE_VERSION_GAP {
-            warn_about_lost_services(&remembered, &stored);
+            warn_about_lost_services(&snapshot, &stored);
         }
         *self.snapshot.lock() = None;
         Ok(())
     }
 
     /// Takes the snapshot when the scheduler stops.
-    pub(in crate::store) fn remember(&self, known: LiveState<'_>) {
+    pub(in crate::store) fn save_snapshot(&self, live_state: LiveState<'_>) {
         // A framework without an id has no state, or was torn down.
-        let remembered = StateSnapshot::new(self.written.clone(), known);
-        *self.snapshot.lock() = (!self.written.id.is_empty()).then_some(remembered);
+        let snapshot = StateSnapshot::new(self.written.clone(), live_state);
+        *self.snapshot.lock() = (!self.written.id.is_empty()).then_some(snapshot);
     }
 }
 
 /// Warns about services that were lost, when another scheduler has continued from the backup and its writes must not be
 /// undone.
-fn warn_about_lost_services(remembered: &StateSnapshot, stored: &KeyVersions) {
-    let is_there = |id: &&String| stored.get(&format!("{SERVICE}{id}")).is_some();
-    let missing: Vec<&String> = remembered.services.keys().filter(|id| !is_there(id)).collect();
+fn warn_about_lost_services(snapshot: &StateSnapshot, stored: &KeyVersions) {
+    let is_stored = |id: &&String| stored.get(&format!("{SERVICE}{id}")).is_some();
+    let missing: Vec<&String> = snapshot.services.keys().filter(|id| !is_stored(id)).collect();
     if !missing.is_empty() {
         tracing::warn!(
             services = ?missing,
@@ -154,7 +156,7 @@ mod tests {
             store.save_service(versions).await.unwrap();
         }
         let (volume_sets, launches) = (Vec::new(), Vec::new());
-        store.remember(LiveState {
+        store.save_snapshot(LiveState {
             services: &services,
             volume_sets,
             launches,

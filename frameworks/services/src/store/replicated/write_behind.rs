@@ -22,20 +22,20 @@ enum Command {
 impl WriteBehind {
     /// Spawns the writer, which drains the queue after this is dropped.
     pub(super) fn start(state: State, fence: Fence) -> Self {
-        let (sender, mut orders) = mpsc::unbounded_channel();
+        let (sender, mut commands) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            while let Some(order) = orders.recv().await {
-                let (mut writes, mut waiting) = (BTreeMap::new(), Vec::new());
-                let mut next = Some(order);
-                while let Some(order) = next {
-                    match order {
+            while let Some(command) = commands.recv().await {
+                let (mut writes, mut flush_waiters) = (BTreeMap::new(), Vec::new());
+                let mut next = Some(command);
+                while let Some(command) = next {
+                    match command {
                         Command::Write(key, value) => drop(writes.insert(key, value)),
-                        Command::Flush(done) => waiting.push(done),
+                        Command::Flush(done) => flush_waiters.push(done),
                     }
-                    next = orders.try_recv().ok();
+                    next = commands.try_recv().ok();
                 }
                 write(&state, &fence, writes).await;
-                for done in waiting {
+                for done in flush_waiters {
                     let _ = done.send(());
                 }
             }
@@ -53,9 +53,9 @@ impl WriteBehind {
 
     /// Waits for all queued writes.
     pub(super) async fn flush(&self) {
-        let (done, told) = oneshot::channel();
+        let (done, flushed) = oneshot::channel();
         let _ = self.0.send(Command::Flush(done));
-        let _ = told.await;
+        let _ = flushed.await;
     }
 }
 
