@@ -54,7 +54,7 @@ impl Operand {
     }
 
     /// Returns an array with one value per row, repeating a scalar.
-    fn to_array(&self, rows: usize) -> ArrayRef {
+    pub(super) fn to_array(&self, rows: usize) -> ArrayRef {
         if !self.is_scalar || rows == 1 {
             return Arc::clone(&self.array);
         }

@@ -6,6 +6,7 @@ use arrow_array::builder::StringBuilder;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, ArrayRef, Int64Array, TimestampMillisecondArray, new_null_array};
+use proffer_units::unix_time::{self, milliseconds};
 
 use super::{Operand, timestamps};
 use crate::batch::DataType;
@@ -14,7 +15,7 @@ use crate::expr::function::Function;
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     if *function == Function::Now {
-        let now = unix_time::milliseconds(unix_time::now());
+        let now = milliseconds(unix_time::now());
         return Arc::new(TimestampMillisecondArray::from(vec![now; rows]));
     }
     if let Function::Parse(pattern) = function {
