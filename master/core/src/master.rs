@@ -169,7 +169,7 @@ impl Master {
         if let Some((leader, mut step)) = self.parts(effects) {
             pending_calls::resume_deferred(leader, &mut step);
             request_forwarding::fail_disconnected(leader, &mut step);
-            drain::review(leader, &mut step);
+            drain::advance(leader, &mut step);
             allocation::run(leader, &mut step);
             operator_events::publish(leader, &mut step);
             arm(leader, &mut step);
@@ -237,7 +237,7 @@ impl Master {
             agents::recover(leader, &mut step);
             quota::recover(leader, &mut step);
             frameworks::recover(leader, &mut step);
-            maintenance::replan(leader, &mut step);
+            maintenance::apply_to_all_agents(leader, &mut step);
         }
     }
 
@@ -275,7 +275,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Ping(agent) => agents::ping(leader, step, agent),
             Timer::AgentAway(agent) => agents::check_timeout(leader, step, agent),
             Timer::Drain(agent) => drain::retry(leader, agent),
-            Timer::Heartbeat(framework) => frameworks::heartbeat(leader, step, framework),
+            Timer::Heartbeat(framework) => frameworks::send_heartbeat(leader, step, framework),
             Timer::FrameworkAway(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),
             Timer::Trust(framework) => offer_hoarding::start_trial(leader, step, framework),
@@ -322,11 +322,11 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             Err(refusal) => step.effects.answer(request, refusal),
         },
         Input::SchedulerCall { request, stream, call } => scheduler::call(leader, step, request, stream, *call),
-        Input::SchedulerDisconnected { stream } => frameworks::disconnected(leader, step, stream),
+        Input::SchedulerDisconnected { stream } => frameworks::on_disconnected(leader, step, stream),
         Input::Behind { .. } if step.config.plants(PlantedBug::SlowReadersFlooded) => {}
-        Input::Behind { stream } => frameworks::set_behind(leader, stream, true),
+        Input::Behind { stream } => frameworks::set_lagging(leader, stream, true),
         Input::Continue { stream } => {
-            frameworks::set_behind(leader, stream, false);
+            frameworks::set_lagging(leader, stream, false);
             update_replay::resume(leader, step, stream);
         }
         Input::Operator { request, caller, call } => operator::call(leader, step, request, &caller, *call),
@@ -344,7 +344,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             stream,
             watch,
         } => framework_state::watch(leader, step, request, (&caller, stream), *watch),
-        Input::Resumed => leader.resumed(step.now),
+        Input::Resumed => leader.suspend_timeouts(step.now),
         Input::WatchEnded { stream } => framework_state::on_stream_closed(leader, stream),
         Input::Readable { read } => framework_state::on_read_confirmed(leader, step, read),
         Input::Unreadable { read } => framework_state::on_read_failed(leader, step, read),

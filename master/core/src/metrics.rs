@@ -167,7 +167,7 @@ impl Master {
                 framework::Phase::Away { recovered: true } => known.recovered += 1,
                 framework::Phase::Away { recovered: false } => known.disconnected += 1,
             }
-            if leader.framework_allocations[slot].trust.penalized_until().is_some() || framework.is_behind {
+            if leader.framework_allocations[slot].trust.penalized_until().is_some() || framework.is_lagging {
                 known.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }

@@ -95,7 +95,7 @@ pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSl
 /// Activates or deactivates the framework's roles in the allocator.
 pub(crate) fn update_active(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
-    let wants_offers = framework.stream().is_some() && !framework.is_behind && !framework.removing;
+    let wants_offers = framework.stream().is_some() && !framework.is_lagging && !framework.removing;
     for framework_role in framework.framework_roles.values() {
         let state = &allocation.base.framework_roles[*framework_role];
         let active = wants_offers && state.subscribed && !state.suppressed;

@@ -38,12 +38,12 @@ pub(crate) fn handle(
                 send::event(leader, step, *framework, event);
             }
         }
-        agent_message::Body::ExecutorExited(exited) => executors::exited(leader, step, slot, exited),
-        agent_message::Body::Unregister(_) => agents::leave(leader, step, slot, connection),
+        agent_message::Body::ExecutorExited(exited) => executors::on_exited(leader, step, slot, exited),
+        agent_message::Body::Unregister(_) => agents::unregister(leader, step, slot, connection),
         agent_message::Body::Resources(resources) => {
             agents::resize(leader, step, slot, connection, resources.total);
         }
-        agent_message::Body::LayoutApplied(applied) => operation_status::applied(leader, step, slot, applied),
+        agent_message::Body::LayoutApplied(applied) => operation_status::on_layout_applied(leader, step, slot, applied),
         agent_message::Body::Pong(link::Pong { usage: Some(usage), .. }) => leader.agents[slot].usage = Some(usage),
         agent_message::Body::Pong(_) => {}
         agent_message::Body::Register(_) => {}

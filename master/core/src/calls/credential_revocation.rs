@@ -24,7 +24,7 @@ pub(crate) fn enforce(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[
     let revoked = RevokedStreams::find(leader, step);
     for stream in revoked.schedulers {
         step.effects.push(Effect::CloseStream { stream });
-        frameworks::disconnected(leader, step, stream);
+        frameworks::on_disconnected(leader, step, stream);
     }
     for stream in revoked.operators {
         step.effects.push(Effect::CloseStream { stream });

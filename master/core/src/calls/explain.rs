@@ -72,7 +72,7 @@ fn select_roles(
     let framework_roles: Vec<FrameworkRoleSlot> = match &call.framework_id {
         Some(id) => match frameworks::find(leader, step, id)? {
             slot if filter.is_id_visible(id) => visible_roles(slot).collect(),
-            _ => return Err(frameworks::unknown(id)),
+            _ => return Err(frameworks::unknown_framework(id)),
         },
         None if call.role.is_none() => {
             let accepted = "`framework_id`, `role`, or both";
@@ -288,7 +288,7 @@ fn inactive_role_reason(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
         Kind::FrameworkAway
     } else if !framework_role.subscribed {
         Kind::RoleLeft
-    } else if !framework_role.suppressed && framework.is_behind {
+    } else if !framework_role.suppressed && framework.is_lagging {
         Kind::FrameworkBehind
     } else {
         Kind::Suppressed

@@ -58,7 +58,7 @@ pub(crate) fn operator_kill(
         Ok(task) => {
             step.effects.answer(request, Answer::Accepted);
             send::kill(leader, step, task, call.kill_policy);
-            let event = event_recording::killed(leader, step, task);
+            let event = event_recording::task_killed(leader, step, task);
             proposals::note(leader, step, event);
         }
         Err(rejection) => {

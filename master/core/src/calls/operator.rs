@@ -56,16 +56,16 @@ fn dispatch(
         }
         Type::DrainAgent => {
             let payload = required(call.drain_agent, "drain_agent")?;
-            let config = drain::config(&payload).map_err(|rejection| rejection.within("drain_agent"))?;
-            drain::order(leader, step, &payload.agent_id, DrainRequest::Drain(config), request);
+            let config = drain::parse_config(&payload).map_err(|rejection| rejection.within("drain_agent"))?;
+            drain::handle_request(leader, step, &payload.agent_id, DrainRequest::Drain(config), request);
         }
         Type::DeactivateAgent => {
             let payload = required(call.deactivate_agent, "deactivate_agent")?;
-            drain::order(leader, step, &payload.agent_id, DrainRequest::Deactivate, request);
+            drain::handle_request(leader, step, &payload.agent_id, DrainRequest::Deactivate, request);
         }
         Type::ReactivateAgent => {
             let payload = required(call.reactivate_agent, "reactivate_agent")?;
-            drain::order(leader, step, &payload.agent_id, DrainRequest::Reactivate, request);
+            drain::handle_request(leader, step, &payload.agent_id, DrainRequest::Reactivate, request);
         }
         Type::KillTask => {
             let payload = required(call.kill_task, "kill_task")?;
@@ -78,15 +78,15 @@ fn dispatch(
         }
         Type::UpdateMaintenanceSchedule => {
             let payload = required(call.update_maintenance_schedule, "update_maintenance_schedule")?;
-            maintenance::order(leader, step, MaintenanceRequest::Update(payload.schedule), request);
+            maintenance::handle_request(leader, step, MaintenanceRequest::Update(payload.schedule), request);
         }
         Type::StartMaintenance => {
             let payload = required(call.start_maintenance, "start_maintenance")?;
-            maintenance::order(leader, step, MaintenanceRequest::Start(payload.machines), request);
+            maintenance::handle_request(leader, step, MaintenanceRequest::Start(payload.machines), request);
         }
         Type::StopMaintenance => {
             let payload = required(call.stop_maintenance, "stop_maintenance")?;
-            maintenance::order(leader, step, MaintenanceRequest::Stop(payload.machines), request);
+            maintenance::handle_request(leader, step, MaintenanceRequest::Stop(payload.machines), request);
         }
         _ => match parse_role_update(kind, &call)? {
             Some(update) => roles::update(leader, step, update, request),

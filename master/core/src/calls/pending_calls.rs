@@ -82,7 +82,7 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending:
 
 /// Resumes the calls whose agent no longer has a pending change.
 pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
-    while let Some((id, continuation)) = leader.due.pop_front() {
+    while let Some((id, continuation)) = leader.ready_continuations.pop_front() {
         let slot = leader.agent_ids.get(&id).copied();
         if let Some(slot) = slot {
             leader.agents[slot].in_flight = false;

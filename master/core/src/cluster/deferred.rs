@@ -16,11 +16,11 @@ use crate::state::sequence_numbers::ParkedNumber;
 pub(crate) enum Deferred {
     Register(Box<Registration>),
     Resize(ConnectionId, Vec<v1::Resource>),
-    Leave(ConnectionId),
-    Gone(Option<RequestId>),
+    Unregister(ConnectionId),
+    MarkGone(Option<RequestId>),
     Drain(drain::DrainRequest, RequestId),
     /// Removes an operation whose status was acknowledged.
-    Forget(Vec<u8>),
+    RemoveOperation(Vec<u8>),
     Continue(Continuation),
 }
 
@@ -44,9 +44,9 @@ pub(crate) struct OperatorOperation {
 impl Deferred {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
-            Deferred::Gone(request) => *request,
+            Deferred::MarkGone(request) => *request,
             Deferred::Drain(_, request) => Some(*request),
-            Deferred::Continue(Continuation::Convert(order)) => Some(order.request),
+            Deferred::Continue(Continuation::Convert(operation)) => Some(operation.request),
             _ => None,
         }
     }
@@ -77,10 +77,10 @@ impl<K: Copy + Ord, T> Queues<K, T> {
     }
 
     /// Removes and returns the first matching entry.
-    pub(crate) fn find(&mut self, key: K, is_contended: impl Fn(&T) -> bool) -> Option<T> {
+    pub(crate) fn remove_first(&mut self, key: K, predicate: impl Fn(&T) -> bool) -> Option<T> {
         let queue = self.0.get_mut(&key)?;
-        let at = queue.iter().position(is_contended)?;
-        queue.remove(at)
+        let index = queue.iter().position(predicate)?;
+        queue.remove(index)
     }
 
     /// Removes and returns the whole queue of a key.

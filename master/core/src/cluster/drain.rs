@@ -37,7 +37,7 @@ pub(crate) enum DrainRequest {
     Reactivate,
 }
 
-pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
+pub(crate) fn parse_config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     let grace = call.max_grace_period.map(|grace| {
         let negative = grace.seconds < 0 || grace.nanos < 0 || grace.nanos >= 1_000_000_000;
         let span = u64::try_from(grace.seconds).map(|seconds| Duration::new(seconds, grace.nanos.unsigned_abs()));
@@ -57,15 +57,15 @@ pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     })
 }
 
-pub(crate) fn order(
+pub(crate) fn handle_request(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     id: &v1::AgentId,
-    order: DrainRequest,
+    drain_request: DrainRequest,
     request: RequestId,
 ) {
-    if let Err(why) = feature_level::check(step, "draining or deactivating an agent") {
-        return step.effects.answer(request, Answer::Refused(why));
+    if let Err(reason) = feature_level::check(step, "draining or deactivating an agent") {
+        return step.effects.answer(request, Answer::Refused(reason));
     }
     let slot = match agents::find(cluster, id) {
         Ok(slot) => slot,
@@ -73,13 +73,13 @@ pub(crate) fn order(
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
-        return cluster.agent_queues.push(slot, Deferred::Drain(order, request));
+        return cluster.agent_queues.push(slot, Deferred::Drain(drain_request, request));
     }
-    let known = &agent.standing;
-    let wanted = match order {
+    let current = &agent.standing;
+    let desired = match drain_request {
         DrainRequest::Drain(config) => {
-            let again = known.drain.as_ref().filter(|drain| drain.config == config).cloned();
-            let drain = again.unwrap_or(wire::Drain {
+            let unchanged = current.drain.as_ref().filter(|drain| drain.config == config).cloned();
+            let drain = unchanged.unwrap_or(wire::Drain {
                 config,
                 started_ms: step.now.as_millis_i64(),
                 drained: None,
@@ -91,14 +91,14 @@ pub(crate) fn order(
         }
         DrainRequest::Deactivate => wire::Standing {
             deactivated: Some(true),
-            ..*known
+            ..*current
         },
         DrainRequest::Reactivate => wire::Standing::default(),
     };
-    if *known == wanted {
+    if *current == desired {
         return step.effects.answer(request, Answer::Accepted);
     }
-    put(cluster, step, slot, wanted, Some(request));
+    propose_state(cluster, step, slot, desired, Some(request));
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -109,18 +109,18 @@ pub(crate) struct Draining {
     retry_pending: bool,
 }
 
-fn put(
+fn propose_state(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     slot: AgentSlot,
-    standing: wire::Standing,
+    drain_state: wire::Standing,
     request: Option<RequestId>,
 ) {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = true;
     let change = wire::SetStanding {
         agent_id: agent.id.clone(),
-        standing,
+        standing: drain_state,
     };
     propose(
         cluster,
@@ -131,14 +131,14 @@ fn put(
 }
 
 /// Applies a committed drain, deactivation or reactivation.
-pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
+pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
     if let Some(request) = request {
         step.effects.answer(request, Answer::Accepted);
     }
     let agent = &mut cluster.agents[slot];
     agent.in_flight = false;
-    if let Some(known) = step.registry.agents.get(&agent.id) {
-        agent.standing = known.standing.unwrap_or_default();
+    if let Some(current) = step.registry.agents.get(&agent.id) {
+        agent.standing = current.standing.unwrap_or_default();
     }
     if !agent.is_offered() {
         allocation::deactivate_agent(cluster, step, slot);
@@ -150,8 +150,8 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
     agents::run_deferred(cluster, step, slot);
 }
 
-/// Handles a dropped proposal. [`review`] retries after a delay, since an immediate retry would be dropped too.
-pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Handles a dropped proposal. [`advance`] retries after a delay, since an immediate retry would be dropped too.
+pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(draining) = cluster.draining.get_mut(&slot) {
         draining.retry_pending = true;
         cluster.timers.set(Timer::Drain(slot), step.now.plus(RETRY));
@@ -196,7 +196,7 @@ pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
 }
 
 /// Marks empty agents as drained, and drained agents as gone if that was requested.
-pub(crate) fn review(cluster: &mut Cluster, step: &mut Step<'_>) {
+pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
     if cluster.draining.is_empty() {
         return;
     }
@@ -226,7 +226,10 @@ pub(crate) fn review(cluster: &mut Cluster, step: &mut Step<'_>) {
         };
         if !agent.executors.is_empty() {
             if !shutdown_sent {
-                agent.executors.keys().for_each(|key| shut_down(step, connection, key));
+                agent
+                    .executors
+                    .keys()
+                    .for_each(|key| shut_down_executor(step, connection, key));
                 cluster.draining.insert(
                     slot,
                     Draining {
@@ -237,15 +240,15 @@ pub(crate) fn review(cluster: &mut Cluster, step: &mut Step<'_>) {
             }
             continue;
         }
-        let mut standing = agent.standing;
-        if let Some(drain) = &mut standing.drain {
+        let mut drain_state = agent.standing;
+        if let Some(drain) = &mut drain_state.drain {
             drain.drained = Some(true);
         }
-        put(cluster, step, slot, standing, None);
+        propose_state(cluster, step, slot, drain_state, None);
     }
 }
 
-fn shut_down(step: &mut Step<'_>, connection: ConnectionId, key: &executor::Key) {
+fn shut_down_executor(step: &mut Step<'_>, connection: ConnectionId, key: &executor::Key) {
     let (framework_id, executor_id) = key.clone();
     let shutdown = link::ShutdownExecutor {
         framework_id,
@@ -256,8 +259,8 @@ fn shut_down(step: &mut Step<'_>, connection: ConnectionId, key: &executor::Key)
 }
 
 /// Returns an agent's drain state for the operator API, and the start time.
-pub(crate) fn info(standing: &wire::Standing) -> Option<(v1::DrainInfo, Timestamp)> {
-    let drain = standing.drain.as_ref()?;
+pub(crate) fn info(drain_state: &wire::Standing) -> Option<(v1::DrainInfo, Timestamp)> {
+    let drain = drain_state.drain.as_ref()?;
     let state = if drain.drained() {
         DrainState::Drained
     } else {

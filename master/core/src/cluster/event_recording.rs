@@ -26,7 +26,7 @@ pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> 
 }
 
 /// Returns the event for a change that is about to be proposed, if it has one.
-pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal: &Proposal) -> Option<Box<Event>> {
+pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal: &Proposal) -> Option<Box<Event>> {
     let event = match (body, proposal) {
         (Body::AdmitAgent(admit), _) => Event {
             agent_id: admit.agent.id.clone(),
@@ -35,14 +35,14 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
         (Body::MarkReachable(_), Proposal::Return(slot, _)) => {
             let since = cluster.agents[*slot].unreachable_since()?;
             let message = format!("unreachable for {} s", step.now.since(since).as_secs());
-            of_agent(cluster, step, *slot, "agent-back", &message)
+            agent_event(cluster, step, *slot, "agent-back", &message)
         }
         (_, Proposal::Unreachable(slot)) => {
             let message = match cluster.agents[*slot].phase {
                 Phase::Recovered => "did not reregister after the master was elected",
                 _ => "does not respond",
             };
-            of_agent(cluster, step, *slot, "agent-unreachable", message)
+            agent_event(cluster, step, *slot, "agent-unreachable", message)
         }
         (_, Proposal::Gone(slot, request)) => {
             let agent = &cluster.agents[*slot];
@@ -51,24 +51,24 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
                 None if agent.standing.drain.is_some_and(|drain| drain.drained()) => "drained with mark_gone",
                 None => "its machine is down for maintenance",
             };
-            of_agent(cluster, step, *slot, "agent-gone", message)
+            agent_event(cluster, step, *slot, "agent-gone", message)
         }
-        (_, Proposal::Leave(slot)) => of_agent(cluster, step, *slot, "agent-left", ""),
+        (_, Proposal::Leave(slot)) => agent_event(cluster, step, *slot, "agent-left", ""),
         (Body::SetStanding(set), Proposal::SetStanding(slot, _)) => {
-            let kind = standing(&cluster.agents[*slot], &set.standing)?;
-            of_agent(cluster, step, *slot, kind, "")
+            let kind = drain_event_kind(&cluster.agents[*slot], &set.standing)?;
+            agent_event(cluster, step, *slot, kind, "")
         }
         (Body::PutFramework(put), Proposal::RegisterFramework(..)) => Event {
             framework_id: put.framework.id.clone(),
             ..event(step, "framework-joined", &put.framework.name)
         },
         (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].absence_recorded => {
-            of_framework(cluster, step, *slot, "framework-back", "")
+            framework_event(cluster, step, *slot, "framework-back", "")
         }
         (_, Proposal::Deadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
             let timeout = cluster.frameworks[*slot].failover_timeout().as_secs();
             let message = format!("its scheduler has {timeout} s to reconnect");
-            of_framework(cluster, step, *slot, "framework-away", &message)
+            framework_event(cluster, step, *slot, "framework-away", &message)
         }
         (_, Proposal::Remove(slot, removal)) => {
             let message = match removal {
@@ -76,11 +76,11 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
                 Removal::Operator(_) => "by an operator",
                 Removal::Timeout => "its failover timeout expired",
             };
-            of_framework(cluster, step, *slot, "framework-removed", message)
+            framework_event(cluster, step, *slot, "framework-removed", message)
         }
         (Body::SetMaintenance(set), _) => {
-            let (kind, machines) = maintained(&step.registry.maintenance, &set.maintenance)?;
-            event(step, kind, names(machines.iter().map(maintenance::show)))
+            let (kind, machines) = maintenance_change(&step.registry.maintenance, &set.maintenance)?;
+            event(step, kind, join_names(machines.iter().map(maintenance::display_name)))
         }
         _ => return None,
     };
@@ -88,7 +88,7 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
 }
 
 /// Returns the event for a task that an operator kills.
-pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Event {
+pub(crate) fn task_killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Event {
     let task = &cluster.tasks[slot];
     let framework = &cluster.frameworks[task.framework];
     Event {
@@ -101,7 +101,7 @@ pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Even
     }
 }
 
-pub(super) fn of_agent(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind: &str, message: &str) -> Event {
+pub(super) fn agent_event(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind: &str, message: &str) -> Event {
     let agent = &cluster.agents[slot];
     Event {
         message: (!message.is_empty()).then(|| message.to_owned()),
@@ -110,7 +110,7 @@ pub(super) fn of_agent(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind
     }
 }
 
-fn of_framework(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind: &str, message: &str) -> Event {
+fn framework_event(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind: &str, message: &str) -> Event {
     let framework = &cluster.frameworks[slot];
     Event {
         message: (!message.is_empty()).then(|| message.to_owned()),
@@ -120,7 +120,7 @@ fn of_framework(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind: &
 }
 
 /// Returns the event kind for a change of an agent's drain or deactivation state.
-fn standing(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
+fn drain_event_kind(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
     let old = &agent.standing;
     Some(match (&old.drain, &new.drain) {
         (_, Some(drain)) if drain.drained() => "agent-drained",
@@ -132,33 +132,34 @@ fn standing(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
 }
 
 /// Returns the event kind and the affected machines for a change of the maintenance schedule.
-fn maintained(old: &wire::Maintenance, new: &wire::Maintenance) -> Option<(&'static str, Vec<MachineId>)> {
+fn maintenance_change(old: &wire::Maintenance, new: &wire::Maintenance) -> Option<(&'static str, Vec<MachineId>)> {
     let planned = |plan: &wire::Maintenance| -> Vec<MachineId> {
         let windows = plan.schedule.iter().flat_map(|schedule| &schedule.windows);
         windows.flat_map(|window| window.machine_ids.clone()).collect()
     };
-    let less = |of: &[MachineId], without: &[MachineId]| -> Vec<MachineId> {
-        of.iter()
+    let difference = |machines_in: &[MachineId], without: &[MachineId]| -> Vec<MachineId> {
+        machines_in
+            .iter()
             .filter(|machine| !without.contains(machine))
             .cloned()
             .collect()
     };
     let (before, after) = (planned(old), planned(new));
     let kinds = [
-        ("machine-down", less(&new.down, &old.down)),
-        ("machine-up", less(&old.down, &new.down)),
-        ("maintenance-planned", less(&after, &before)),
-        ("maintenance-cancelled", less(&before, &after)),
+        ("machine-down", difference(&new.down, &old.down)),
+        ("machine-up", difference(&old.down, &new.down)),
+        ("maintenance-planned", difference(&after, &before)),
+        ("maintenance-cancelled", difference(&before, &after)),
         ("maintenance-moved", after),
     ];
     kinds.into_iter().find(|(_, machines)| !machines.is_empty())
 }
 
 /// Joins as many names as fit the size limit.
-pub(crate) fn names(all: impl Iterator<Item = String>) -> String {
+pub(crate) fn join_names(names: impl Iterator<Item = String>) -> String {
     let mut text = String::new();
     let mut omitted = 0;
-    for name in all {
+    for name in names {
         if text.is_empty() {
             text = name;
         } else if omitted == 0 && text.len() + name.len() < NAMES_BYTES_MAX {

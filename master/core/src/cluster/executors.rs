@@ -49,7 +49,7 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     agent_usage::release_for(cluster, agent, executor.framework_role, &executor.resources);
 }
 
-pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {
+pub(crate) fn on_exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {
     let key = (exited.framework_id, exited.executor_id);
     remove(cluster, agent, &key);
     let (framework_id, executor_id) = key;
@@ -63,11 +63,11 @@ pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlo
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     agent: AgentSlot,
-    listed: Vec<v1::ExecutorInfo>,
+    reported: Vec<v1::ExecutorInfo>,
 ) -> BTreeSet<v1::FrameworkId> {
-    forget(cluster, agent);
+    remove_all(cluster, agent);
     let mut unknown = BTreeSet::new();
-    for info in listed {
+    for info in reported {
         let Some(framework_id) = info.framework_id.clone() else {
             continue;
         };
@@ -99,7 +99,7 @@ pub(crate) fn reconcile_reported(
 }
 
 /// Removes all executors of an agent that is reregistering or lost.
-pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
+pub(crate) fn remove_all(cluster: &mut Cluster, agent: AgentSlot) {
     let keys: Vec<Key> = cluster.agents[agent].executors.keys().cloned().collect();
     for key in keys {
         remove(cluster, agent, &key);
@@ -107,31 +107,36 @@ pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
 }
 
 /// Returns a framework's executors on all agents.
-pub(crate) fn of<'a>(allocation: &'a Allocation, framework: &'a v1::FrameworkId) -> impl Iterator<Item = &'a Executor> {
-    let all = allocation.agents.iter().flat_map(|(_, agent)| agent.executors.iter());
-    all.filter(move |((of, _), _)| of == framework)
+pub(crate) fn for_framework<'a>(
+    allocation: &'a Allocation,
+    framework: &'a v1::FrameworkId,
+) -> impl Iterator<Item = &'a Executor> {
+    let executors = allocation.agents.iter().flat_map(|(_, agent)| agent.executors.iter());
+    executors
+        .filter(move |((owner, _), _)| owner == framework)
         .map(|(_, executor)| executor)
 }
 
 /// Returns the agents on which a framework has executors.
 pub(crate) fn agents_of(cluster: &Cluster, framework: FrameworkSlot) -> impl Iterator<Item = AgentSlot> {
     let id = &cluster.frameworks[framework].id;
-    let has = move |agent: &Agent| agent.executors.keys().any(|(framework, _)| framework == id);
+    let has_executor = move |agent: &Agent| agent.executors.keys().any(|(framework, _)| framework == id);
     cluster
         .agents
         .iter()
-        .filter(move |(_, agent)| has(agent))
+        .filter(move |(_, agent)| has_executor(agent))
         .map(|(slot, _)| slot)
 }
 
 /// Detaches the executors of a removed framework. Their resources stay in use until they exit.
-pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
+pub(crate) fn detach_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
     let agents: Vec<AgentSlot> = agents_of(cluster, framework).collect();
     let id = cluster.frameworks[framework].id.clone();
     for agent in agents {
         let executors = cluster.agents[agent].executors.iter_mut();
-        let own = executors.filter(|((framework, _), _)| *framework == id);
-        let held = own.filter_map(|(_, executor)| Some((executor.framework_role.take()?, executor.resources.clone())));
+        let owned = executors.filter(|((framework, _), _)| *framework == id);
+        let held =
+            owned.filter_map(|(_, executor)| Some((executor.framework_role.take()?, executor.resources.clone())));
         for (framework_role, resources) in held.collect::<Vec<_>>() {
             framework_roles::uncharge(cluster, framework_role, &resources);
         }

@@ -50,7 +50,7 @@ pub(crate) struct Cluster {
     /// Work that waits for an agent's pending change.
     pub(crate) agent_queues: Queues<AgentSlot, Deferred>,
     /// Deferred work that the calls layer must resume now.
-    pub(crate) due: VecDeque<(v1::AgentId, Continuation)>,
+    pub(crate) ready_continuations: VecDeque<(v1::AgentId, Continuation)>,
     /// Work that waits for a framework's pending change.
     framework_queues: Queues<FrameworkSlot, frameworks::Deferred>,
     /// Task statuses that are waiting to be sent, subject to backpressure.
@@ -60,7 +60,7 @@ pub(crate) struct Cluster {
     maintenance: Maintenance,
     reregistration: ReregistrationCount,
     /// No agent or framework times out before this time, because the master itself was paused.
-    timeouts_resume: Timestamp,
+    timeouts_resume_at: Timestamp,
 }
 
 impl Deref for Cluster {
@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     /// Suspends timeouts after the master was paused and so could not be reached.
-    pub(crate) fn resumed(&mut self, now: Timestamp) {
-        self.timeouts_resume = now.plus(RECONNECT);
+    pub(crate) fn suspend_timeouts(&mut self, now: Timestamp) {
+        self.timeouts_resume_at = now.plus(RECONNECT);
     }
 }

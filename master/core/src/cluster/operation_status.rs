@@ -43,7 +43,12 @@ pub(crate) fn report_not_applied(
 }
 
 /// Derives the uuid of an operation's final status. It is unique per operation, and the same on every leader.
-pub(crate) fn uuid(framework: &v1::FrameworkId, agent: &v1::AgentId, id: &v1::OperationId, version: u64) -> Vec<u8> {
+pub(crate) fn status_uuid(
+    framework: &v1::FrameworkId,
+    agent: &v1::AgentId,
+    id: &v1::OperationId,
+    version: u64,
+) -> Vec<u8> {
     let hash = |seed: u64| {
         let version = version.to_be_bytes();
         let parts = [
@@ -62,7 +67,7 @@ pub(crate) fn uuid(framework: &v1::FrameworkId, agent: &v1::AgentId, id: &v1::Op
     halves.iter().flat_map(|half| half.to_be_bytes()).collect()
 }
 
-fn of(id: &v1::OperationId, state: OperationState, agent_id: Option<v1::AgentId>) -> OperationStatus {
+fn new_status(id: &v1::OperationId, state: OperationState, agent_id: Option<v1::AgentId>) -> OperationStatus {
     OperationStatus {
         operation_id: Some(id.clone()),
         state: state as i32,
@@ -74,7 +79,7 @@ fn of(id: &v1::OperationId, state: OperationState, agent_id: Option<v1::AgentId>
 /// Returns the current status of a committed operation.
 fn status(agent: &Agent, operation: &wire::Operation) -> OperationStatus {
     let id = operation.info.id.clone().unwrap_or_default();
-    let status = |state| of(&id, state, Some(agent.id.clone()));
+    let status = |state| new_status(&id, state, Some(agent.id.clone()));
     if !is_final(agent, operation) {
         return status(match agent.phase {
             Phase::Unreachable { .. } => OperationState::OperationUnreachable,
@@ -90,7 +95,7 @@ fn status(agent: &Agent, operation: &wire::Operation) -> OperationStatus {
                 .iter()
                 .any(|(role, id)| *role == failure.role && *id == failure.volume_id)
     });
-    let told = match failure {
+    let terminal = match failure {
         Some(failure) => OperationStatus {
             message: Some(failure.message.clone()),
             ..status(OperationState::OperationFailed)
@@ -102,7 +107,7 @@ fn status(agent: &Agent, operation: &wire::Operation) -> OperationStatus {
             value: operation.uuid.to_vec(),
         }),
         converted_resources,
-        ..told
+        ..terminal
     }
 }
 
@@ -122,17 +127,22 @@ fn volumes(operation: &Operation) -> Vec<(String, String)> {
 }
 
 /// Handles an agent's report that it has applied a layout.
-pub(crate) fn applied(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, applied: link::LayoutApplied) {
+pub(crate) fn on_layout_applied(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    slot: AgentSlot,
+    applied: link::LayoutApplied,
+) {
     let agent = &mut cluster.agents[slot];
     if applied.lineage != agent.lineage || applied.version > agent.layout.version {
         return;
     }
-    let before = agent.applied;
-    agent.applied = applied.version.max(before);
+    let previous = agent.applied;
+    agent.applied = applied.version.max(previous);
     agent.failures = applied.failures;
     let agent = &cluster.agents[slot];
     for operation in &agent.layout.operations {
-        if operation.version > before && is_final(agent, operation) {
+        if operation.version > previous && is_final(agent, operation) {
             send_status(cluster, step, operation, status(agent, operation));
         }
     }
@@ -157,11 +167,11 @@ pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, framework: Fr
 }
 
 /// Reports all operations on a removed agent as gone.
-pub(crate) fn agent_gone(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_agent_removed(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     for operation in &agent.layout.operations {
         let id = operation.info.id.clone().unwrap_or_default();
-        let status = of(&id, OperationState::OperationGoneByOperator, Some(agent.id.clone()));
+        let status = new_status(&id, OperationState::OperationGoneByOperator, Some(agent.id.clone()));
         send_status(cluster, step, operation, status);
     }
 }
@@ -181,7 +191,7 @@ pub(crate) fn acknowledge(
     }
     step.effects.answer(request, Answer::Accepted);
     let id = &cluster.frameworks[framework].id;
-    let own = |operation: &wire::Operation| {
+    let owned = |operation: &wire::Operation| {
         operation.framework_id == *id
             && operation.uuid == call.uuid
             && operation.info.id.as_ref() == Some(&call.operation_id)
@@ -189,22 +199,22 @@ pub(crate) fn acknowledge(
     let found = cluster
         .agents
         .iter()
-        .find(|(_, agent)| agent.layout.operations.iter().any(own));
+        .find(|(_, agent)| agent.layout.operations.iter().any(owned));
     if let Some((slot, _)) = found {
-        forget(cluster, step, slot, call.uuid);
+        propose_removal(cluster, step, slot, call.uuid);
     }
     Ok(())
 }
 
 /// Proposes to remove an operation whose final status was acknowledged.
-pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, uuid: Vec<u8>) {
+pub(crate) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, uuid: Vec<u8>) {
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
-        cluster.agent_queues.push(slot, Deferred::Forget(uuid));
+        cluster.agent_queues.push(slot, Deferred::RemoveOperation(uuid));
         return;
     }
-    let known = agent.layout.operations.iter().any(|operation| operation.uuid == uuid);
-    if known {
+    let committed = agent.layout.operations.iter().any(|operation| operation.uuid == uuid);
+    if committed {
         let layout = resource_layout::without(agent, step, &uuid);
         let change = resource_layout::change(cluster, slot, layout);
         propose(cluster, step, change, Proposal::Forget(slot));
@@ -212,7 +222,7 @@ pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
 }
 
 /// Handles the committed removal of an operation.
-pub(crate) fn forgotten(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     resource_layout::take(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
 }
@@ -220,21 +230,26 @@ pub(crate) fn forgotten(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
 /// Handles RECONCILE_OPERATIONS for the named operations, or for all if none is named.
 pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: FrameworkSlot, call: &ReconcileOperations) {
     let id = &cluster.frameworks[framework].id;
-    let known = |agent: &Agent, wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
+    let committed = |agent: &Agent, wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
         let operations = agent.layout.operations.iter();
-        let own = operations.filter(|operation| {
+        let owned = operations.filter(|operation| {
             operation.framework_id == *id && wanted.is_none_or(|wanted| operation.info.id.as_ref() == Some(wanted))
         });
-        own.map(|operation| status(agent, operation)).collect()
+        owned.map(|operation| status(agent, operation)).collect()
     };
-    let every = |wanted| cluster.agents.iter().flat_map(move |(_, agent)| known(agent, wanted));
-    let under_way = |wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
+    let on_all_agents = |wanted| {
+        cluster
+            .agents
+            .iter()
+            .flat_map(move |(_, agent)| committed(agent, wanted))
+    };
+    let uncommitted = |wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
         let parked = cluster.parked.values().filter(|parked| parked.is_owned_by(framework));
         let operations = parked.flat_map(|parked| parked.operations.iter().map(|id| (parked.agent, id)));
         operations
             .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == *id))
             .map(|(agent, id)| {
-                of(
+                new_status(
                     id,
                     OperationState::OperationPending,
                     Some(cluster.agents[agent].id.clone()),
@@ -244,16 +259,16 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
     };
     let mut statuses = Vec::new();
     if call.operations.is_empty() {
-        statuses.extend(every(None));
-        statuses.extend(under_way(None));
+        statuses.extend(on_all_agents(None));
+        statuses.extend(uncommitted(None));
     }
-    for asked in &call.operations {
-        let wanted = Some(&asked.operation_id);
-        let before = statuses.len();
-        statuses.extend(every(wanted));
-        statuses.extend(under_way(wanted));
-        if statuses.len() == before {
-            let gone = asked
+    for requested in &call.operations {
+        let wanted = Some(&requested.operation_id);
+        let previous = statuses.len();
+        statuses.extend(on_all_agents(wanted));
+        statuses.extend(uncommitted(wanted));
+        if statuses.len() == previous {
+            let gone = requested
                 .agent_id
                 .as_ref()
                 .is_some_and(|agent| step.registry.is_gone(agent));
@@ -262,7 +277,7 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
             } else {
                 OperationState::OperationUnknown
             };
-            statuses.push(of(&asked.operation_id, state, asked.agent_id.clone()));
+            statuses.push(new_status(&requested.operation_id, state, requested.agent_id.clone()));
         }
     }
     for status in statuses {
@@ -272,16 +287,16 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
 
 /// Returns true if an unacknowledged operation has this id.
 pub(crate) fn is_used(cluster: &Cluster, framework: FrameworkSlot, id: &v1::OperationId) -> bool {
-    let own = &cluster.frameworks[framework].id;
+    let owned = &cluster.frameworks[framework].id;
     cluster.agents.iter().any(|(_, agent)| {
         let mut operations = agent.layout.operations.iter();
-        operations.any(|operation| operation.framework_id == *own && operation.info.id.as_ref() == Some(id))
+        operations.any(|operation| operation.framework_id == *owned && operation.info.id.as_ref() == Some(id))
     })
 }
 
 /// Returns all operations, for the operator API.
 pub(crate) fn list(allocation: &Allocation) -> Vec<v1::Operation> {
-    let of_agent = |agent: &Agent| -> Vec<v1::Operation> {
+    let agent_operations = |agent: &Agent| -> Vec<v1::Operation> {
         let operations = agent.layout.operations.iter();
         operations
             .map(|operation| {
@@ -302,6 +317,6 @@ pub(crate) fn list(allocation: &Allocation) -> Vec<v1::Operation> {
     allocation
         .agents
         .iter()
-        .flat_map(|(_, agent)| of_agent(agent))
+        .flat_map(|(_, agent)| agent_operations(agent))
         .collect()
 }

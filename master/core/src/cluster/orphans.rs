@@ -17,7 +17,7 @@ use crate::state::step::Step;
 use crate::state::task::{Orphan, Task};
 
 /// Turns a task of a removed framework into an orphan.
-pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
+pub(crate) fn adopt(cluster: &mut Cluster, task: Task) {
     if !task.held {
         return;
     }
@@ -32,7 +32,7 @@ pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
 }
 
 /// Adds an orphan that an agent reported.
-pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
+pub(crate) fn add_reported(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
     if task.state().is_terminal() {
         return;
     }
@@ -48,7 +48,7 @@ pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
 }
 
 /// Removes all orphans of an agent that is reregistering or lost.
-pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
+pub(crate) fn remove_all(cluster: &mut Cluster, agent: AgentSlot) {
     for orphan in std::mem::take(&mut cluster.agents[agent].orphans).into_values() {
         agent_usage::release(cluster, agent, &orphan.resources);
     }
@@ -56,7 +56,7 @@ pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
 
 /// Consumes a status update if it belongs to an orphan, and otherwise returns it. The master acknowledges it itself,
 /// except that the agent expects no acknowledgement for a removed framework.
-pub(crate) fn update(
+pub(crate) fn consume_update(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     agent: AgentSlot,
@@ -66,22 +66,22 @@ pub(crate) fn update(
         return Some(update);
     }
     let key = (update.framework_id.clone(), update.status.task_id.clone());
-    let known = cluster.framework_ids.contains_key(&update.framework_id);
+    let is_known_framework = cluster.framework_ids.contains_key(&update.framework_id);
     let state = &mut cluster.agents[agent];
     let connection = state.connection();
     let Some(orphan) = state.orphans.get_mut(&key) else {
         return Some(update);
     };
-    let ended = update.latest_state().is_terminal();
-    let last = update.status.state().is_terminal();
-    if ended {
+    let has_terminated = update.latest_state().is_terminal();
+    let is_final_update = update.status.state().is_terminal();
+    if has_terminated {
         let resources = std::mem::take(&mut orphan.resources);
-        if last || !known {
+        if is_final_update || !is_known_framework {
             state.orphans.remove(&key);
         }
         agent_usage::release(cluster, agent, &resources);
     }
-    if let (true, Some(connection), Some(uuid)) = (known, connection, update.status.uuid) {
+    if let (true, Some(connection), Some(uuid)) = (is_known_framework, connection, update.status.uuid) {
         let (framework_id, task_id) = key;
         let acknowledge = link::Acknowledge {
             framework_id,

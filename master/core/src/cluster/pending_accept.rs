@@ -44,7 +44,7 @@ impl PendingAccept {
     }
 
     /// Removes tasks that were killed before their launch.
-    pub(crate) fn forget(&mut self, killed: &BTreeSet<v1::TaskId>) {
+    pub(crate) fn remove_killed(&mut self, killed: &BTreeSet<v1::TaskId>) {
         for (_, operation) in &mut self.operations {
             if let Some(launch) = &mut operation.launch {
                 launch.task_infos.retain(|info| !killed.contains(&info.task_id));
@@ -104,7 +104,7 @@ pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, pending_accep
     let Some(parked) = parked_resources::unpark(cluster, parked) else {
         return false;
     };
-    pending_accept.forget(&parked.killed);
+    pending_accept.remove_killed(&parked.killed);
     parked.owner.is_some()
 }
 

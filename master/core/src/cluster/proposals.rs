@@ -69,7 +69,7 @@ impl Removal {
 }
 
 pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, proposal: Proposal) {
-    let event = event_recording::event_of(cluster, step, &body, &proposal);
+    let event = event_recording::for_proposal(cluster, step, &body, &proposal);
     let id = step.propose(body, event);
     cluster.proposals.insert(id, proposal);
 }
@@ -88,18 +88,20 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Pr
         Proposal::Return(agent, registration) => agents::resume_reregistration(cluster, step, agent, *registration),
         Proposal::Resize(agent) => agents::on_resized(cluster, step, agent),
         Proposal::Unreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
-        Proposal::Gone(agent, request) => agents::gone(cluster, step, agent, request),
-        Proposal::SetStanding(agent, request) => drain::committed(cluster, step, agent, request),
-        Proposal::Forget(agent) => operation_status::forgotten(cluster, step, agent),
-        Proposal::Leave(agent) => agents::left(cluster, step, agent),
-        Proposal::RegisterFramework(subscription, info) => frameworks::registered(cluster, step, *subscription, info),
-        Proposal::Resubscribe(framework, subscription) => {
-            frameworks::resubscribed(cluster, step, framework, *subscription);
+        Proposal::Gone(agent, request) => agents::on_marked_gone(cluster, step, agent, request),
+        Proposal::SetStanding(agent, request) => drain::on_committed(cluster, step, agent, request),
+        Proposal::Forget(agent) => operation_status::on_removed(cluster, step, agent),
+        Proposal::Leave(agent) => agents::on_unregistered(cluster, step, agent),
+        Proposal::RegisterFramework(subscription, info) => {
+            frameworks::on_registered(cluster, step, *subscription, info)
         }
-        Proposal::UpdateFramework(framework, update) => frameworks::updated(cluster, step, framework, *update),
-        Proposal::Deadline(framework) => frameworks::deadline_set(cluster, step, framework),
-        Proposal::Remove(framework, removal) => frameworks::removed(cluster, step, framework, removal),
-        Proposal::Maintain(request) => maintenance::committed(cluster, step, request),
+        Proposal::Resubscribe(framework, subscription) => {
+            frameworks::on_resubscribed(cluster, step, framework, *subscription);
+        }
+        Proposal::UpdateFramework(framework, update) => frameworks::on_committed(cluster, step, framework, *update),
+        Proposal::Deadline(framework) => frameworks::on_deadline_committed(cluster, step, framework),
+        Proposal::Remove(framework, removal) => frameworks::on_removed(cluster, step, framework, removal),
+        Proposal::Maintain(request) => maintenance::on_committed(cluster, step, request),
         Proposal::NoFollowUp => {}
     }
 }
@@ -125,7 +127,7 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
         | Proposal::Gone(agent, _)
         | Proposal::SetStanding(agent, _)
         | Proposal::Leave(agent) => {
-            drain::dropped(cluster, step, agent);
+            drain::on_dropped(cluster, step, agent);
             agents::on_proposal_dropped(cluster, step, agent);
         }
         Proposal::Forget(agent) => agents::on_proposal_dropped(cluster, step, agent),
@@ -138,9 +140,9 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
         }
         Proposal::UpdateFramework(framework, _) => frameworks::run_deferred(cluster, step, framework),
         Proposal::Deadline(framework) | Proposal::Remove(framework, _) => {
-            frameworks::retry(cluster, step, framework);
+            frameworks::on_proposal_dropped(cluster, step, framework);
         }
-        Proposal::Maintain(_) => maintenance::dropped(cluster, step),
+        Proposal::Maintain(_) => maintenance::on_dropped(cluster, step),
         Proposal::NoFollowUp => {}
     }
 }

@@ -25,7 +25,7 @@ const UUID_BYTES: usize = 16;
 
 /// Handles a status update, which is the head of the task's queue on the agent.
 pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, update: link::StatusUpdate) {
-    let Some(update) = orphans::update(cluster, step, agent, update) else {
+    let Some(update) = orphans::consume_update(cluster, step, agent, update) else {
         return;
     };
     let Some(&framework) = cluster.framework_ids.get(&update.framework_id) else {

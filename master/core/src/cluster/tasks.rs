@@ -47,7 +47,7 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
     for slot in std::mem::take(&mut cluster.frameworks[framework].tasks).iter() {
         if let Some(task) = cluster.tasks.remove(slot) {
             cluster.agents[task.agent].tasks.remove(&slot);
-            orphans::leave(cluster, task);
+            orphans::adopt(cluster, task);
         }
     }
 }
@@ -120,13 +120,13 @@ pub(crate) fn reconcile_reported(
     was_unreachable: bool,
     mut shut_down: BTreeSet<v1::FrameworkId>,
 ) {
-    orphans::forget(cluster, agent);
+    orphans::remove_all(cluster, agent);
     let mut unlisted = cluster.agents[agent].tasks.clone();
     let mut held = Vec::new();
     for wire in listed {
         let Some(&framework) = cluster.framework_ids.get(&wire.framework_id) else {
             shut_down.insert(wire.framework_id.clone());
-            orphans::list(cluster, agent, wire);
+            orphans::add_reported(cluster, agent, wire);
             continue;
         };
         // The task was launched under the agent's former id, whose tasks were all given up.
@@ -146,7 +146,7 @@ pub(crate) fn reconcile_reported(
             }
             _ => {
                 kill_orphan(cluster, step, agent, &wire);
-                orphans::list(cluster, agent, wire);
+                orphans::add_reported(cluster, agent, wire);
             }
         }
     }

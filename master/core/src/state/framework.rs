@@ -34,7 +34,7 @@ pub(crate) struct Framework {
     pub(crate) tasks: TaskIndex,
     pub(crate) completed: CompletedTasks,
     /// True while the scheduler lags behind its event stream. Offers are paused.
-    pub(crate) is_behind: bool,
+    pub(crate) is_lagging: bool,
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
     /// The time of its last disconnection from this master.
@@ -82,7 +82,7 @@ impl Framework {
             framework_roles: BTreeMap::new(),
             tasks: TaskIndex::default(),
             completed: CompletedTasks::default(),
-            is_behind: false,
+            is_lagging: false,
             registered,
             reregistered: None,
             left: Timestamp::default(),

@@ -65,19 +65,19 @@ impl Timers {
     /// Sets or reschedules a timer.
     pub(crate) fn set(&mut self, timer: Timer, at: Timestamp) {
         if let Some(before) = self.set[timer.table()].insert(timer, at) {
-            self.due.remove(&(before, timer));
+            self.ready_continuations.remove(&(before, timer));
         }
-        self.due.insert((at, timer));
+        self.ready_continuations.insert((at, timer));
     }
 
     pub(crate) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.set[timer.table()].remove(&timer) {
-            self.due.remove(&(at, timer));
+            self.ready_continuations.remove(&(at, timer));
         }
     }
 
     fn next(&self) -> Option<Timestamp> {
-        self.due.first().map(|(at, _)| *at)
+        self.ready_continuations.first().map(|(at, _)| *at)
     }
 
     /// Returns the new time for the driver's timer if it must fire earlier. A timer that fires too early is set again
@@ -103,11 +103,11 @@ impl Timers {
 
     /// Removes and returns the first due timer.
     pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<Timer> {
-        let (at, timer) = *self.due.first()?;
+        let (at, timer) = *self.ready_continuations.first()?;
         if at > now {
             return None;
         }
-        self.due.pop_first();
+        self.ready_continuations.pop_first();
         self.set[timer.table()].remove(&timer);
         Some(timer)
     }

@@ -379,7 +379,7 @@ fn switch_mode(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Re
         let reason = format!(
             "callers without a credential were seen in the last 24 hours: {}. Give them credentials, or use \
              --force to reject them from now on",
-            event_recording::names(unknown.iter().map(named))
+            event_recording::join_names(unknown.iter().map(named))
         );
         return Err(Answer::Refused(reason));
     }

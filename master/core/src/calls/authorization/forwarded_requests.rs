@@ -42,7 +42,7 @@ pub(crate) fn authorize_ask(
     };
     let forwarded = grants.forward(name, &call.method, recipient);
     forwarded.map_err(|denial| match denial {
-        NotForwarded::Hidden => Answer::Rejected(frameworks::unknown(&call.framework_id).within("ask")),
+        NotForwarded::Hidden => Answer::Rejected(frameworks::unknown_framework(&call.framework_id).within("ask")),
         NotForwarded::Forbidden(reason) => Answer::Forbidden(reason),
     })
 }

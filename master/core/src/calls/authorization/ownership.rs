@@ -107,7 +107,7 @@ impl<'a> Target<'a> {
             Denial::HiddenRole => forbidden(self.caller, right, ALL),
             Denial::HiddenFramework => {
                 let id = self.info.id.clone().unwrap_or_default();
-                Answer::Rejected(frameworks::unknown(&id).within(field))
+                Answer::Rejected(frameworks::unknown_framework(&id).within(field))
             }
         }
     }
@@ -125,7 +125,7 @@ pub(super) fn check_subscribe(
     };
     let namespace = format!("{OWNED_PREFIX}{id}");
     let is_handed_over = principal.grants.namespaces.contains(&namespace);
-    let unknown = || Answer::Rejected(frameworks::unknown(id));
+    let unknown = || Answer::Rejected(frameworks::unknown_framework(id));
     let Some(slot) = leader.framework_ids.get(id) else {
         // A Mesos scheduler may choose its id. With that of a forgotten framework, it would get scoped tokens for its
         // sandboxes.

@@ -102,7 +102,7 @@ fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: 
     let target = match (slot, registry.completed_info(&id)) {
         (Some(slot), _) => Target::new(registry, caller, &leader.frameworks[slot]),
         (None, Some(removed)) => Target::from_info(registry, caller, removed),
-        (None, None) => return Err(Answer::Rejected(frameworks::unknown(&id).within("pass"))),
+        (None, None) => return Err(Answer::Rejected(frameworks::unknown_framework(&id).within("pass"))),
     };
     let Err(framework_denial) = target.check_all(right) else {
         return Ok(());

@@ -126,7 +126,7 @@ pub(crate) fn propose_conversions(
                 framework_id: framework.clone(),
                 info: operation.clone(),
                 version: layout.version,
-                uuid: operation_status::uuid(framework, &leader.agents[slot].id, id, layout.version).into(),
+                uuid: operation_status::status_uuid(framework, &leader.agents[slot].id, id, layout.version).into(),
                 converted: conversion.produced.to_wire(),
             });
         }

@@ -70,7 +70,7 @@ pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: Role
                 Body::SetWeights(_) => "weight-set",
                 _ => "quota-set",
             };
-            let event = event_recording::event(step, kind, event_recording::names(roles.iter().cloned()));
+            let event = event_recording::event(step, kind, event_recording::join_names(roles.iter().cloned()));
             propose(
                 leader,
                 step,

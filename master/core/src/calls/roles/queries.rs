@@ -114,7 +114,7 @@ pub(crate) fn list<'a>(
                 roles.entry(role).or_default().resources += held(*framework_role);
             }
         }
-        for executor in executors::of(allocation, &framework.id) {
+        for executor in executors::for_framework(allocation, &framework.id) {
             roles.entry(&executor.role).or_default().resources += &executor.resources;
         }
         for offer in allocation.framework_allocations[slot]

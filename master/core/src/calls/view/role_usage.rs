@@ -55,7 +55,7 @@ impl RoleUsage {
             .iter()
             .map(|offer| &allocation.offers[offer]);
         let mut sums = RoleUsage::new(allocation, offers, held);
-        for executor in executors::of(allocation, &framework.id) {
+        for executor in executors::for_framework(allocation, &framework.id) {
             sums.allocated += executor.resources.clone().allocate(&executor.role);
         }
         sums

@@ -37,7 +37,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connec
 pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
-    timeout::detached(cluster);
+    timeout::on_detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));
     start_timeout(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
@@ -129,8 +129,8 @@ pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, 
     let id = agent.id.clone();
     cluster.timers.cancel(Timer::AgentAway(slot));
     tasks::agent_unreachable(cluster, step, slot, since);
-    orphans::forget(cluster, slot);
-    executors::forget(cluster, slot);
+    orphans::remove_all(cluster, slot);
+    executors::remove_all(cluster, slot);
     allocation::remove_from_allocator(cluster, slot);
     cluster.changes.note(|| TrackedChange::AgentRemoved(id.clone()));
     send::event_to_all(cluster, step, &scheduler_events::failure(id, None));

@@ -34,7 +34,7 @@ use crate::state::timers::Timer;
 pub(crate) use access_policy::send as send_access_policy;
 pub(crate) use disconnection::{check_timeout, on_disconnected, on_marked_unreachable, ping, reset_missed_pings};
 pub(crate) use registration::{Origin, Registration, close, on_admitted, register, resume_reregistration};
-pub(crate) use removal::{gone, leave, left, mark_gone};
+pub(crate) use removal::{mark_gone, on_marked_gone, on_unregistered, unregister};
 pub(crate) use timeout::ReregistrationCount;
 
 /// Looks up an agent by the `agent_id` of a call.
@@ -47,7 +47,7 @@ pub(crate) fn find(cluster: &Cluster, id: &v1::AgentId) -> Result<AgentSlot, Rej
 
 /// Loads the agents from the registry after an election.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
-    let recorded = timeout::recorded(step);
+    let recorded = timeout::recorded_disconnections(step);
     for (id, stored) in step.registry.agents.iter() {
         let phase = match stored.unreachable_ms {
             Some(since) => Phase::Unreachable {
@@ -65,7 +65,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
             // Count the agent in the cluster total now, so that shares do not change with every reregistration.
             allocation::sync_agent(cluster, slot);
             agent_usage::refresh(cluster, slot);
-            timeout::expect(cluster, step, slot, recorded.get(id).copied());
+            timeout::start_after_election(cluster, step, slot, recorded.get(id).copied());
         }
         drain::resume(cluster, step, slot);
     }
@@ -162,14 +162,16 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
         match deferred {
             Deferred::Register(registration) => registration::dispatch(cluster, step, registration),
             Deferred::Resize(connection, resources) => resize(cluster, step, slot, connection, resources),
-            Deferred::Leave(connection) => removal::leave(cluster, step, slot, connection),
-            Deferred::Gone(request) => removal::mark_gone(cluster, step, &id, request),
-            Deferred::Drain(drain_request, request) => drain::order(cluster, step, &id, drain_request, request),
-            Deferred::Forget(uuid) => operation_status::forget(cluster, step, slot, uuid),
+            Deferred::Unregister(connection) => removal::unregister(cluster, step, slot, connection),
+            Deferred::MarkGone(request) => removal::mark_gone(cluster, step, &id, request),
+            Deferred::Drain(drain_request, request) => {
+                drain::handle_request(cluster, step, &id, drain_request, request)
+            }
+            Deferred::RemoveOperation(uuid) => operation_status::propose_removal(cluster, step, slot, uuid),
             Deferred::Continue(continuation) => {
                 // Keep the order: the agent stays blocked until the calls layer has run the continuation.
                 agent.in_flight = true;
-                cluster.due.push_back((id, continuation));
+                cluster.ready_continuations.push_back((id, continuation));
             }
         }
     }

@@ -215,14 +215,14 @@ pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registrati
         attach(cluster, step, slot, registration);
     } else {
         // The agent never learned its id, so it will register as a new one.
-        removal::propose_leave(cluster, step, slot);
+        removal::propose_removal(cluster, step, slot);
     }
 }
 
 fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
     if cluster.agents[slot].in_flight {
         let queues = &mut cluster.agent_queues;
-        let superseded = queues.find(slot, |deferred| matches!(deferred, Deferred::Register(_)));
+        let superseded = queues.remove_first(slot, |deferred| matches!(deferred, Deferred::Register(_)));
         queues.push(slot, Deferred::Register(registration));
         if let Some(Deferred::Register(superseded)) = superseded {
             close(cluster, step, superseded.connection);
@@ -316,7 +316,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     allocation::sync_agent(cluster, slot);
     quota::agent_resolved(cluster, slot);
     send_registered(step, connection, cluster.agents[slot].id.clone());
-    timeout::attached(cluster, step, slot);
+    timeout::on_attached(cluster, step, slot);
     // The agent needs the access policy before it launches anything that must be protected.
     access_policy::send(cluster, step, slot, &[]);
     resource_layout::send(cluster, step, slot);

@@ -36,7 +36,7 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
-        cluster.agent_queues.push(slot, Deferred::Gone(request));
+        cluster.agent_queues.push(slot, Deferred::MarkGone(request));
         return;
     }
     agent.in_flight = true;
@@ -49,7 +49,7 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
     propose(cluster, step, Body::MarkGone(change), Proposal::Gone(slot, request));
 }
 
-pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
+pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
     if let Some(request) = request {
         step.effects.answer(request, Answer::Accepted);
     }
@@ -58,26 +58,26 @@ pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, 
         let message = format!("agent {id} was marked gone by an operator");
         registration::reject(cluster, step, connection, message, true);
     }
-    operation_status::agent_gone(cluster, step, slot);
-    let end = tasks::Termination {
+    operation_status::on_agent_removed(cluster, step, slot);
+    let termination = tasks::Termination {
         state: TaskState::TaskGoneByOperator,
         reason: Reason::AgentRemovedByOperator,
         message: "the agent was marked gone by an operator",
     };
-    remove(cluster, step, slot, end);
+    remove(cluster, step, slot, termination);
     proposals::forget_excess(cluster, step);
 }
 
 /// Handles an attached agent's graceful shutdown.
-pub(crate) fn leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, connection: ConnectionId) {
+pub(crate) fn unregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, connection: ConnectionId) {
     if cluster.agents[slot].in_flight {
-        cluster.agent_queues.push(slot, Deferred::Leave(connection));
+        cluster.agent_queues.push(slot, Deferred::Unregister(connection));
     } else if cluster.agents[slot].connection() == Some(connection) {
-        propose_leave(cluster, step, slot);
+        propose_removal(cluster, step, slot);
     }
 }
 
-pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(super) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = true;
     let change = wire::RemoveAgent {
@@ -87,29 +87,29 @@ pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
 }
 
-pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn on_unregistered(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(connection) = cluster.agents[slot].connection() {
         registration::close(cluster, step, connection);
     }
-    operation_status::agent_gone(cluster, step, slot);
-    let end = tasks::Termination {
+    operation_status::on_agent_removed(cluster, step, slot);
+    let termination = tasks::Termination {
         state: TaskState::TaskGone,
         reason: Reason::AgentRemoved,
         message: "the agent has left",
     };
-    remove(cluster, step, slot, end);
+    remove(cluster, step, slot, termination);
 }
 
 /// Removes an agent that is no longer in the registry, and everything on it.
-fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::Termination) {
+fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, termination: tasks::Termination) {
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
     evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);
-    tasks::end_all(cluster, step, slot, end);
-    executors::forget(cluster, slot);
+    tasks::end_all(cluster, step, slot, termination);
+    executors::remove_all(cluster, slot);
     if cluster.agents[slot].connection().is_some() {
-        super::timeout::detached(cluster);
+        super::timeout::on_detached(cluster);
     }
     cluster.timers.cancel(Timer::Ping(slot));
     cluster.timers.cancel(Timer::AgentAway(slot));
@@ -125,10 +125,12 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
     for deferred in queue {
         match deferred {
             Deferred::Register(registration) => registration::dispatch(cluster, step, registration),
-            Deferred::Gone(request) => mark_gone(cluster, step, &agent.id, request),
-            Deferred::Drain(order, request) => drain::order(cluster, step, &agent.id, order, request),
-            Deferred::Continue(continuation) => cluster.due.push_back((agent.id.clone(), continuation)),
-            Deferred::Resize(..) | Deferred::Leave(_) | Deferred::Forget(_) => {}
+            Deferred::MarkGone(request) => mark_gone(cluster, step, &agent.id, request),
+            Deferred::Drain(drain_request, request) => {
+                drain::handle_request(cluster, step, &agent.id, drain_request, request)
+            }
+            Deferred::Continue(continuation) => cluster.ready_continuations.push_back((agent.id.clone(), continuation)),
+            Deferred::Resize(..) | Deferred::Unregister(_) | Deferred::RemoveOperation(_) => {}
         }
     }
 }

@@ -32,26 +32,31 @@ pub(crate) struct ReregistrationCount {
 }
 
 /// The shortest disconnection that gets an event. Also the minimum time that an agent has after an election.
-fn short_absence(step: &Step<'_>) -> Duration {
+fn min_absence(step: &Step<'_>) -> Duration {
     step.config.ping_interval.min(RECONNECT)
 }
 
 /// Returns the agents that disconnected under earlier leaders, and when.
-pub(super) fn recorded<'a>(step: &Step<'a>) -> BTreeMap<&'a AgentId, Timestamp> {
-    let mut away = BTreeMap::new();
+pub(super) fn recorded_disconnections<'a>(step: &Step<'a>) -> BTreeMap<&'a AgentId, Timestamp> {
+    let mut disconnected = BTreeMap::new();
     for event in step.history.events() {
         let Some(id) = &event.agent_id else { continue };
         match event.kind.as_str() {
-            "agent-away" => away.insert(id, Timestamp::from_millis_i64(event.at_ms).minus(short_absence(step))),
-            "agent-back" | "agent-unreachable" | "agent-joined" => away.remove(id),
+            "agent-away" => disconnected.insert(id, Timestamp::from_millis_i64(event.at_ms).minus(min_absence(step))),
+            "agent-back" | "agent-unreachable" | "agent-joined" => disconnected.remove(id),
             _ => None,
         };
     }
-    away
+    disconnected
 }
 
 /// Starts or continues the timeout of a recovered agent after an election.
-pub(super) fn expect(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot, recorded: Option<Timestamp>) {
+pub(super) fn start_after_election(
+    cluster: &mut Cluster,
+    step: &Step<'_>,
+    slot: AgentSlot,
+    recorded: Option<Timestamp>,
+) {
     cluster.reregistration.expected += 1;
     // An older record predates an outage of the masters, or comes from a wrong clock.
     let since = recorded.filter(|since| step.now.since(*since) < step.config.agent_reregister_timeout);
@@ -62,12 +67,12 @@ pub(super) fn expect(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot, re
 }
 
 /// Cancels the timeout of an agent that has attached.
-pub(super) fn attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(super) fn on_attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     cluster.timers.cancel(Timer::AgentAway(slot));
     let agent = &mut cluster.agents[slot];
     if std::mem::take(&mut agent.absence_recorded) {
         let message = format!("disconnected for {} s", step.now.since(agent.away_since).as_secs());
-        let event = event_recording::of_agent(cluster, step, slot, "agent-back", &message);
+        let event = event_recording::agent_event(cluster, step, slot, "agent-back", &message);
         proposals::note(cluster, step, event);
     }
     let reregistration = &mut cluster.reregistration;
@@ -86,7 +91,7 @@ pub(super) fn attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSl
 }
 
 /// Counts an agent that has disconnected.
-pub(super) fn detached(cluster: &mut Cluster) {
+pub(super) fn on_detached(cluster: &mut Cluster) {
     let reregistration = &mut cluster.reregistration;
     reregistration.attached -= 1;
     if reregistration.attached * 2 < reregistration.expected {
@@ -97,25 +102,25 @@ pub(super) fn detached(cluster: &mut Cluster) {
 /// Sets the timer of a disconnected agent.
 pub(super) fn schedule(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
-    let mut at = deadline(cluster, step, agent);
+    let mut wake_at = deadline(cluster, step, agent);
     if !agent.absence_recorded {
-        at = at.min(agent.away_since.plus(short_absence(step)));
+        wake_at = wake_at.min(agent.away_since.plus(min_absence(step)));
     }
-    cluster.timers.set(Timer::AgentAway(slot), at);
+    cluster.timers.set(Timer::AgentAway(slot), wake_at);
 }
 
 /// Handles the timer. Returns true if the agent has timed out.
 pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) -> bool {
     let agent = &cluster.agents[slot];
-    let is_over = deadline(cluster, step, agent) <= step.now;
-    if agent.absence_recorded && is_over {
+    let is_expired = deadline(cluster, step, agent) <= step.now;
+    if agent.absence_recorded && is_expired {
         return true;
     }
-    if !agent.absence_recorded && (is_over || agent.away_since.plus(short_absence(step)) <= step.now) {
+    if !agent.absence_recorded && (is_expired || agent.away_since.plus(min_absence(step)) <= step.now) {
         cluster.agents[slot].absence_recorded = true;
         // Otherwise the event `agent-unreachable` follows in this step.
-        if !is_over {
-            let event = event_recording::of_agent(cluster, step, slot, "agent-away", "");
+        if !is_expired {
+            let event = event_recording::agent_event(cluster, step, slot, "agent-away", "");
             proposals::note(cluster, step, event);
         }
     }
@@ -126,13 +131,13 @@ pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
 fn deadline(cluster: &Cluster, step: &Step<'_>, agent: &Agent) -> Timestamp {
     let config = step.config;
     let deadline = if agent.phase == Phase::Recovered {
-        let passed = cluster.elected.since(agent.away_since);
-        let rest = |timeout: Duration| timeout.saturating_sub(passed).max(timeout.min(short_absence(step)));
-        let latest = cluster.elected.plus(rest(config.agent_reregister_timeout));
+        let elapsed = cluster.elected.since(agent.away_since);
+        let remaining = |timeout: Duration| timeout.saturating_sub(elapsed).max(timeout.min(min_absence(step)));
+        let latest = cluster.elected.plus(remaining(config.agent_reregister_timeout));
         let half_since = cluster.reregistration.half_since;
-        half_since.map_or(latest, |since| latest.min(since.plus(rest(config.agent_timeout))))
+        half_since.map_or(latest, |since| latest.min(since.plus(remaining(config.agent_timeout))))
     } else {
         agent.away_since.plus(config.agent_timeout)
     };
-    deadline.max(cluster.timeouts_resume)
+    deadline.max(cluster.timeouts_resume_at)
 }

@@ -16,7 +16,7 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
+pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
     let slot = match cluster.streams.get_mut(&stream) {
         Some(StreamState::Opening { ended }) => {
             *ended = true;
@@ -29,7 +29,7 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     let id = cluster.frameworks[slot].id.clone();
     cluster.changes.note(|| TrackedChange::FrameworkUpdated(id));
     cluster.frameworks[slot].phase = Phase::Away { recovered: false };
-    cluster.frameworks[slot].is_behind = false;
+    cluster.frameworks[slot].is_lagging = false;
     cluster.frameworks[slot].left = step.now;
     cluster.frameworks[slot].absence_recorded = true;
     cluster.replays.remove(&slot);
@@ -37,14 +37,14 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     allocation::deactivate_framework(cluster, step, slot);
     framework_roles::update_active(cluster, slot);
     if !cluster.frameworks[slot].in_flight {
-        propose_away(cluster, step, slot);
+        start_timeout(cluster, step, slot);
     }
 }
 
 /// Proposes the failover deadline of a disconnected framework, or its removal if the timeout is zero.
-pub(super) fn propose_away(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(super) fn start_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let timeout = cluster.frameworks[slot].failover_timeout();
-    let deadline = step.now.plus(timeout).max(cluster.timeouts_resume);
+    let deadline = step.now.plus(timeout).max(cluster.timeouts_resume_at);
     if step.config.plants(PlantedBug::RemovedAtOnce) || deadline == step.now {
         removal::remove(cluster, step, slot, Removal::Timeout);
     } else {
@@ -54,15 +54,15 @@ pub(super) fn propose_away(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fra
 
 /// Starts a recovered framework's failover timeout after an election. A framework that was already disconnected keeps
 /// its deadline.
-pub(super) fn expect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(super) fn start_after_election(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let resubscribe = step.config.framework_resubscribe_timeout;
     let latest = step
         .now
         .plus(cluster.frameworks[slot].failover_timeout().max(resubscribe));
     // A past deadline fell into an outage of the masters, or comes from a wrong clock.
-    let earlier = deadline(cluster, step, slot).filter(|deadline| *deadline > step.now);
+    let previous = stored_deadline(cluster, step, slot).filter(|deadline| *deadline > step.now);
     let earliest = step.now.plus(resubscribe.min(RECONNECT));
-    let deadline = earlier.map_or(latest, |deadline| deadline.clamp(earliest, latest));
+    let deadline = previous.map_or(latest, |deadline| deadline.clamp(earliest, latest));
     propose_deadline(cluster, step, slot, deadline);
 }
 
@@ -82,16 +82,16 @@ fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
 }
 
 /// Sets the timer for a committed failover deadline.
-pub(crate) fn deadline_set(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    if let Some(deadline) = deadline(cluster, step, slot) {
+pub(crate) fn on_deadline_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+    if let Some(deadline) = stored_deadline(cluster, step, slot) {
         cluster.timers.set(Timer::FrameworkAway(slot), deadline);
     }
     super::run_deferred(cluster, step, slot);
 }
 
-pub(super) fn deadline(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot) -> Option<Timestamp> {
-    let known = step.registry.frameworks.get(&cluster.frameworks[slot].id)?;
-    known.failover_deadline_ms.map(Timestamp::from_millis_i64)
+pub(super) fn stored_deadline(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot) -> Option<Timestamp> {
+    let stored = step.registry.frameworks.get(&cluster.frameworks[slot].id)?;
+    stored.failover_deadline_ms.map(Timestamp::from_millis_i64)
 }
 
 /// Handles the failover timer, and removes the framework if its deadline has passed.
@@ -107,14 +107,14 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
         return;
     }
     let recovered = framework.phase == Phase::Away { recovered: true };
-    let deadline = deadline(cluster, step, slot);
+    let deadline = stored_deadline(cluster, step, slot);
     if recovered && deadline.is_none_or(|deadline| deadline < cluster.elected) {
         // The deadline proposed at the election was dropped.
-        return expect(cluster, step, slot);
+        return start_after_election(cluster, step, slot);
     }
-    match deadline.map(|deadline| deadline.max(cluster.timeouts_resume)) {
-        None => propose_away(cluster, step, slot),
-        Some(at) if at <= step.now => removal::remove(cluster, step, slot, Removal::Timeout),
-        Some(at) => cluster.timers.set(Timer::FrameworkAway(slot), at),
+    match deadline.map(|deadline| deadline.max(cluster.timeouts_resume_at)) {
+        None => start_timeout(cluster, step, slot),
+        Some(expires_at) if expires_at <= step.now => removal::remove(cluster, step, slot, Removal::Timeout),
+        Some(expires_at) => cluster.timers.set(Timer::FrameworkAway(slot), expires_at),
     }
 }

@@ -50,10 +50,7 @@ pub(super) fn check(
 /// Checks the size of offer constraints before they are compiled.
 fn check_constraints(raw_constraints: &scheduler::OfferConstraints) -> Result<(), Rejection> {
     limits::check_size(raw_constraints, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
-    let groups = raw_constraints
-        .role_constraints
-        .values()
-        .flat_map(|of_role| &of_role.groups);
+    let groups = raw_constraints.role_constraints.values().flat_map(|role| &role.groups);
     let constraints = groups.flat_map(|group| &group.attribute_constraints);
     let lengths = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
         Some(Predicate::TextMatches(matches)) => Some(matches.regex.len()),
@@ -83,7 +80,7 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
     let multi_role = info
         .capabilities
         .iter()
-        .any(|own| own.r#type == Some(Capability::MultiRole as i32));
+        .any(|capability| capability.r#type == Some(Capability::MultiRole as i32));
     #[allow(deprecated)]
     let role = info.role.as_deref();
     if multi_role && role.is_some_and(|role| role != roles::ANY) {
@@ -118,14 +115,14 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
 
 /// Keeps the immutable fields from the first subscription. Rejecting a scheduler that sends other values would lock the
 /// framework out and eventually kill its tasks.
-pub(super) fn keep_fixed(old: &v1::FrameworkInfo, new: &mut v1::FrameworkInfo) {
+pub(super) fn keep_immutable_fields(old: &v1::FrameworkInfo, new: &mut v1::FrameworkInfo) {
     new.user.clone_from(&old.user);
     new.checkpoint = old.checkpoint;
 }
 
 /// Rejects changes of immutable fields.
 pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> Result<(), Rejection> {
-    let fixed = |field: &str, old: String, new: String| {
+    let immutable = |field: &str, old: String, new: String| {
         Err(Rejection::new(
             field,
             format!("changes from {old} to {new}"),
@@ -135,13 +132,13 @@ pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> 
     // A framework that predates authentication may set its principal once.
     if old.principal != new.principal && !old.principal().is_empty() {
         let text = |info: &v1::FrameworkInfo| format!("{:?}", info.principal());
-        return fixed("principal", text(old), text(new));
+        return immutable("principal", text(old), text(new));
     }
     if old.user != new.user {
-        return fixed("user", format!("{:?}", old.user), format!("{:?}", new.user));
+        return immutable("user", format!("{:?}", old.user), format!("{:?}", new.user));
     }
     if old.checkpoint() != new.checkpoint() {
-        return fixed("checkpoint", old.checkpoint().to_string(), new.checkpoint().to_string());
+        return immutable("checkpoint", old.checkpoint().to_string(), new.checkpoint().to_string());
     }
     Ok(())
 }
@@ -168,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_user_is_refused() {
+    fn a_long_user_is_rejected() {
         let info = v1::FrameworkInfo {
             user: "u".repeat(257),
             ..Default::default()

@@ -28,10 +28,10 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-pub(crate) use failover::{check_timeout, deadline_set, disconnected};
-pub(crate) use removal::{remove, removed};
-pub(crate) use subscription::{Subscription, registered, resubscribed, subscribe};
-pub(crate) use update::{Update, update, updated};
+pub(crate) use failover::{check_timeout, on_deadline_committed, on_disconnected};
+pub(crate) use removal::{on_removed, remove};
+pub(crate) use subscription::{Subscription, on_registered, on_resubscribed, subscribe};
+pub(crate) use update::{Update, on_committed, update};
 
 const ID_ACCEPTED: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
 
@@ -64,15 +64,15 @@ impl Deferred {
 
 /// Loads the frameworks from the registry after an election. Each gets time to resubscribe.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
-    for (id, known) in step.registry.frameworks.iter() {
-        let registered = Timestamp::from_millis_i64(known.registered_ms);
+    for (id, stored) in step.registry.frameworks.iter() {
+        let registered = Timestamp::from_millis_i64(stored.registered_ms);
         let framework = Framework {
-            absence_recorded: known.failover_deadline_ms.is_some(),
-            ..Framework::new(id.clone(), known.info.clone(), true, registered)
+            absence_recorded: stored.failover_deadline_ms.is_some(),
+            ..Framework::new(id.clone(), stored.info.clone(), true, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
-        framework_roles::apply_info(cluster, slot, known.info.clone(), SubscriptionOptions::default());
-        failover::expect(cluster, step, slot);
+        framework_roles::apply_info(cluster, slot, stored.info.clone(), SubscriptionOptions::default());
+        failover::start_after_election(cluster, step, slot);
     }
 }
 
@@ -82,44 +82,44 @@ pub(crate) fn find(cluster: &Cluster, step: &Step<'_>, id: &v1::FrameworkId) -> 
         return Ok(*slot);
     }
     if !step.registry.is_completed(id) {
-        return Err(unknown(id));
+        return Err(unknown_framework(id));
     }
     let problem = format!("is {:?}: Framework has been removed", id.value);
     Err(Rejection::new("framework_id", problem, ID_ACCEPTED))
 }
 
 /// Returns the rejection for an id that is unknown, or hidden from the caller.
-pub(crate) fn unknown(id: &v1::FrameworkId) -> Rejection {
+pub(crate) fn unknown_framework(id: &v1::FrameworkId) -> Rejection {
     let problem = format!("is {:?}, which is not a framework of this cluster", id.value);
     Rejection::new("framework_id", problem, ID_ACCEPTED)
 }
 
 /// Backpressure: pauses or resumes the offers of a scheduler that lags behind its stream, since new launches would add
 /// more events. Outstanding offers stay valid.
-pub(crate) fn set_behind(cluster: &mut Cluster, stream: StreamId, behind: bool) {
+pub(crate) fn set_lagging(cluster: &mut Cluster, stream: StreamId, is_lagging: bool) {
     let Some(StreamState::Open(slot)) = cluster.streams.get(&stream).copied() else {
         return;
     };
-    if cluster.frameworks[slot].is_behind != behind {
-        cluster.frameworks[slot].is_behind = behind;
+    if cluster.frameworks[slot].is_lagging != is_lagging {
+        cluster.frameworks[slot].is_lagging = is_lagging;
         framework_roles::update_active(cluster, slot);
     }
 }
 
 /// Runs the deferred work of a framework once it has no pending registry change.
 pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    drain(cluster, step, slot);
+    run_queue(cluster, step, slot);
     let Some(framework) = cluster.frameworks.get(slot) else {
         return;
     };
-    let away = framework.stream().is_none() && !framework.in_flight;
-    if away && failover::deadline(cluster, step, slot).is_none() {
+    let is_disconnected = framework.stream().is_none() && !framework.in_flight;
+    if is_disconnected && failover::stored_deadline(cluster, step, slot).is_none() {
         // The scheduler disconnected while another change was pending.
-        failover::propose_away(cluster, step, slot);
+        failover::start_timeout(cluster, step, slot);
     }
 }
 
-fn drain(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+fn run_queue(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     cluster.frameworks[slot].in_flight = false;
     while cluster
         .frameworks
@@ -138,24 +138,24 @@ fn drain(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
 }
 
 /// Handles a dropped proposal of a deadline or a removal.
-pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     cluster.frameworks[slot].removing = false;
     if cluster.frameworks[slot].stream().is_none() {
         cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
     }
     framework_roles::update_active(cluster, slot);
-    drain(cluster, step, slot);
+    run_queue(cluster, step, slot);
 }
 
 /// Sends a heartbeat and schedules the next one.
-pub(crate) fn heartbeat(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(crate) fn send_heartbeat(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     if cluster
         .frameworks
         .get(slot)
         .is_some_and(|framework| framework.stream().is_some())
     {
         send::event(cluster, step, slot, scheduler_events::heartbeat());
-        let at = step.now.plus(step.config.heartbeat_interval);
-        cluster.timers.set(Timer::Heartbeat(slot), at);
+        let next_heartbeat = step.now.plus(step.config.heartbeat_interval);
+        cluster.timers.set(Timer::Heartbeat(slot), next_heartbeat);
     }
 }

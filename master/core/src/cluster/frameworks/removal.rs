@@ -39,7 +39,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
     );
 }
 
-pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
+pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     answer_removal(step, removal);
     allocation::deactivate_framework(cluster, step, slot);
     if let Some(stream) = cluster.frameworks[slot].stream() {
@@ -62,7 +62,7 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     parked_resources::disown(cluster, slot);
     gangs::forget_framework(cluster, slot);
     tasks::forget_framework(cluster, slot);
-    executors::forget_framework(cluster, slot);
+    executors::detach_framework(cluster, slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
     cluster.timers.cancel(Timer::Workloads(slot));

@@ -67,16 +67,16 @@ fn check_subscribe(
     let mut info = subscribe.framework_info;
     // Some clients send an empty id instead of none.
     info.id = info.id.filter(|id| !id.value.is_empty());
-    let outer = call.framework_id.filter(|id| !id.value.is_empty());
-    match (&outer, &info.id) {
+    let call_id = call.framework_id.filter(|id| !id.value.is_empty());
+    match (&call_id, &info.id) {
         (None, None) => {}
-        (Some(outer), Some(inner)) if outer == inner => {}
+        (Some(call_id), Some(info_id)) if call_id == info_id => {}
         (Some(_), None) => return Err(Rejection::missing("subscribe.framework_info.id")),
         (None, Some(_)) => return Err(Rejection::missing("framework_id")),
-        (Some(outer), Some(inner)) => {
+        (Some(call_id), Some(info_id)) => {
             let problem = format!(
                 "is {:?}, but `subscribe.framework_info.id` is {:?}",
-                outer.value, inner.value
+                call_id.value, info_id.value
             );
             return Err(Rejection::new(
                 "framework_id",
@@ -113,37 +113,37 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
             // The id comes from another cluster, or from the framework's configuration.
             return match ids::check_chosen(&id.value, "framework_id.value") {
                 Ok(()) if is_claimed_by_another(cluster, &subscription.info) => {
-                    refuse(cluster, step, &subscription, unknown)
+                    reject(cluster, step, &subscription, unknown)
                 }
                 Ok(()) => register_new(cluster, step, subscription),
-                Err(rejection) => refuse(cluster, step, &subscription, rejection),
+                Err(rejection) => reject(cluster, step, &subscription, rejection),
             };
         }
-        Err(rejection) => return refuse(cluster, step, &subscription, rejection),
+        Err(rejection) => return reject(cluster, step, &subscription, rejection),
     };
     let framework = &mut cluster.frameworks[slot];
     if framework.in_flight {
         cluster.framework_queues.push(slot, Deferred::Subscribe(subscription));
         return;
     }
-    framework_info::keep_fixed(&framework.info, &mut subscription.info);
-    let mut before = framework.info.clone();
+    framework_info::keep_immutable_fields(&framework.info, &mut subscription.info);
+    let mut previous = framework.info.clone();
     // Authorization has allowed this principal to take over a framework whose own principal does not exist.
     if matches!(subscription.caller, Caller::Principal(_)) {
-        before
+        previous
             .principal
             .take_if(|name| step.registry.access.principal(name).is_none());
     }
-    if let Err(rejection) = framework_info::check_change(&before, &subscription.info) {
+    if let Err(rejection) = framework_info::check_change(&previous, &subscription.info) {
         let rejection = rejection.within("subscribe.framework_info");
-        return refuse(cluster, step, &subscription, rejection);
+        return reject(cluster, step, &subscription, rejection);
     }
-    let known = step.registry.frameworks.get(&id);
-    let changed = known.is_none_or(|known| known.info != subscription.info);
-    let away = known.is_some_and(|known| known.failover_deadline_ms.is_some());
+    let stored = step.registry.frameworks.get(&id);
+    let changed = stored.is_none_or(|stored| stored.info != subscription.info);
+    let has_deadline = stored.is_some_and(|stored| stored.failover_deadline_ms.is_some());
     let change = if changed {
-        put(&subscription.info, step.now)
-    } else if away {
+        put_framework(&subscription.info, step.now)
+    } else if has_deadline {
         Body::FrameworkConnected(wire::FrameworkConnected { framework_id: id })
     } else {
         return connect(cluster, step, slot, *subscription);
@@ -173,23 +173,23 @@ fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
 /// Proposes the registration of a new framework.
 fn register_new(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Box<Subscription>) {
     let info = subscription.info.clone();
-    let change = put(&info, step.now);
+    let change = put_framework(&info, step.now);
     propose(cluster, step, change, Proposal::RegisterFramework(subscription, info));
 }
 
-pub(super) fn put(info: &v1::FrameworkInfo, now: Timestamp) -> Body {
+pub(super) fn put_framework(info: &v1::FrameworkInfo, now: Timestamp) -> Body {
     Body::PutFramework(wire::PutFramework {
         framework: info.clone(),
         at_ms: now.as_millis_i64(),
     })
 }
 
-fn refuse(cluster: &mut Cluster, step: &mut Step<'_>, subscription: &Subscription, rejection: Rejection) {
+fn reject(cluster: &mut Cluster, step: &mut Step<'_>, subscription: &Subscription, rejection: Rejection) {
     cluster.streams.remove(&subscription.stream);
     step.effects.answer(subscription.request, Answer::Rejected(rejection));
 }
 
-pub(crate) fn registered(
+pub(crate) fn on_registered(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     subscription: Subscription,
@@ -207,7 +207,7 @@ pub(crate) fn registered(
     connect(cluster, step, slot, subscription);
 }
 
-pub(crate) fn resubscribed(
+pub(crate) fn on_resubscribed(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -242,7 +242,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework.phase = Phase::Connected(stream);
     framework.dialect = dialect;
     framework.caller = Some(caller);
-    framework.is_behind = false;
+    framework.is_lagging = false;
     framework.absence_recorded = false;
     // The new scheduler publishes its workloads again.
     framework.subjects = Arc::default();
@@ -251,7 +251,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     if framework.reregistered.is_some() {
         cluster.changes.note(|| TrackedChange::FrameworkUpdated(id.clone()));
     }
-    let before = cluster.streams.insert(stream, StreamState::Open(slot));
+    let previous = cluster.streams.insert(stream, StreamState::Open(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
     let heartbeat_at = step.now.plus(step.config.heartbeat_interval);
     cluster.timers.set(Timer::Heartbeat(slot), heartbeat_at);
@@ -262,7 +262,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework_roles::on_subscribed(cluster, slot, info, options);
     update_replay::begin(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);
-    if before == Some(StreamState::Opening { ended: true }) {
-        failover::disconnected(cluster, step, stream);
+    if previous == Some(StreamState::Opening { ended: true }) {
+        failover::on_disconnected(cluster, step, stream);
     }
 }

@@ -67,19 +67,19 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
         return step.effects.answer(update.request, Answer::Rejected(rejection));
     }
     if framework.info == update.info {
-        return take_update(cluster, step, slot, *update);
+        return apply_update(cluster, step, slot, *update);
     }
     framework.in_flight = true;
-    let change = subscription::put(&update.info, step.now);
+    let change = subscription::put_framework(&update.info, step.now);
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }
 
-pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
-    take_update(cluster, step, slot, update);
+pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
+    apply_update(cluster, step, slot, update);
     super::run_deferred(cluster, step, slot);
 }
 
-fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
+fn apply_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     step.effects.answer(update.request, Answer::Accepted);
     framework_roles::apply_info(cluster, slot, update.info, update.options);
     gangs::leave_roles(cluster, step, slot);

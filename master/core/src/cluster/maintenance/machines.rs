@@ -8,11 +8,11 @@ use proffer_proto::v1::MachineId;
 /// Returns true if the machine id matches an agent's host name and stream address (`ip:port`). Every field that is set
 /// must match.
 pub(super) fn matches(machine: &MachineId, hostname: &str, address: &str) -> bool {
-    let named = machine.hostname.as_deref().filter(|name| !name.is_empty());
+    let name_filter = machine.hostname.as_deref().filter(|name| !name.is_empty());
     let ip = machine.ip.as_deref().filter(|ip| !ip.is_empty());
-    let same_name = named.is_none_or(|name| name.eq_ignore_ascii_case(hostname));
+    let same_name = name_filter.is_none_or(|name| name.eq_ignore_ascii_case(hostname));
     let same_ip = ip.is_none_or(|ip| ip.parse().ok() == ip_of(address));
-    (named.is_some() || ip.is_some()) && same_name && same_ip
+    (name_filter.is_some() || ip.is_some()) && same_name && same_ip
 }
 
 fn ip_of(address: &str) -> Option<IpAddr> {
@@ -39,7 +39,7 @@ pub(super) fn check(machine: &MachineId, field: &str) -> Result<(), Rejection> {
 }
 
 /// Formats a machine id for messages.
-pub(crate) fn show(machine: &MachineId) -> String {
+pub(crate) fn display_name(machine: &MachineId) -> String {
     match (machine.hostname(), machine.ip()) {
         (name, "") => name.to_owned(),
         ("", ip) => ip.to_owned(),
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_the_name_of_a_machine_says_must_be_so() {
+    fn every_field_of_a_machine_id_must_match() {
         for (hostname, ip, expected) in [
             ("HOST-1", "", true),
             ("host-2", "", false),

@@ -1,8 +1,8 @@
 //! Maintenance: operators schedule downtime for machines, and frameworks are asked to leave them beforehand.
 //!
 //! ```text
-//! (up) --UPDATE_MAINTENANCE_SCHEDULE--> draining: offers of its agents carry the window, inverse offers ask for what runs there
-//! draining --START_MAINTENANCE--> down: its agents are gone, none may register from there
+//! (up) --UPDATE_MAINTENANCE_SCHEDULE--> draining: offers carry the window, frameworks get inverse offers
+//! draining --START_MAINTENANCE--> down: its agents are gone, no agent may register
 //! down --STOP_MAINTENANCE--> (up)
 //! ```
 //!
@@ -16,8 +16,8 @@ use std::collections::VecDeque;
 
 use proffer_proto::registry as wire;
 
-pub(crate) use machines::show;
-pub(crate) use schedule::{MaintenanceRequest, committed, dropped, order, status};
+pub(crate) use machines::display_name;
+pub(crate) use schedule::{MaintenanceRequest, handle_request, on_committed, on_dropped, status};
 
 use crate::allocation::evacuation;
 use crate::cluster::{Cluster, agents};
@@ -46,7 +46,7 @@ pub(crate) fn is_down(plan: &wire::Maintenance, hostname: &str, address: &str) -
 }
 
 /// Applies the schedule to all agents.
-pub(crate) fn replan(cluster: &mut Cluster, step: &mut Step<'_>) {
+pub(crate) fn apply_to_all_agents(cluster: &mut Cluster, step: &mut Step<'_>) {
     let slots: Vec<AgentSlot> = cluster.agents.iter().map(|(slot, _)| slot).collect();
     for slot in slots {
         apply_to_agent(cluster, step, slot);

@@ -6,7 +6,7 @@ use proffer_proto::v1::maintenance::{ClusterStatus, Schedule, Window};
 use proffer_proto::v1::{self, MachineId};
 use proffer_proto::{Rejection, registry as wire};
 
-use super::{machines, replan};
+use super::{apply_to_all_agents, machines};
 use crate::allocation::{Allocation, inverse_offers};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
@@ -28,14 +28,19 @@ pub(crate) enum MaintenanceRequest {
 }
 
 /// Validates and proposes a request.
-pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: MaintenanceRequest, request: RequestId) {
-    if let Err(why) = feature_level::check(step, "scheduling maintenance") {
-        return step.effects.answer(request, Answer::Refused(why));
+pub(crate) fn handle_request(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    update: MaintenanceRequest,
+    request: RequestId,
+) {
+    if let Err(reason) = feature_level::check(step, "scheduling maintenance") {
+        return step.effects.answer(request, Answer::Refused(reason));
     }
     if cluster.maintenance.in_flight {
-        return cluster.maintenance.queue.push_back((order, request));
+        return cluster.maintenance.queue.push_back((update, request));
     }
-    match apply_request(&step.registry.maintenance, order) {
+    match apply_request(&step.registry.maintenance, update) {
         Ok(plan) if plan == step.registry.maintenance => step.effects.answer(request, Answer::Accepted),
         Ok(maintenance) => {
             cluster.maintenance.in_flight = true;
@@ -47,38 +52,41 @@ pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: Maintenan
 }
 
 /// Returns the maintenance state after a request.
-fn apply_request(plan: &wire::Maintenance, order: MaintenanceRequest) -> Result<wire::Maintenance, Rejection> {
+fn apply_request(plan: &wire::Maintenance, update: MaintenanceRequest) -> Result<wire::Maintenance, Rejection> {
     let mut plan = plan.clone();
-    match order {
+    match update {
         MaintenanceRequest::Update(schedule) => {
             check(&schedule).map_err(|rejection| rejection.within("update_maintenance_schedule.schedule"))?;
-            if let Some(down) = plan.down.iter().find(|down| !holds(&schedule, down)) {
-                let problem = format!("omits {}, which is down", machines::show(down));
+            if let Some(down) = plan.down.iter().find(|down| !is_scheduled(&schedule, down)) {
+                let problem = format!("omits {}, which is down", machines::display_name(down));
                 let accepted = "a schedule with every machine that is down; use STOP_MAINTENANCE to remove one";
                 let field = "update_maintenance_schedule.schedule";
                 return Err(Rejection::new(field, problem, accepted));
             }
             plan.schedule = (!schedule.windows.is_empty()).then_some(schedule);
         }
-        MaintenanceRequest::Start(list) => {
-            for_each(&list, "start_maintenance.machines", |machine, field| {
-                let scheduled = plan.schedule.as_ref().is_some_and(|schedule| holds(schedule, machine));
+        MaintenanceRequest::Start(machine_list) => {
+            check_each(&machine_list, "start_maintenance.machines", |machine, field| {
+                let scheduled = plan
+                    .schedule
+                    .as_ref()
+                    .is_some_and(|schedule| is_scheduled(schedule, machine));
                 if !scheduled {
-                    let problem = format!("is {}, which is not in the schedule", machines::show(machine));
+                    let problem = format!("is {}, which is not in the schedule", machines::display_name(machine));
                     return Err(Rejection::new(field, problem, "a machine of the maintenance schedule"));
                 }
                 Ok(())
             })?;
-            for machine in list {
+            for machine in machine_list {
                 if !plan.down.contains(&machine) {
                     plan.down.push(machine);
                 }
             }
         }
-        MaintenanceRequest::Stop(list) => {
-            for_each(&list, "stop_maintenance.machines", |machine, field| {
+        MaintenanceRequest::Stop(machine_list) => {
+            check_each(&machine_list, "stop_maintenance.machines", |machine, field| {
                 if !plan.down.contains(machine) {
-                    let problem = format!("is {}, which is not down", machines::show(machine));
+                    let problem = format!("is {}, which is not down", machines::display_name(machine));
                     return Err(Rejection::new(
                         field,
                         problem,
@@ -87,10 +95,10 @@ fn apply_request(plan: &wire::Maintenance, order: MaintenanceRequest) -> Result<
                 }
                 Ok(())
             })?;
-            plan.down.retain(|down| !list.contains(down));
+            plan.down.retain(|down| !machine_list.contains(down));
             let mut windows = plan.schedule.take().unwrap_or_default().windows;
             for window in &mut windows {
-                window.machine_ids.retain(|machine| !list.contains(machine));
+                window.machine_ids.retain(|machine| !machine_list.contains(machine));
             }
             windows.retain(|window| !window.machine_ids.is_empty());
             plan.schedule = (!windows.is_empty()).then_some(Schedule { windows });
@@ -99,19 +107,19 @@ fn apply_request(plan: &wire::Maintenance, order: MaintenanceRequest) -> Result<
     Ok(plan)
 }
 
-fn for_each(
-    list: &[MachineId],
+fn check_each(
+    machine_list: &[MachineId],
     field: &str,
     check: impl Fn(&MachineId, String) -> Result<(), Rejection>,
 ) -> Result<(), Rejection> {
-    if list.is_empty() {
+    if machine_list.is_empty() {
         return Err(Rejection::new(field, "is empty", "one machine or more"));
     }
-    let mut all = list.iter().enumerate();
-    all.try_for_each(|(index, machine)| check(machine, format!("{field}[{index}]")))
+    let mut machine_ids = machine_list.iter().enumerate();
+    machine_ids.try_for_each(|(index, machine)| check(machine, format!("{field}[{index}]")))
 }
 
-fn holds(schedule: &Schedule, machine: &MachineId) -> bool {
+fn is_scheduled(schedule: &Schedule, machine: &MachineId) -> bool {
     let mut windows = schedule.windows.iter();
     windows.any(|window| window.machine_ids.contains(machine))
 }
@@ -132,7 +140,7 @@ fn check_window<'a>(window: &'a Window, seen: &mut Vec<&'a MachineId>) -> Result
         let field = format!("machine_ids[{index}]");
         machines::check(machine, &field)?;
         if seen.contains(&machine) {
-            let problem = format!("is {}, which is in the schedule twice", machines::show(machine));
+            let problem = format!("is {}, which is in the schedule twice", machines::display_name(machine));
             return Err(Rejection::new(field, problem, "each machine once"));
         }
         seen.push(machine);
@@ -153,29 +161,29 @@ fn check_window<'a>(window: &'a Window, seen: &mut Vec<&'a MachineId>) -> Result
 pub(super) fn window_of(plan: &wire::Maintenance, hostname: &str, address: &str) -> Option<v1::Unavailability> {
     let mut windows = plan.schedule.as_ref()?.windows.iter();
     let window = windows.find(|window| {
-        let mut all = window.machine_ids.iter();
-        all.any(|machine| machines::matches(machine, hostname, address))
+        let mut machine_ids = window.machine_ids.iter();
+        machine_ids.any(|machine| machines::matches(machine, hostname, address))
     });
     window.map(|window| window.unavailability)
 }
 
-pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, request: RequestId) {
+pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, request: RequestId) {
     step.effects.answer(request, Answer::Accepted);
     cluster.maintenance.in_flight = false;
-    replan(cluster, step);
-    next(cluster, step);
+    apply_to_all_agents(cluster, step);
+    run_deferred(cluster, step);
 }
 
-pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>) {
+pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>) {
     cluster.maintenance.in_flight = false;
-    next(cluster, step);
+    run_deferred(cluster, step);
 }
 
-fn next(cluster: &mut Cluster, step: &mut Step<'_>) {
+fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>) {
     while !cluster.maintenance.in_flight
         && let Some((waiting, request)) = cluster.maintenance.queue.pop_front()
     {
-        order(cluster, step, waiting, request);
+        handle_request(cluster, step, waiting, request);
     }
 }
 
@@ -185,8 +193,8 @@ pub(crate) fn status(allocation: &Allocation, plan: &wire::Maintenance) -> Clust
     let draining = windows
         .flat_map(|window| &window.machine_ids)
         .filter(|machine| !plan.down.contains(machine));
-    let machine_of = |machine: &MachineId| {
-        let on_it = |slot: AgentSlot| {
+    let machine_status = |machine: &MachineId| {
+        let is_on_machine = |slot: AgentSlot| {
             let agent = &allocation.agents[slot];
             machines::matches(machine, &agent.info.hostname, &agent.address)
         };
@@ -194,7 +202,7 @@ pub(crate) fn status(allocation: &Allocation, plan: &wire::Maintenance) -> Clust
             allocation
                 .agents
                 .iter()
-                .filter(|(slot, _)| on_it(*slot))
+                .filter(|(slot, _)| is_on_machine(*slot))
                 .map(|(_, agent)| agent)
         };
         let running = |agent: &Agent| {
@@ -204,13 +212,13 @@ pub(crate) fn status(allocation: &Allocation, plan: &wire::Maintenance) -> Clust
         };
         DrainingMachine {
             id: machine.clone(),
-            statuses: inverse_offers::statuses(allocation, on_it),
+            statuses: inverse_offers::statuses(allocation, is_on_machine),
             agents: Some(agents().count() as u32),
             running: Some(agents().map(running).sum::<usize>() as u32),
         }
     };
     ClusterStatus {
-        draining_machines: draining.map(machine_of).collect(),
+        draining_machines: draining.map(machine_status).collect(),
         down_machines: plan.down.clone(),
     }
 }
