@@ -91,28 +91,28 @@ impl Operator for AdjacentConsolidator {
             return Ok(());
         }
         let (rows, keys) = self.0.rows(&batch);
-        let (mut chosen, mut outgoing) = (
+        let (mut kept_rows, mut outgoing) = (
             Vec::with_capacity(operations.len()),
             Vec::with_capacity(operations.len()),
         );
-        let mut place = 0;
-        while place < operations.len() {
-            let next = place + 1;
-            let is_update = operations[place] == DELETE
+        let mut index = 0;
+        while index < operations.len() {
+            let next = index + 1;
+            let is_update = operations[index] == DELETE
                 && operations.get(next) == Some(&INSERT)
-                && keys.as_ref().is_none_or(|keys| keys.row(place) == keys.row(next));
+                && keys.as_ref().is_none_or(|keys| keys.row(index) == keys.row(next));
             if !is_update {
-                chosen.push(place as u32);
-                outgoing.push(operations[place]);
-            } else if rows.row(place) != rows.row(next) {
-                chosen.extend([place as u32, next as u32]);
+                kept_rows.push(index as u32);
+                outgoing.push(operations[index]);
+            } else if rows.row(index) != rows.row(next) {
+                kept_rows.extend([index as u32, next as u32]);
                 outgoing.extend([UPDATE_BEFORE, UPDATE_AFTER]);
             }
-            place += if is_update { 2 } else { 1 };
+            index += if is_update { 2 } else { 1 };
         }
-        let batch = match chosen.len() == operations.len() {
+        let batch = match kept_rows.len() == operations.len() {
             true => batch,
-            false => take_record_batch(&batch, &UInt32Array::from(chosen)).map_err(OperatorError::arrow)?,
+            false => take_record_batch(&batch, &UInt32Array::from(kept_rows)).map_err(OperatorError::arrow)?,
         };
         let mut columns = batch.columns().to_vec();
         columns[last] = Arc::new(Int8Array::from(outgoing));
@@ -124,7 +124,7 @@ impl Operator for AdjacentConsolidator {
 /// A buffered change: its position in the buffer, the length of its key, and +1 or -1.
 #[derive(Debug, Clone, Copy)]
 struct Change {
-    begin: usize,
+    offset: usize,
     length: u32,
     key: u32,
     sign: i8,
@@ -140,7 +140,7 @@ pub struct BufferedConsolidator {
     /// If true, rows that share a key become deletions and insertions instead of an error.
     allows_duplicates: bool,
     bytes: Vec<u8>,
-    gathered: Vec<Change>,
+    buffered: Vec<Change>,
     /// The changes left to emit, in reverse order.
     outgoing: Vec<(Change, i8)>,
 }
@@ -155,7 +155,7 @@ impl BufferedConsolidator {
             is_unique: keys.is_some(),
             allows_duplicates: false,
             bytes: Vec::new(),
-            gathered: Vec::new(),
+            buffered: Vec::new(),
             outgoing: Vec::new(),
         }
     }
@@ -169,32 +169,32 @@ impl BufferedConsolidator {
     }
 
     fn row(&self, change: &Change) -> &[u8] {
-        &self.bytes[change.begin..change.begin + change.length as usize]
+        &self.bytes[change.offset..change.offset + change.length as usize]
     }
 
     fn key(&self, change: &Change) -> &[u8] {
-        &self.bytes[change.begin..change.begin + change.key as usize]
+        &self.bytes[change.offset..change.offset + change.key as usize]
     }
 
     /// Computes the net changes of the epoch.
     fn consolidate(&mut self) -> Result<(), OperatorError> {
-        let mut gathered = std::mem::take(&mut self.gathered);
-        gathered.sort_unstable_by(|one, other| self.row(one).cmp(self.row(other)));
+        let mut buffered = std::mem::take(&mut self.buffered);
+        buffered.sort_unstable_by(|one, other| self.row(one).cmp(self.row(other)));
         // The net count of each distinct row.
-        let mut left: Vec<(Change, i64)> = Vec::new();
-        for equal in gathered.chunk_by(|one, other| self.row(one) == self.row(other)) {
+        let mut net_changes: Vec<(Change, i64)> = Vec::new();
+        for equal in buffered.chunk_by(|one, other| self.row(one) == self.row(other)) {
             let count: i64 = equal.iter().map(|change| i64::from(change.sign)).sum();
             if count != 0 {
-                left.push((equal[0], count));
+                net_changes.push((equal[0], count));
             }
         }
         let mut outgoing = Vec::new();
-        for of_key in left.chunk_by(|(one, _), (other, _)| self.key(one) == self.key(other)) {
-            let gone = of_key.iter().filter(|(_, count)| *count < 0);
-            let come = of_key.iter().filter(|(_, count)| *count > 0);
+        for key_changes in net_changes.chunk_by(|(one, _), (other, _)| self.key(one) == self.key(other)) {
+            let deletions = key_changes.iter().filter(|(_, count)| *count < 0);
+            let insertions = key_changes.iter().filter(|(_, count)| *count > 0);
             let counts = [
-                gone.clone().map(|(_, count)| -count).sum::<i64>(),
-                come.clone().map(|(_, count)| count).sum(),
+                deletions.clone().map(|(_, count)| -count).sum::<i64>(),
+                insertions.clone().map(|(_, count)| count).sum(),
             ];
             if self.is_unique && counts[1] > 1 && !self.allows_duplicates {
                 return Err(OperatorError(
@@ -206,7 +206,7 @@ impl BufferedConsolidator {
                 true => (UPDATE_BEFORE, UPDATE_AFTER),
                 false => (DELETE, INSERT),
             };
-            for (operation, rows) in [(before, gone.collect::<Vec<_>>()), (after, come.collect())] {
+            for (operation, rows) in [(before, deletions.collect::<Vec<_>>()), (after, insertions.collect())] {
                 for (change, count) in rows {
                     let times = count.unsigned_abs() as usize;
                     outgoing.extend(std::iter::repeat_n((*change, operation), times));
@@ -223,17 +223,17 @@ impl Operator for BufferedConsolidator {
     fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         let operations = batch.column(batch.num_columns() - 1).as_primitive::<Int8Type>();
         let (rows, keys) = self.rows.rows(&batch);
-        for (place, row) in rows.iter().enumerate() {
+        for (index, row) in rows.iter().enumerate() {
             let row = row.as_ref();
-            let key = keys.as_ref().map_or(0, |keys| keys.row(place).as_ref().len());
+            let key = keys.as_ref().map_or(0, |keys| keys.row(index).as_ref().len());
             let length = |bytes: usize| {
                 u32::try_from(bytes).map_err(|_| OperatorError("a row exceeds the size limit of 4 GiB".to_owned()))
             };
-            self.gathered.push(Change {
-                begin: self.bytes.len(),
+            self.buffered.push(Change {
+                offset: self.bytes.len(),
                 length: length(row.len())?,
                 key: length(key)?,
-                sign: operations.value(place).signum(),
+                sign: operations.value(index).signum(),
             });
             self.bytes.extend_from_slice(row);
         }
@@ -241,15 +241,15 @@ impl Operator for BufferedConsolidator {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        if self.outgoing.is_empty() && !self.gathered.is_empty() {
+        if self.outgoing.is_empty() && !self.buffered.is_empty() {
             self.consolidate()?;
         }
-        let mut given = 0;
-        while given < ROWS_PER_CALL && !self.outgoing.is_empty() {
+        let mut emitted = 0;
+        while emitted < ROWS_PER_CALL && !self.outgoing.is_empty() {
             let from = self.outgoing.len() - self.outgoing.len().min(ROWS_MAX);
             let mut outgoing = self.outgoing.split_off(from);
             outgoing.reverse();
-            given += outgoing.len();
+            emitted += outgoing.len();
             let columns = self.rows.columns(outgoing.iter().map(|(change, _)| self.row(change)));
             let operations = outgoing.iter().map(|(_, operation)| *operation).collect();
             output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
@@ -265,7 +265,7 @@ impl Operator for BufferedConsolidator {
     }
 
     fn state_bytes(&self) -> usize {
-        self.bytes.capacity() + self.gathered.capacity() * size_of::<Change>()
+        self.bytes.capacity() + self.buffered.capacity() * size_of::<Change>()
     }
 }
 
@@ -315,24 +315,24 @@ mod tests {
             outgoing(&mut AdjacentConsolidator::new(&schema(), &[0]), &ROWS).unwrap(),
             EXPECTED
         );
-        let mut gathered = BufferedConsolidator::new(&schema(), Some(&[0]));
-        assert_eq!(outgoing(&mut gathered, &ROWS).unwrap(), EXPECTED);
+        let mut buffered = BufferedConsolidator::new(&schema(), Some(&[0]));
+        assert_eq!(outgoing(&mut buffered, &ROWS).unwrap(), EXPECTED);
         let mut turned = ROWS;
         turned.reverse();
-        assert_eq!(outgoing(&mut gathered, &turned).unwrap(), EXPECTED);
-        assert_eq!(outgoing(&mut gathered, &[]).unwrap(), Vec::<String>::new());
+        assert_eq!(outgoing(&mut buffered, &turned).unwrap(), EXPECTED);
+        assert_eq!(outgoing(&mut buffered, &[]).unwrap(), Vec::<String>::new());
     }
 
     #[test]
     fn rows_without_a_key_come_and_go_as_often_as_they_are_there() {
-        let mut gathered = BufferedConsolidator::new(&schema(), None);
+        let mut buffered = BufferedConsolidator::new(&schema(), None);
         let rows = [("a", 1, 1), ("a", 1, 1), ("b", 1, -1), ("b", 1, 1), ("a", 2, -1)];
-        assert_eq!(outgoing(&mut gathered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
+        assert_eq!(outgoing(&mut buffered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
     }
 
     #[test]
     fn two_rows_of_one_key_are_a_defect_and_not_written() {
-        let mut gathered = BufferedConsolidator::new(&schema(), Some(&[0]));
-        assert!(outgoing(&mut gathered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
+        let mut buffered = BufferedConsolidator::new(&schema(), Some(&[0]));
+        assert!(outgoing(&mut buffered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
     }
 }

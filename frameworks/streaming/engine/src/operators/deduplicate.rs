@@ -23,7 +23,7 @@ use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// Emits the first row of each key.
 #[derive(Debug)]
@@ -37,10 +37,10 @@ pub struct FirstRows {
     number: bool,
     groups: Groups,
     /// The time at which each key was first seen. A key that has expired is emitted again.
-    since: Vec<u32>,
+    first_seen: Vec<u32>,
     /// The slots that changed since the last snapshot.
     changed: Vec<u32>,
-    gone: usize,
+    expired_count: usize,
     expiry: Option<Expiry>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
@@ -66,9 +66,9 @@ impl FirstRows {
             key_types,
             columns,
             number,
-            since: Vec::new(),
+            first_seen: Vec::new(),
             changed: Vec::new(),
-            gone: 0,
+            expired_count: 0,
             expiry: ttl_ms.map(Expiry::new),
             hashes: Vec::new(),
             slots: Vec::new(),
@@ -77,36 +77,41 @@ impl FirstRows {
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.cutoff() else { return };
-        for (slot, since) in (0..).zip(&mut self.since) {
-            if *since == UNKNOWN {
-                *since = expiry.now();
-            } else if *since != DELETED && *since <= over {
-                *since = DELETED;
+        let Some(cutoff) = expiry.cutoff() else { return };
+        for (slot, first_seen) in (0..).zip(&mut self.first_seen) {
+            if *first_seen == UNKNOWN {
+                *first_seen = expiry.now();
+            } else if *first_seen != DELETED && *first_seen <= cutoff {
+                *first_seen = DELETED;
                 self.changed.push(slot);
-                self.gone += 1;
+                self.expired_count += 1;
             }
         }
     }
 
     /// Drops expired keys once they are the majority. Call only directly after a snapshot.
     fn compact(&mut self) {
-        if self.gone * 2 <= self.since.len() {
+        if self.expired_count * 2 <= self.first_seen.len() {
             return;
         }
         let mut groups = Groups::new(&self.key_types);
-        let mut since = Vec::new();
-        for (slot, &moment) in self.since.iter().enumerate().filter(|(_, since)| **since != DELETED) {
+        let mut first_seen = Vec::new();
+        for (slot, &time) in self
+            .first_seen
+            .iter()
+            .enumerate()
+            .filter(|(_, first_seen)| **first_seen != DELETED)
+        {
             groups.insert_from(&self.groups, slot);
-            since.push(moment);
+            first_seen.push(time);
         }
-        (self.groups, self.since, self.gone) = (groups, since, 0);
+        (self.groups, self.first_seen, self.expired_count) = (groups, first_seen, 0);
     }
 
     fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.groups.get(reader)? as usize;
-        self.since.resize(self.groups.len(), DELETED);
-        self.since[slot] = reader.u32()?;
+        self.first_seen.resize(self.groups.len(), DELETED);
+        self.first_seen[slot] = reader.u32()?;
         Some(())
     }
 }
@@ -118,18 +123,18 @@ impl Operator for FirstRows {
         }
         key::hashes(&batch, &self.keys, &mut self.hashes);
         let keys: Vec<ArrayRef> = self.keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
-        let known = self.groups.len();
+        let old_group_count = self.groups.len();
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        self.since.resize(self.groups.len(), DELETED);
+        self.first_seen.resize(self.groups.len(), DELETED);
         let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         let mut is_first = Vec::with_capacity(batch.num_rows());
         for &slot in &self.slots {
-            let since = &mut self.since[slot as usize];
-            is_first.push(*since == DELETED);
-            if *since == DELETED {
-                *since = now;
+            let first_seen = &mut self.first_seen[slot as usize];
+            is_first.push(*first_seen == DELETED);
+            if *first_seen == DELETED {
+                *first_seen = now;
                 self.changed.push(slot);
-                self.gone -= usize::from((slot as usize) < known);
+                self.expired_count -= usize::from((slot as usize) < old_group_count);
             }
         }
         let first = match is_first.contains(&false) {
@@ -164,11 +169,11 @@ impl Operator for FirstRows {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let changed = std::mem::take(&mut self.changed);
         let slots = match writer.is_base() {
-            true => (0..self.since.len() as u32).collect(),
+            true => (0..self.first_seen.len() as u32).collect(),
             false if changed.is_empty() => return Ok(()),
             false => changed,
         };
-        writer.for_owners(|bytes| bytes.push(FORMAT));
+        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
         let group = |slot: u32| key::group(self.groups.hash(slot as usize));
         let mut slots: Vec<(u16, u32)> = slots.into_iter().map(|slot| (group(slot), slot)).collect();
         sort_by_group(&mut slots);
@@ -176,7 +181,7 @@ impl Operator for FirstRows {
             writer.block(slots[0].0, |bytes| {
                 for (_, slot) in slots {
                     self.groups.put(*slot as usize, bytes);
-                    bytes.extend_from_slice(&self.since[*slot as usize].to_le_bytes());
+                    bytes.extend_from_slice(&self.first_seen[*slot as usize].to_le_bytes());
                 }
             });
         }
@@ -185,7 +190,7 @@ impl Operator for FirstRows {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        if part.common.iter().any(|block| **block != [FORMAT]) {
+        if part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
             return Err(crate::operators::restore::newer_version());
         }
         restore::blocks(part, |reader| {
@@ -194,11 +199,15 @@ impl Operator for FirstRows {
             }
             Some(())
         })?;
-        self.gone = self.since.iter().filter(|since| **since == DELETED).count();
+        self.expired_count = self
+            .first_seen
+            .iter()
+            .filter(|first_seen| **first_seen == DELETED)
+            .count();
         Ok(())
     }
 
     fn state_bytes(&self) -> usize {
-        self.groups.bytes() + self.since.capacity() * 4
+        self.groups.bytes() + self.first_seen.capacity() * 4
     }
 }

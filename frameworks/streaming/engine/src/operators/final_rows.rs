@@ -22,7 +22,7 @@ use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct RowState {
@@ -60,19 +60,19 @@ impl FinalRows {
         }
     }
 
-    fn add(&mut self, row: &[u8], group: KeyGroup, more: i64) {
-        if let Some(known) = self.rows.get_mut(row) {
-            known.count += more;
-            known.changed = true;
+    fn add(&mut self, row: &[u8], group: KeyGroup, delta: i64) {
+        if let Some(state) = self.rows.get_mut(row) {
+            state.count += delta;
+            state.changed = true;
             return;
         }
         self.bytes += row.len();
-        let known = RowState {
+        let state = RowState {
             group,
-            count: more,
+            count: delta,
             changed: true,
         };
-        self.rows.insert(row.into(), known);
+        self.rows.insert(row.into(), state);
     }
 
     fn get(&mut self, group: KeyGroup, block: &[u8]) -> Option<()> {
@@ -96,11 +96,11 @@ impl Operator for FinalRows {
         key::hashes(&batch, &self.route, &mut self.hashes);
         let (batch, operations) = changes::split(batch);
         let rows = self.format.rows(batch.columns());
-        for (place, row) in rows.iter().enumerate() {
+        for (index, row) in rows.iter().enumerate() {
             let sign = operations
                 .as_ref()
-                .map_or(1, |operations| operations.value(place).signum());
-            self.add(row.as_ref(), key::group(self.hashes[place]), i64::from(sign));
+                .map_or(1, |operations| operations.value(index).signum());
+            self.add(row.as_ref(), key::group(self.hashes[index]), i64::from(sign));
         }
         Ok(())
     }
@@ -109,15 +109,16 @@ impl Operator for FinalRows {
         if watermark < END {
             return Ok(());
         }
-        let left = std::mem::take(&mut self.rows);
+        let remaining = std::mem::take(&mut self.rows);
         (self.bytes, self.is_emitted) = (0, true);
-        let mut left: Vec<(Box<[u8]>, i64)> = left.into_iter().map(|(row, known)| (row, known.count)).collect();
-        left.sort_unstable();
-        let each = left
+        let mut remaining: Vec<(Box<[u8]>, i64)> =
+            remaining.into_iter().map(|(row, state)| (row, state.count)).collect();
+        remaining.sort_unstable();
+        let expanded = remaining
             .iter()
             .flat_map(|(row, count)| std::iter::repeat_n(&**row, (*count).max(0) as usize));
-        let each: Vec<&[u8]> = each.collect();
-        for rows in each.chunks(ROWS_MAX) {
+        let expanded: Vec<&[u8]> = expanded.collect();
+        for rows in expanded.chunks(ROWS_MAX) {
             let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let columns = self.format.columns(rows.iter().copied());
             let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options);
@@ -140,34 +141,34 @@ impl Operator for FinalRows {
             writer.replace();
         }
         let is_base = writer.is_base();
-        let mut rows: Vec<(&[u8], RowState)> = self.rows.iter().map(|(row, known)| (&**row, *known)).collect();
-        rows.retain(|(_, known)| match is_base {
-            true => known.count != 0,
-            false => known.changed,
+        let mut rows: Vec<(&[u8], RowState)> = self.rows.iter().map(|(row, state)| (&**row, *state)).collect();
+        rows.retain(|(_, state)| match is_base {
+            true => state.count != 0,
+            false => state.changed,
         });
         if rows.is_empty() && !is_base {
             return Ok(());
         }
-        rows.sort_unstable_by_key(|(row, known)| (known.group, *row));
-        writer.for_owners(|bytes| bytes.push(FORMAT));
+        rows.sort_unstable_by_key(|(row, state)| (state.group, *row));
+        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for rows in rows.chunk_by(|(_, one), (_, other)| one.group == other.group) {
             writer.block(rows[0].1.group, |bytes| {
-                for (row, known) in rows {
+                for (row, state) in rows {
                     put_bytes(bytes, row);
-                    bytes.extend_from_slice(&known.count.to_le_bytes());
+                    bytes.extend_from_slice(&state.count.to_le_bytes());
                 }
             });
         }
-        self.rows.retain(|_, known| {
-            known.changed = false;
-            known.count != 0
+        self.rows.retain(|_, state| {
+            state.changed = false;
+            state.count != 0
         });
         self.bytes = self.rows.keys().map(|row| row.len()).sum();
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        if part.common.iter().any(|block| **block != [FORMAT]) {
+        if part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
             return Err(crate::operators::restore::newer_version());
         }
         for (group, block) in &part.blocks {

@@ -24,10 +24,10 @@ pub(crate) struct Groups(Table);
 #[derive(Debug)]
 enum Table {
     /// No key: all rows form one group.
-    One {
+    NoKey {
         seen: bool,
     },
-    Number(IntegerKeys),
+    Integer(IntegerKeys),
     EncodedKeys(EncodedKeys),
 }
 
@@ -35,9 +35,9 @@ impl Groups {
     /// Creates an empty table for keys of these types.
     pub(crate) fn new(types: &[DataType]) -> Groups {
         Groups(match types {
-            [] => Table::One { seen: false },
+            [] => Table::NoKey { seen: false },
             [data_type] if *data_type == DataType::Int64 || *data_type == EVENT_TIME => {
-                Table::Number(IntegerKeys::new(data_type.clone()))
+                Table::Integer(IntegerKeys::new(data_type.clone()))
             }
             types => Table::EncodedKeys(EncodedKeys::new(types)),
         })
@@ -46,16 +46,16 @@ impl Groups {
     /// An empty table that expects as many keys as this one has.
     pub(crate) fn with_same_capacity(&self, types: &[DataType]) -> Groups {
         let mut groups = Groups::new(types);
-        if let (Table::Number(new), Table::Number(known)) = (&mut groups.0, &self.0) {
-            new.expected = known.buckets.len();
+        if let (Table::Integer(new), Table::Integer(existing)) = (&mut groups.0, &self.0) {
+            new.expected = existing.buckets.len();
         }
         groups
     }
 
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
-            Table::One { seen } => usize::from(*seen),
-            Table::Number(numbers) => numbers.len(),
+            Table::NoKey { seen } => usize::from(*seen),
+            Table::Integer(numbers) => numbers.len(),
             Table::EncodedKeys(rows) => rows.ends.len(),
         }
     }
@@ -65,11 +65,11 @@ impl Groups {
     pub(crate) fn slots(&mut self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
         slots.clear();
         match &mut self.0 {
-            Table::One { seen } => {
+            Table::NoKey { seen } => {
                 *seen = true;
                 slots.resize(hashes.len(), 0);
             }
-            Table::Number(numbers) => numbers.slots(&keys[0], hashes, slots),
+            Table::Integer(numbers) => numbers.slots(&keys[0], hashes, slots),
             Table::EncodedKeys(rows) => rows.slots(keys, hashes, slots),
         }
     }
@@ -78,8 +78,8 @@ impl Groups {
     pub(crate) fn find(&self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
         slots.clear();
         match &self.0 {
-            Table::One { seen } => slots.resize(hashes.len(), if *seen { 0 } else { NO_SLOT }),
-            Table::Number(numbers) => {
+            Table::NoKey { seen } => slots.resize(hashes.len(), if *seen { 0 } else { NO_SLOT }),
+            Table::Integer(numbers) => {
                 let (values, nulls) = (numbers.values(&keys[0]), keys[0].nulls());
                 numbers.probe_first(values, hashes, slots);
                 for (row, slot) in slots.iter_mut().enumerate() {
@@ -101,8 +101,8 @@ impl Groups {
 
     pub(crate) fn hash(&self, slot: usize) -> u64 {
         match &self.0 {
-            Table::One { .. } => 0,
-            Table::Number(numbers) => numbers.hash(slot),
+            Table::NoKey { .. } => 0,
+            Table::Integer(numbers) => numbers.hash(slot),
             Table::EncodedKeys(rows) => rows.hashes[slot],
         }
     }
@@ -110,8 +110,8 @@ impl Groups {
     /// The key columns for `slots`.
     pub(crate) fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         match &self.0 {
-            Table::One { .. } => Vec::new(),
-            Table::Number(numbers) => vec![numbers.column(slots)],
+            Table::NoKey { .. } => Vec::new(),
+            Table::Integer(numbers) => vec![numbers.column(slots)],
             Table::EncodedKeys(rows) => rows.columns(slots),
         }
     }
@@ -119,8 +119,8 @@ impl Groups {
     /// Serializes the key of a group.
     pub(crate) fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
         match &self.0 {
-            Table::One { .. } => {}
-            Table::Number(numbers) => {
+            Table::NoKey { .. } => {}
+            Table::Integer(numbers) => {
                 let key = numbers.key(slot);
                 bytes.push(u8::from(key.is_some()));
                 bytes.extend_from_slice(&key.unwrap_or(0).to_le_bytes());
@@ -135,13 +135,13 @@ impl Groups {
     /// Deserializes a key, inserts it if it is missing, and returns its slot.
     pub(crate) fn get(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
         match &mut self.0 {
-            Table::One { seen } => {
+            Table::NoKey { seen } => {
                 *seen = true;
                 Some(0)
             }
-            Table::Number(numbers) => {
-                let (some, key) = (reader.u8()? == 1, reader.i64()?);
-                Some(if some {
+            Table::Integer(numbers) => {
+                let (is_some, key) = (reader.u8()? == 1, reader.i64()?);
+                Some(if is_some {
                     numbers.slot(key, key::hash_number(key as u64))
                 } else {
                     numbers.null_slot()
@@ -157,12 +157,12 @@ impl Groups {
     /// Finds or inserts the key that `slot` has in `other`, which must have the same key types.
     pub(crate) fn insert_from(&mut self, other: &Groups, slot: usize) -> u32 {
         match (&mut self.0, &other.0) {
-            (Table::Number(mine), Table::Number(other)) => match other.key(slot) {
-                Some(key) => mine.slot(key, other.hash(slot)),
-                None => mine.null_slot(),
+            (Table::Integer(target), Table::Integer(other)) => match other.key(slot) {
+                Some(key) => target.slot(key, other.hash(slot)),
+                None => target.null_slot(),
             },
-            (Table::EncodedKeys(mine), Table::EncodedKeys(other)) => mine.slot(other.key(slot), other.hashes[slot]),
-            (Table::One { seen }, _) => {
+            (Table::EncodedKeys(target), Table::EncodedKeys(other)) => target.slot(other.key(slot), other.hashes[slot]),
+            (Table::NoKey { seen }, _) => {
                 *seen = true;
                 0
             }
@@ -173,8 +173,8 @@ impl Groups {
     /// The approximate memory size.
     pub(crate) fn bytes(&self) -> usize {
         match &self.0 {
-            Table::One { .. } => 0,
-            Table::Number(numbers) => numbers.buckets.capacity() * 4 + numbers.keys.capacity() * 8,
+            Table::NoKey { .. } => 0,
+            Table::Integer(numbers) => numbers.buckets.capacity() * 4 + numbers.keys.capacity() * 8,
             Table::EncodedKeys(rows) => {
                 rows.table.capacity() * 5
                     + rows.bytes.capacity()
@@ -230,10 +230,10 @@ impl IntegerKeys {
         let mask = buckets.len() - 1;
         slots.resize(values.len(), NO_SLOT);
         for ((slot, &key), &hash) in slots.iter_mut().zip(values).zip(hashes) {
-            let place = buckets[hash as usize & mask];
+            let entry = buckets[hash as usize & mask];
             // An empty bucket wraps to `NO_SLOT`, even if the dummy key matches.
-            if keys[place as usize] == key {
-                *slot = place.wrapping_sub(1);
+            if keys[entry as usize] == key {
+                *slot = entry.wrapping_sub(1);
             }
         }
     }
@@ -254,12 +254,12 @@ impl IntegerKeys {
     /// Returns the slot of a key, or the empty bucket where it belongs.
     fn probe(&self, key: i64, hash: u64) -> Result<u32, usize> {
         let mask = self.buckets.len() - 1;
-        let mut at = hash as usize & mask;
+        let mut index = hash as usize & mask;
         loop {
-            match self.buckets[at] {
-                0 => return Err(at),
-                place if self.keys[place as usize] == key => return Ok(place - 1),
-                _ => at = (at + 1) & mask,
+            match self.buckets[index] {
+                0 => return Err(index),
+                entry if self.keys[entry as usize] == key => return Ok(entry - 1),
+                _ => index = (index + 1) & mask,
             }
         }
     }
@@ -271,8 +271,8 @@ impl IntegerKeys {
     fn slot(&mut self, key: i64, hash: u64) -> u32 {
         match self.probe(key, hash) {
             Ok(slot) => slot,
-            Err(at) => {
-                self.buckets[at] = self.keys.len() as u32;
+            Err(index) => {
+                self.buckets[index] = self.keys.len() as u32;
                 self.keys.push(key);
                 if self.keys.len() * 2 > self.buckets.len() {
                     self.grow();
@@ -292,12 +292,12 @@ impl IntegerKeys {
         self.buckets.clear();
         self.buckets.resize(mask + 1, 0);
         let null = self.null.map_or(0, |slot| slot + 1);
-        for (place, key) in (1..).zip(&self.keys[1..]).filter(|(place, _)| *place != null) {
-            let mut at = key::hash_number(*key as u64) as usize & mask;
-            while self.buckets[at] != 0 {
-                at = (at + 1) & mask;
+        for (entry, key) in (1..).zip(&self.keys[1..]).filter(|(entry, _)| *entry != null) {
+            let mut index = key::hash_number(*key as u64) as usize & mask;
+            while self.buckets[index] != 0 {
+                index = (index + 1) & mask;
             }
-            self.buckets[at] = place;
+            self.buckets[index] = entry;
         }
     }
 
@@ -408,8 +408,8 @@ impl EncodedKeys {
     }
 
     fn key(&self, slot: usize) -> &[u8] {
-        let begin = if slot == 0 { 0 } else { self.ends[slot - 1] };
-        &self.bytes[begin..self.ends[slot]]
+        let start = if slot == 0 { 0 } else { self.ends[slot - 1] };
+        &self.bytes[start..self.ends[slot]]
     }
 
     fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
@@ -475,7 +475,7 @@ pub(crate) fn sort_columns(order: &[(usize, Descending)], width: usize) -> Vec<(
     let order = order.iter().map(|(column, descending)| (*column, descending.0));
     for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
         // Only the first mention of a column affects the order.
-        if columns.iter().all(|(known, _)| *known != column) {
+        if columns.iter().all(|(existing, _)| *existing != column) {
             columns.push((column, descending));
         }
     }

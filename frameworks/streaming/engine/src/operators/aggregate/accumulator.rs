@@ -27,7 +27,7 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     /// Sets the number of groups. New groups are empty.
     fn resize(&mut self, groups: usize);
     /// Adds each row to the group in its slot. Skips rows that are filtered out or have a NULL argument.
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>);
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>);
     /// Merges group `from` of another accumulator of the same aggregate into `slot`.
     fn merge(&mut self, slot: usize, other: &dyn Accumulator, from: usize);
     /// Computes the results of the groups in `slots`.
@@ -46,7 +46,7 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
 
 /// The input of an accumulator.
 #[derive(Debug)]
-pub(crate) struct Rows<'a> {
+pub(crate) struct AccumulatorInput<'a> {
     /// The aggregate's argument.
     pub(crate) argument: Option<&'a ArrayRef>,
     /// The FILTER clause: rows where it is not TRUE are skipped.
@@ -57,10 +57,10 @@ pub(crate) struct Rows<'a> {
     pub(crate) operations: &'a [i8],
 }
 
-impl<'a> Rows<'a> {
+impl<'a> AccumulatorInput<'a> {
     /// Unfiltered, append-only rows in arrival order.
-    pub(crate) fn unfiltered(argument: Option<&'a ArrayRef>) -> Rows<'a> {
-        Rows {
+    pub(crate) fn unfiltered(argument: Option<&'a ArrayRef>) -> AccumulatorInput<'a> {
+        AccumulatorInput {
             argument,
             filter: None,
             times: &[],
@@ -245,7 +245,7 @@ impl Accumulator for Count {
         self.counts.resize(groups, 0);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         match &mut self.counts[..] {
             [only] if rows.includes_all() && rows.operations.is_empty() => *only += slots.len() as i64,
             counts => rows.for_each(slots, |row, slot| counts[slot] += rows.sign(row)),
@@ -287,7 +287,7 @@ impl Accumulator for SumInteger {
         self.sums.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = integers(argument);
         rows.for_each(slots, |row, slot| {
@@ -333,7 +333,7 @@ impl Accumulator for SumFloat {
         self.sums.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
         rows.for_each(slots, |row, slot| *self.sums[slot].get_or_insert(0.0) += values(row));
@@ -414,7 +414,7 @@ impl Accumulator for Extreme {
         self.values.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         match argument.data_type() {
             DataType::Int64 => {
@@ -512,7 +512,7 @@ impl Accumulator for TextExtreme {
         self.values.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_string::<i32>();
         rows.for_each(slots, |row, slot| self.accumulate(slot, values.value(row)));

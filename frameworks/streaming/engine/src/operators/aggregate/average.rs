@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array};
 
-use super::accumulator::{Accumulator, Rows, downcast, floats};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast, floats};
 use crate::state::codec::Reader;
 
 /// Divides the sum by the count, so the average of integers is exact while their sum is below 2^53.
@@ -43,7 +43,7 @@ impl Accumulator for Average {
         self.groups.resize(groups, Group::default());
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
         rows.for_each(slots, |row, slot| {

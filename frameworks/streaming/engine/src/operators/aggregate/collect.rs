@@ -5,7 +5,7 @@ use arrow_array::{Array, ArrayRef, ListArray};
 use arrow_buffer::OffsetBuffer;
 use std::sync::Arc;
 
-use super::accumulator::{Accumulator, Rows, downcast};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast};
 use crate::batch::DataType;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Order;
@@ -59,7 +59,7 @@ impl Accumulator for Collect {
         self.values.resize_with(groups, Vec::new);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let columns: Vec<ArrayRef> = argument.as_struct().columns().iter().map(canonical_doubles).collect();
         let values = self.format.rows(&columns);
@@ -138,7 +138,7 @@ impl Accumulator for RowExtreme {
         self.values.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let columns = argument
             .as_struct_opt()

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch, TimestampMillisecondArray};
 
-use super::pane::{Input, Pane, Shape};
+use super::pane::{AggregateSpec, Input, Pane};
 use super::slices::Slices;
 use crate::batch::{BEGINNING, DataType, END, EVENT_TIME, EventTime, Field, ROWS_MAX, Schema, SchemaRef};
 use crate::key;
@@ -32,7 +32,7 @@ const BYPASS_ROWS_MAX: u64 = 1 << 28;
 /// The pre-aggregation operator.
 #[derive(Debug)]
 pub(super) struct Combine {
-    shape: Shape,
+    spec: AggregateSpec,
     slicing: Option<(usize, Slices)>,
     schema: SchemaRef,
     panes: BTreeMap<i64, PartialSlice>,
@@ -80,11 +80,11 @@ fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
 impl Combine {
     /// Creates a combiner if all aggregates allow it. `slicing` has the time column and the slices of a windowed
     /// aggregation.
-    pub(super) fn combiner(shape: &Shape, slicing: Option<(usize, Slices)>) -> Option<Combiner> {
-        if !shape.aggregates.iter().all(is_exact) {
+    pub(super) fn combiner(spec: &AggregateSpec, slicing: Option<(usize, Slices)>) -> Option<Combiner> {
+        if !spec.aggregates.iter().all(is_exact) {
             return None;
         }
-        let keys = shape.key_types.iter().enumerate();
+        let keys = spec.key_types.iter().enumerate();
         let mut fields: Vec<Field> = keys
             .map(|(index, data_type)| Field::new(format!("key {index}"), data_type.clone(), true))
             .collect();
@@ -92,7 +92,7 @@ impl Combine {
         fields.push(Field::new("known", DataType::Binary, false));
         let schema = Arc::new(Schema::new(fields));
         let combine = Combine {
-            shape: shape.clone(),
+            spec: spec.clone(),
             slicing,
             schema: Arc::clone(&schema),
             panes: BTreeMap::new(),
@@ -108,7 +108,7 @@ impl Combine {
         Some(Combiner {
             operator: Box::new(combine),
             schema,
-            keys: (0..shape.keys.len()).collect(),
+            keys: (0..spec.keys.len()).collect(),
         })
     }
 
@@ -126,7 +126,7 @@ impl Combine {
             return output.emit(batch);
         };
         self.next_flush = self.next_flush.min(end);
-        key::hashes(&batch, &self.shape.keys, &mut self.hashes);
+        key::hashes(&batch, &self.spec.keys, &mut self.hashes);
         let input = Input {
             batch: &batch,
             hashes: &self.hashes,
@@ -134,10 +134,10 @@ impl Combine {
             operations: &[],
         };
         let partial = self.panes.entry(slice).or_insert_with(|| PartialSlice {
-            pane: self.spare_pane.take().unwrap_or_else(|| Pane::new(&self.shape)),
+            pane: self.spare_pane.take().unwrap_or_else(|| Pane::new(&self.spec)),
             rows: 0,
         });
-        partial.pane.update(&self.shape, &input);
+        partial.pane.update(&self.spec, &input);
         let previous_rows = partial.rows;
         partial.rows += batch.num_rows() as u64;
         let is_sampled = previous_rows < SAMPLE_ROWS && partial.rows >= SAMPLE_ROWS;

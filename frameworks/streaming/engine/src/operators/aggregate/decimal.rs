@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Decimal128Type;
 use arrow_array::{ArrayRef, Decimal128Array, new_null_array};
 
-use super::accumulator::{Accumulator, Rows, downcast};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast};
 use crate::batch::DataType;
 use crate::plan::Function;
 use crate::state::codec::Reader;
@@ -49,7 +49,7 @@ impl Accumulator for Decimals {
         self.values.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_primitive::<Decimal128Type>().values();
         rows.for_each(slots, |row, slot| self.accumulate(slot, values[row]));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, Rows, downcast};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast};
 use crate::batch::DataType;
 use crate::key::{hash_bytes, hash_number};
 use crate::operators::groups::{RowFormat, canonical_doubles};
@@ -225,7 +225,7 @@ impl<S: DistinctSet> Accumulator for CountDistinct<S> {
         self.sets.resize_with(groups, S::default);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = self.format.rows(&[canonical_doubles(argument)]);
         let mut words = Vec::with_capacity(slots.len());
@@ -295,7 +295,7 @@ mod tests {
             let [mut first, mut second] = [(); 2].map(|()| new(Some(column.data_type())));
             first.resize(2);
             second.resize(1);
-            let rows = Rows::unfiltered(Some(column));
+            let rows = AccumulatorInput::unfiltered(Some(column));
             first.update(&(0..6_002).map(|row| row % 2).collect::<Vec<_>>(), &rows);
             assert_eq!(*first.finish(&[0, 1]), Int64Array::from(vec![1_501, 1_501]));
             let mut bytes = Vec::new();

@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, Rows, downcast, get_option, put_option};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast, get_option, put_option};
 use crate::batch::DataType;
 use crate::operators::groups::RowFormat;
 use crate::plan::Function;
@@ -58,7 +58,7 @@ impl Accumulator for FirstOrLast {
         self.values.resize(groups, None);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let timed = self.has_time_column.then(|| times_and_values(argument, self.last));
         let (times, argument) = match &timed {
@@ -141,7 +141,7 @@ impl Accumulator for NthValue {
         self.values.resize_with(groups, Vec::new);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = self.format.rows(std::slice::from_ref(argument));
         rows.for_each(slots, |row, slot| self.accumulate(slot, values.row(row).data()));

@@ -8,7 +8,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
 use arrow_array::{ArrayRef, Int64Array, StructArray, TimestampMillisecondArray};
 
-use super::accumulator::{self, Rows};
+use super::accumulator::{self, AccumulatorInput};
 use super::retract;
 use crate::batch::DataType;
 use crate::plan::{Aggregate, Function, Statistic};
@@ -46,7 +46,7 @@ fn state_that_was_recorded_is_read() {
         let new = if retracts { retract::new } else { accumulator::new };
         let mut accumulator = new(&aggregate, Some(argument.data_type()));
         accumulator.resize(2);
-        accumulator.update(&[0; 4], &Rows::unfiltered(Some(argument)));
+        accumulator.update(&[0; 4], &AccumulatorInput::unfiltered(Some(argument)));
         accumulator
     });
     let path = PathBuf::from(concat!(

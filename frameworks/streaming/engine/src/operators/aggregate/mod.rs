@@ -37,7 +37,7 @@ use arrow_array::{ArrayRef, BooleanArray, Int8Array, RecordBatch, TimestampMilli
 use arrow_select::filter::filter_record_batch;
 
 use self::combine::Combine;
-use self::pane::{Input, Pane, Shape};
+use self::pane::{AggregateSpec, Input, Pane};
 use self::restored_watermarks::RestoredWatermarks;
 use self::slices::Slices;
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
@@ -69,7 +69,7 @@ const PARTIALS_PORT: usize = 1;
 /// Aggregates by key and fixed-size window, or by key alone.
 #[derive(Debug)]
 pub struct WindowAggregate {
-    shape: Shape,
+    spec: AggregateSpec,
     schema: SchemaRef,
     slicing: Slicing,
     lateness_ms: i64,
@@ -127,7 +127,7 @@ impl WindowAggregate {
         WindowAggregate {
             is_scalar: window == Window::All,
             owns_scalar_group: false,
-            shape: Shape {
+            spec: AggregateSpec {
                 keys: keys.to_vec(),
                 key_types: keys.iter().map(|&key| data_type(key)).collect(),
                 aggregates: aggregates
@@ -172,10 +172,10 @@ impl WindowAggregate {
         if expires_at <= self.watermark {
             return output.emit_to(LATE, batch);
         }
-        key::hashes(&batch, &self.shape.keys, &mut self.hashes);
-        let keys = std::mem::take(&mut self.shape.keys);
+        key::hashes(&batch, &self.spec.keys, &mut self.hashes);
+        let keys = std::mem::take(&mut self.spec.keys);
         let rest = self.split_off_late(&batch, &keys, expires_at, output);
-        self.shape.keys = keys;
+        self.spec.keys = keys;
         let batch = rest.unwrap_or(batch);
         if batch.num_rows() == 0 {
             return;
@@ -225,7 +225,7 @@ impl WindowAggregate {
             operations: &[],
         };
         if let Some(pane) = self.panes.get_mut(&slice) {
-            pane.update(&self.shape, &input);
+            pane.update(&self.spec, &input);
         }
     }
 
@@ -241,17 +241,17 @@ impl WindowAggregate {
         self.next_deadline = self.next_deadline.min(first.unwrap_or(END));
         let previous = self.panes.range(..slice).next_back();
         let pane = previous.map_or_else(
-            || Pane::new(&self.shape),
-            |(_, previous)| previous.next_slice(&self.shape),
+            || Pane::new(&self.spec),
+            |(_, previous)| previous.next_slice(&self.spec),
         );
         self.panes.insert(slice, pane);
     }
 
     fn add_unwindowed(&mut self, batch: &RecordBatch, output: &mut Output) {
-        key::hashes(batch, &self.shape.keys, &mut self.hashes);
+        key::hashes(batch, &self.spec.keys, &mut self.hashes);
         let previous = self.panes.get(&0).map_or(0, |pane| pane.groups.len());
         self.update(0, batch);
-        if self.shape.aggregates.is_empty() {
+        if self.spec.aggregates.is_empty() {
             let pane = &self.panes[&0];
             let new: Vec<u32> = (previous as u32..pane.groups.len() as u32).collect();
             self.emit(pane, &new, None, output);
@@ -265,7 +265,7 @@ impl WindowAggregate {
             return;
         }
         let keys: Vec<ArrayRef> = self
-            .shape
+            .spec
             .keys
             .iter()
             .map(|&key| Arc::clone(batch.column(key)))
@@ -307,7 +307,7 @@ impl WindowAggregate {
     }
 
     fn merged(&self, slices: Slices, window: i64) -> Pane {
-        let mut merged = Pane::new(&self.shape);
+        let mut merged = Pane::new(&self.spec);
         for pane in slices.slices_of(window).filter_map(|slice| self.panes.get(&slice)) {
             merged.merge(pane, 0..pane.groups.len());
         }
@@ -398,7 +398,7 @@ impl WindowAggregate {
 
     /// Merges partial aggregates from a combiner. They all belong to one slice.
     fn merge_combined(&mut self, batch: RecordBatch, output: &mut Output) -> Option<()> {
-        let count = self.shape.keys.len();
+        let count = self.spec.keys.len();
         let slice = batch.column(count).as_primitive::<TimestampMillisecondType>().values()[0];
         let keys: Vec<usize> = (0..count).collect();
         key::hashes(&batch, &keys, &mut self.hashes);
@@ -412,7 +412,7 @@ impl WindowAggregate {
         let partials = batch.column(count + 1).as_binary();
         self.ensure_pane(slice);
         let pane = self.panes.get_mut(&slice)?;
-        pane.merge_combined(&self.shape, &batch.columns()[..count], &self.hashes, partials)
+        pane.merge_combined(&self.spec, &batch.columns()[..count], &self.hashes, partials)
     }
 }
 
@@ -452,13 +452,12 @@ impl Operator for WindowAggregate {
             Slicing::Event { .. } => self.watermark = watermark,
             Slicing::Clock { slices } if watermark == END => self.advance(slices, watermark, output),
             Slicing::Unwindowed if watermark == END => {
-                let empty_pane =
-                    (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.shape));
+                let empty_pane = (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.spec));
                 if let Some(pane) = self
                     .panes
                     .remove(&0)
                     .or(empty_pane)
-                    .filter(|_| !self.shape.aggregates.is_empty())
+                    .filter(|_| !self.spec.aggregates.is_empty())
                 {
                     let effective_watermark = |slot: &u32| self.effective_watermark(pane.groups.hash(*slot as usize));
                     let slots: Vec<u32> = (0..pane.groups.len() as u32)
@@ -492,10 +491,10 @@ impl Operator for WindowAggregate {
         let slicing = match self.slicing {
             Slicing::Event { time, slices } => Some((time, slices)),
             // Without aggregates (DISTINCT), each new group is emitted at once, so there is no combiner.
-            Slicing::Unwindowed if !self.shape.aggregates.is_empty() => None,
+            Slicing::Unwindowed if !self.spec.aggregates.is_empty() => None,
             Slicing::Clock { .. } | Slicing::Unwindowed => return None,
         };
-        (self.lateness_ms == 0).then(|| Combine::combiner(&self.shape, slicing))?
+        (self.lateness_ms == 0).then(|| Combine::combiner(&self.spec, slicing))?
     }
 
     fn is_stateful(&self) -> bool {
@@ -522,7 +521,7 @@ impl Operator for WindowAggregate {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restore::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
-            let pane = pane.or_insert_with(|| Pane::new(&self.shape));
+            let pane = pane.or_insert_with(|| Pane::new(&self.spec));
             while !reader.is_empty() {
                 pane.get(reader)?;
             }

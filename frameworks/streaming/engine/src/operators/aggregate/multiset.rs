@@ -9,7 +9,7 @@ use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{self, Accumulator, Rows, digits, downcast};
+use super::accumulator::{self, Accumulator, AccumulatorInput, digits, downcast};
 use super::first_last::times_and_values;
 use super::statistic::{ratio, unit_of};
 use crate::batch::DataType;
@@ -134,7 +134,7 @@ impl Multiset {
         };
         let mut accumulator = accumulator::new(&without_distinct, Some(values.data_type()));
         accumulator.resize(slots.len());
-        accumulator.update(&groups, &Rows::unfiltered(Some(&values)));
+        accumulator.update(&groups, &AccumulatorInput::unfiltered(Some(&values)));
         accumulator.finish(&(0..slots.len() as u32).collect::<Vec<_>>())
     }
 
@@ -162,7 +162,7 @@ impl Accumulator for Multiset {
         self.values.resize_with(groups, BTreeMap::new);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         // Rows in which `null_source` is NULL are skipped.
         let (columns, null_source) = match (&self.function, argument.as_struct_opt()) {

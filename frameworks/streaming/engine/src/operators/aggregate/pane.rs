@@ -4,7 +4,7 @@ use arrow_array::builder::BinaryBuilder;
 use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, BinaryArray, RecordBatch};
 
-use super::accumulator::{self, Accumulator, Rows};
+use super::accumulator::{self, Accumulator, AccumulatorInput};
 use super::retract;
 use crate::batch::DataType;
 use crate::key::{self, KEY_GROUPS};
@@ -14,7 +14,7 @@ use crate::state::codec::Reader;
 
 /// The key columns and aggregates of an aggregation.
 #[derive(Debug, Clone)]
-pub(super) struct Shape {
+pub(super) struct AggregateSpec {
     pub(super) keys: Vec<usize>,
     pub(super) key_types: Vec<DataType>,
     pub(super) aggregates: Vec<(Aggregate, Option<DataType>)>,
@@ -45,12 +45,12 @@ pub(super) struct Pane {
 }
 
 impl Pane {
-    pub(super) fn new(shape: &Shape) -> Pane {
-        let aggregates = shape.aggregates.iter();
+    pub(super) fn new(spec: &AggregateSpec) -> Pane {
+        let aggregates = spec.aggregates.iter();
         Pane {
-            groups: Groups::new(&shape.key_types),
+            groups: Groups::new(&spec.key_types),
             accumulators: aggregates
-                .map(|(aggregate, argument)| match shape.has_retractions {
+                .map(|(aggregate, argument)| match spec.has_retractions {
                     false => accumulator::new(aggregate, argument.as_ref()),
                     true => retract::new(aggregate, argument.as_ref()),
                 })
@@ -62,27 +62,27 @@ impl Pane {
     }
 
     /// A pane with the single, empty group of an aggregate without keys.
-    pub(super) fn with_empty_group(shape: &Shape) -> Pane {
-        let mut pane = Pane::new(shape);
+    pub(super) fn with_empty_group(spec: &AggregateSpec) -> Pane {
+        let mut pane = Pane::new(spec);
         pane.groups.slots(&[], &[0], &mut pane.slots);
         pane.grow();
         pane
     }
 
     /// An empty pane for the next slice, sized for as many groups as this one.
-    pub(super) fn next_slice(&self, shape: &Shape) -> Pane {
+    pub(super) fn next_slice(&self, spec: &AggregateSpec) -> Pane {
         Pane {
-            groups: self.groups.with_same_capacity(&shape.key_types),
-            ..Pane::new(shape)
+            groups: self.groups.with_same_capacity(&spec.key_types),
+            ..Pane::new(spec)
         }
     }
 
     /// Adds rows to their groups.
-    pub(super) fn update(&mut self, shape: &Shape, input: &Input<'_>) {
-        let keys: Vec<ArrayRef> = shape.keys.iter().map(|&key| input.batch.column(key).clone()).collect();
+    pub(super) fn update(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
+        let keys: Vec<ArrayRef> = spec.keys.iter().map(|&key| input.batch.column(key).clone()).collect();
         self.find(&keys, input.hashes);
         self.mark();
-        self.compute(shape, input);
+        self.compute(spec, input);
     }
 
     /// Looks up the group of each row, and creates missing groups.
@@ -92,10 +92,10 @@ impl Pane {
     }
 
     /// Updates the accumulators of the groups that [`Pane::find`] looked up.
-    pub(super) fn compute(&mut self, shape: &Shape, input: &Input<'_>) {
+    pub(super) fn compute(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
         let column = |column: usize| input.batch.column(column);
-        for (accumulator, (aggregate, _)) in self.accumulators.iter_mut().zip(&shape.aggregates) {
-            let rows = Rows {
+        for (accumulator, (aggregate, _)) in self.accumulators.iter_mut().zip(&spec.aggregates) {
+            let rows = AccumulatorInput {
                 argument: aggregate.argument.map(column),
                 filter: aggregate.filter.map(|filter| column(filter).as_boolean()),
                 times: input.times,
@@ -144,19 +144,19 @@ impl Pane {
     /// Merges serialized partial aggregates into the groups with these keys.
     pub(super) fn merge_combined(
         &mut self,
-        shape: &Shape,
+        spec: &AggregateSpec,
         keys: &[ArrayRef],
         hashes: &[u64],
         partials: &BinaryArray,
     ) -> Option<()> {
         self.find(keys, hashes);
         self.mark();
-        self.merge_partials(shape, partials)
+        self.merge_partials(spec, partials)
     }
 
     /// Merges serialized partial aggregates into the groups that [`Pane::find`] looked up.
-    pub(super) fn merge_partials(&mut self, shape: &Shape, partials: &BinaryArray) -> Option<()> {
-        let mut scratch = Pane::new(shape).accumulators;
+    pub(super) fn merge_partials(&mut self, spec: &AggregateSpec, partials: &BinaryArray) -> Option<()> {
+        let mut scratch = Pane::new(spec).accumulators;
         scratch.iter_mut().for_each(|accumulator| accumulator.resize(1));
         for (&slot, partials) in self.slots.iter().zip(partials) {
             let mut reader = Reader(partials?);
@@ -198,18 +198,18 @@ impl Pane {
     }
 
     /// The serialized accumulators of an empty group, for [`Pane::reset`].
-    pub(super) fn blank(shape: &Shape) -> Vec<u8> {
-        let mut blank = Vec::new();
-        for accumulator in &mut Pane::new(shape).accumulators {
+    pub(super) fn empty_state(spec: &AggregateSpec) -> Vec<u8> {
+        let mut empty_state = Vec::new();
+        for accumulator in &mut Pane::new(spec).accumulators {
             accumulator.resize(1);
-            accumulator.put(0, &mut blank);
+            accumulator.put(0, &mut empty_state);
         }
-        blank
+        empty_state
     }
 
     /// Resets the accumulators of a group.
-    pub(super) fn reset(&mut self, slot: u32, blank: &[u8]) {
-        let read = self.get_accumulators(slot as usize, &mut Reader(blank));
+    pub(super) fn reset(&mut self, slot: u32, empty_state: &[u8]) {
+        let read = self.get_accumulators(slot as usize, &mut Reader(empty_state));
         debug_assert!(read.is_some(), "the state of an empty group is well-formed");
     }
 

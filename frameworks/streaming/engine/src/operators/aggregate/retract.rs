@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
 
-use super::accumulator::{Accumulator, Count, Rows, digits, downcast, floats};
+use super::accumulator::{Accumulator, AccumulatorInput, Count, digits, downcast, floats};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
@@ -77,7 +77,7 @@ impl Accumulator for ExactSum {
         self.sums.resize(groups, (0, 0));
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = digits(argument);
         rows.for_each(slots, |row, slot| self.accumulate(slot, rows.sign(row), values(row)));
@@ -190,7 +190,7 @@ impl FloatStats {
         Some(match statistic {
             None => sum,
             Some(Statistic::Mean) => sum / total as f64,
-            Some(is_spread) => is_spread.of_variance(self.squares.max(0.0) / divisor as f64),
+            Some(spread) => spread.of_variance(self.squares.max(0.0) / divisor as f64),
         })
     }
 }
@@ -207,7 +207,7 @@ impl Accumulator for Moments {
         self.values.resize(groups, FloatStats::default());
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
         rows.for_each(slots, |row, slot| {
@@ -296,7 +296,7 @@ mod tests {
         accumulator.resize(1);
         let step = |&(value, operation): &(f64, i8)| {
             let argument: ArrayRef = Arc::new(Float64Array::from(vec![value]));
-            let rows = Rows {
+            let rows = AccumulatorInput {
                 argument: Some(&argument),
                 filter: None,
                 times: &[],

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array};
 
-use super::accumulator::{Accumulator, Rows, downcast, floats};
+use super::accumulator::{Accumulator, AccumulatorInput, downcast, floats};
 use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
@@ -121,7 +121,7 @@ impl Accumulator for Percentile {
         self.sketches.resize_with(groups, Sketch::default);
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
         rows.for_each(slots, |row, slot| self.sketches[slot].add(values(row), rows.sign(row)));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Float64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{Accumulator, Rows, digits, downcast, floats};
+use super::accumulator::{Accumulator, AccumulatorInput, digits, downcast, floats};
 use crate::batch::DataType;
 use crate::plan::Statistic;
 use crate::state::codec::Reader;
@@ -94,7 +94,7 @@ impl Accumulator for ExactMoments {
         }
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = digits(argument);
         rows.for_each(slots, |row, slot| {
@@ -166,7 +166,7 @@ impl Accumulator for Moments {
         self.values.resize(groups, (0, 0.0, 0.0));
     }
 
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = floats(argument);
         rows.for_each(slots, |row, slot| {
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_ratio_is_rounded_once() {
-        let read_i256 = i256::from(10).wrapping_pow(50);
+        let wide = i256::from(10).wrapping_pow(50);
         for (numerator, denominator) in [
             (1, 3),
             (-15, 100),
@@ -233,17 +233,14 @@ mod tests {
             (2, 1_i64 << 52),
         ] {
             let found = ratio(
-                read_i256.wrapping_mul(numerator.into()),
-                read_i256.wrapping_mul(denominator.into()),
+                wide.wrapping_mul(numerator.into()),
+                wide.wrapping_mul(denominator.into()),
             );
             assert_eq!(found, numerator as f64 / denominator as f64);
         }
         // Just above the middle between two DOUBLEs.
-        let middle = i256::from((1_i64 << 53) + 1).wrapping_mul(read_i256);
-        assert_eq!(ratio(middle, read_i256), 9_007_199_254_740_992.0);
-        assert_eq!(
-            ratio(middle.wrapping_add(i256::ONE), read_i256),
-            9_007_199_254_740_994.0
-        );
+        let middle = i256::from((1_i64 << 53) + 1).wrapping_mul(wide);
+        assert_eq!(ratio(middle, wide), 9_007_199_254_740_992.0);
+        assert_eq!(ratio(middle.wrapping_add(i256::ONE), wide), 9_007_199_254_740_994.0);
     }
 }

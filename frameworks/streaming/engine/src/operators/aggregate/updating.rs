@@ -17,9 +17,9 @@ use arrow_array::types::{Int8Type, Int64Type};
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow_select::interleave::interleave;
 
-use super::COMBINED;
+use super::PARTIALS_PORT;
 use super::combine::Combine;
-use super::pane::{Input, Pane, Shape};
+use super::pane::{AggregateSpec, Input, Pane};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
@@ -32,7 +32,7 @@ use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// The number of groups to emit before yielding to other operators.
 const GROUPS_PER_CALL: usize = 16 * ROWS_MAX;
 /// The minimum number of deleted groups for a compaction.
@@ -48,22 +48,22 @@ struct ChangedGroups {
 /// Aggregates by key, and emits the changed results at the end of each epoch.
 #[derive(Debug)]
 pub struct UpdatingAggregate {
-    shape: Shape,
+    spec: AggregateSpec,
     schema: SchemaRef,
     /// The operation column, if the input is a changelog.
     operation: Option<usize>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
-    is_all: bool,
-    owns_all: bool,
+    is_scalar: bool,
+    owns_scalar_group: bool,
     pane: Pane,
-    blank: Vec<u8>,
+    empty_state: Vec<u8>,
     previous_results: Vec<ChangedGroups>,
     /// True if the restored groups were never emitted, because an older version emitted only at the end of the input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
     /// The last update time of each group, if the state has a TTL.
-    touched: Vec<u32>,
-    gone: usize,
+    updated_at: Vec<u32>,
+    deleted_count: usize,
     hashes: Vec<u64>,
 }
 
@@ -75,7 +75,7 @@ impl UpdatingAggregate {
         schema: SchemaRef,
         keys: &[usize],
         aggregates: &[Aggregate],
-        is_all: bool,
+        is_scalar: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingAggregate {
         let data_type = |column: usize| input.field(column).data_type().clone();
@@ -95,43 +95,43 @@ impl UpdatingAggregate {
             };
             aggregates.push((count, None));
         }
-        let shape = Shape {
+        let spec = AggregateSpec {
             keys: keys.to_vec(),
             key_types: keys.iter().map(|&key| data_type(key)).collect(),
             aggregates,
             has_retractions: operation.is_some(),
         };
         UpdatingAggregate {
-            pane: Pane::new(&shape),
-            blank: Pane::blank(&shape),
-            shape,
+            pane: Pane::new(&spec),
+            empty_state: Pane::empty_state(&spec),
+            spec,
             schema,
             operation,
-            is_all,
-            owns_all: false,
+            is_scalar,
+            owns_scalar_group: false,
             previous_results: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
-            touched: Vec::new(),
-            gone: 0,
+            updated_at: Vec::new(),
+            deleted_count: 0,
             hashes: Vec::new(),
         }
     }
 
-    /// Saves the previous results of the groups that the current batch changes first in this epoch. `known` is the
+    /// Saves the previous results of the groups that the current batch changes first in this epoch. `old_group_count` is the
     /// number of groups before the batch.
-    fn save_previous(&mut self, known: usize) {
+    fn save_previous(&mut self, old_group_count: usize) {
         let mut changed = Vec::new();
         self.pane.mark_new(&mut changed);
-        let is_known = |slot: &u32| {
-            let is_gone = self.touched.get(*slot as usize) == Some(&DELETED);
-            (*slot as usize) < known && !is_gone
+        let existed = |slot: &u32| {
+            let is_deleted = self.updated_at.get(*slot as usize) == Some(&DELETED);
+            (*slot as usize) < old_group_count && !is_deleted
         };
-        let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| is_known(slot));
+        let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| existed(slot));
         if let Some(expiry) = &self.expiry {
-            self.touched.resize(self.pane.groups.len(), DELETED);
+            self.updated_at.resize(self.pane.groups.len(), DELETED);
             let now = expiry.now();
-            changed.iter().for_each(|&slot| self.touched[slot as usize] = now);
+            changed.iter().for_each(|&slot| self.updated_at[slot as usize] = now);
         }
         self.save_results(before);
         if !new.is_empty() {
@@ -153,30 +153,30 @@ impl UpdatingAggregate {
     /// Deletes the groups whose TTL has passed.
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.cutoff() else { return };
+        let Some(cutoff) = expiry.cutoff() else { return };
         let now = expiry.now();
-        let mut old = Vec::new();
-        for (slot, touched) in (0..).zip(&mut self.touched) {
-            match *touched {
-                UNKNOWN => *touched = now,
+        let mut expired = Vec::new();
+        for (slot, updated_at) in (0..).zip(&mut self.updated_at) {
+            match *updated_at {
+                UNKNOWN => *updated_at = now,
                 DELETED => {}
-                at if at <= over => old.push(slot),
+                at if at <= cutoff => expired.push(slot),
                 _ => {}
             }
         }
-        for slots in old.chunks(ROWS_MAX) {
+        for slots in expired.chunks(ROWS_MAX) {
             self.save_results(slots.to_vec());
             self.pane.mark_all(slots);
             for &slot in slots {
-                self.touched[slot as usize] = DELETED;
-                self.pane.reset(slot, &self.blank);
+                self.updated_at[slot as usize] = DELETED;
+                self.pane.reset(slot, &self.empty_state);
             }
         }
     }
 
     /// Returns which groups are not empty, or `None` if groups cannot become empty.
     fn non_empty(&self, results: &[ArrayRef], rows: usize) -> Option<BooleanArray> {
-        if self.is_all || self.operation.is_none() {
+        if self.is_scalar || self.operation.is_none() {
             return None;
         }
         let counts = results.last()?.as_primitive::<Int64Type>().values();
@@ -187,82 +187,84 @@ impl UpdatingAggregate {
     fn emit(&mut self, previous_results: &ChangedGroups, output: &mut Output) -> Result<(), OperatorError> {
         let slots = &previous_results.slots;
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
-        let is_there = self.non_empty(&after, slots.len());
-        let is_there = |row: usize| {
-            self.touched.get(slots[row] as usize) != Some(&DELETED)
-                && is_there.as_ref().is_none_or(|there| there.value(row))
+        let exists = self.non_empty(&after, slots.len());
+        let exists = |row: usize| {
+            self.updated_at.get(slots[row] as usize) != Some(&DELETED)
+                && exists.as_ref().is_none_or(|mask| mask.value(row))
         };
-        let visible = self.schema.fields().len() - 1 - self.shape.keys.len();
-        let (mut places, mut rows, mut operations) = (Vec::new(), Vec::new(), Vec::new());
-        let mut add = |of: usize, row: usize, operation: i8| {
-            places.push((of, row));
+        let visible = self.schema.fields().len() - 1 - self.spec.keys.len();
+        let (mut indices, mut rows, mut operations) = (Vec::new(), Vec::new(), Vec::new());
+        let mut add = |source: usize, row: usize, operation: i8| {
+            indices.push((source, row));
             rows.push(slots[row]);
             operations.push(operation);
         };
-        let mut gone = Vec::new();
+        let mut deleted = Vec::new();
         match &previous_results.before {
             None => (0..slots.len())
-                .filter(|row| is_there(*row))
+                .filter(|row| exists(*row))
                 .for_each(|row| add(0, row, INSERT)),
             Some(before) => {
-                let was_there = self.non_empty(before, slots.len());
-                let differs = differing(&before[..visible], &after[..visible], slots.len())?;
+                let existed_before = self.non_empty(before, slots.len());
+                let differs = rows_differ(&before[..visible], &after[..visible], slots.len())?;
                 for row in 0..slots.len() {
-                    let was = was_there.as_ref().is_none_or(|there| there.value(row));
-                    let is = is_there(row);
-                    if was && is && !differs[row] {
+                    let had_row = existed_before.as_ref().is_none_or(|mask| mask.value(row));
+                    let has_row = exists(row);
+                    if had_row && has_row && !differs[row] {
                         continue;
                     }
-                    if was {
+                    if had_row {
                         add(1, row, DELETE);
                     }
-                    if is {
+                    if has_row {
                         add(0, row, INSERT);
                     } else {
-                        gone.push(slots[row]);
+                        deleted.push(slots[row]);
                     }
                 }
             }
         }
         if !rows.is_empty() {
             let mut columns = self.pane.groups.columns(&rows);
-            for place in 0..visible {
-                let now = &after[place];
+            for index in 0..visible {
+                let now = &after[index];
                 let column = match &previous_results.before {
                     None if rows.len() == slots.len() => Ok(now.clone()),
-                    None => interleave(&[&**now], &places),
-                    Some(before) => interleave(&[&**now, &*before[place]], &places),
+                    None => interleave(&[&**now], &indices),
+                    Some(before) => interleave(&[&**now, &*before[index]], &indices),
                 };
                 columns.push(column.map_err(OperatorError::arrow)?);
             }
             output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
         }
-        self.gone += gone.len();
+        self.deleted_count += deleted.len();
         if self.operation.is_some() {
             // Discard accumulated rounding errors.
-            gone.iter().for_each(|&slot| self.pane.reset(slot, &self.blank));
+            deleted
+                .iter()
+                .for_each(|&slot| self.pane.reset(slot, &self.empty_state));
         }
         Ok(())
     }
 
     /// Drops the keys of deleted groups once they are the majority. Call only directly after a snapshot.
     fn compact(&mut self) {
-        if self.gone < COMPACTION_MIN || self.gone * 2 < self.pane.groups.len() {
+        if self.deleted_count < COMPACTION_MIN || self.deleted_count * 2 < self.pane.groups.len() {
             return;
         }
         let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
-        let mut left = Vec::new();
+        let mut live = Vec::new();
         for slots in all.chunks(ROWS_MAX) {
-            let there = self.update_times(slots);
-            left.extend(slots.iter().zip(there).filter(|(_, touched)| *touched != DELETED));
+            let mask = self.update_times(slots);
+            live.extend(slots.iter().zip(mask).filter(|(_, updated_at)| *updated_at != DELETED));
         }
-        let mut pane = Pane::new(&self.shape);
-        pane.merge(&self.pane, left.iter().map(|(slot, _)| **slot as usize));
+        let mut pane = Pane::new(&self.spec);
+        pane.merge(&self.pane, live.iter().map(|(slot, _)| **slot as usize));
         if self.expiry.is_some() {
-            self.touched = left.iter().map(|(_, touched)| *touched).collect();
+            self.updated_at = live.iter().map(|(_, updated_at)| *updated_at).collect();
         }
         self.pane = pane;
-        self.gone = 0;
+        self.deleted_count = 0;
     }
 
     /// The update times to store for `slots`; [`DELETED`] for deleted groups.
@@ -271,29 +273,29 @@ impl UpdatingAggregate {
             Some(_) => self.pane.results(slots).collect(),
             None => Vec::new(),
         };
-        let there = self.non_empty(&results, slots.len());
-        let touched = |(row, slot): (usize, &u32)| match &there {
-            Some(there) if !there.value(row) => DELETED,
-            _ => self.touched.get(*slot as usize).copied().unwrap_or(UNKNOWN),
+        let mask = self.non_empty(&results, slots.len());
+        let updated_at = |(row, slot): (usize, &u32)| match &mask {
+            Some(mask) if !mask.value(row) => DELETED,
+            _ => self.updated_at.get(*slot as usize).copied().unwrap_or(UNKNOWN),
         };
-        slots.iter().enumerate().map(touched).collect()
+        slots.iter().enumerate().map(updated_at).collect()
     }
 
-    fn get(&mut self, block: &[u8], is_old: bool) -> Option<()> {
+    fn get(&mut self, block: &[u8], is_old_format: bool) -> Option<()> {
         let mut reader = Reader(block);
-        if is_old {
+        if is_old_format {
             // Skip the start of the only slice.
             reader.i64()?;
         }
         while !reader.is_empty() {
             let slot = self.pane.get_key(&mut reader)?;
-            let touched = if is_old { UNKNOWN } else { reader.u32()? };
+            let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
             if self.expiry.is_some() {
-                self.touched.resize(self.pane.groups.len(), DELETED);
-                self.touched[slot as usize] = touched;
+                self.updated_at.resize(self.pane.groups.len(), DELETED);
+                self.updated_at[slot as usize] = updated_at;
             }
-            match touched {
-                DELETED => self.pane.reset(slot, &self.blank),
+            match updated_at {
+                DELETED => self.pane.reset(slot, &self.empty_state),
                 _ => self.pane.get_accumulators(slot as usize, &mut reader)?,
             }
         }
@@ -302,7 +304,7 @@ impl UpdatingAggregate {
 }
 
 /// Returns, for each row, whether it differs between two sets of columns.
-fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, OperatorError> {
+fn rows_differ(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, OperatorError> {
     let mut differs = vec![false; rows];
     for (one, other) in one.iter().zip(other) {
         let found = distinct(one, other).map_err(OperatorError::arrow)?;
@@ -315,31 +317,28 @@ fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bo
 
 impl Operator for UpdatingAggregate {
     fn owns(&mut self, groups: Range<usize>) {
-        self.owns_all = groups.contains(&usize::from(key::group(0)));
+        self.owns_scalar_group = groups.contains(&usize::from(key::group(0)));
     }
 
     fn batch(&mut self, port: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        let known = self.pane.groups.len();
-        if port == COMBINED {
-            let count = self.shape.keys.len();
+        let old_group_count = self.pane.groups.len();
+        if port == PARTIALS_PORT {
+            let count = self.spec.keys.len();
             let keys: Vec<usize> = (0..count).collect();
             key::hashes(&batch, &keys, &mut self.hashes);
             self.pane.find(&batch.columns()[..count], &self.hashes);
-            self.save_previous(known);
+            self.save_previous(old_group_count);
             let partials = batch.column(count + 1).as_binary();
-            return self
-                .pane
-                .merge_partials(&self.shape, partials)
-                .ok_or_else(corrupt_state);
+            return self.pane.merge_partials(&self.spec, partials).ok_or_else(corrupt_state);
         }
-        key::hashes(&batch, &self.shape.keys, &mut self.hashes);
+        key::hashes(&batch, &self.spec.keys, &mut self.hashes);
         let column = |&key: &usize| batch.column(key).clone();
-        let keys: Vec<ArrayRef> = self.shape.keys.iter().map(column).collect();
+        let keys: Vec<ArrayRef> = self.spec.keys.iter().map(column).collect();
         self.pane.find(&keys, &self.hashes);
-        self.save_previous(known);
+        self.save_previous(old_group_count);
         let operations = self
             .operation
             .map(|column| batch.column(column).as_primitive::<Int8Type>());
@@ -349,7 +348,7 @@ impl Operator for UpdatingAggregate {
             times: &[],
             operations: operations.map_or(&[], |operations| operations.values()),
         };
-        self.pane.compute(&self.shape, &input);
+        self.pane.compute(&self.spec, &input);
         Ok(())
     }
 
@@ -358,7 +357,7 @@ impl Operator for UpdatingAggregate {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        if self.is_all && self.owns_all && self.pane.groups.len() == 0 {
+        if self.is_scalar && self.owns_scalar_group && self.pane.groups.len() == 0 {
             self.pane.find(&[], &[0]);
             self.save_previous(0);
         }
@@ -371,11 +370,11 @@ impl Operator for UpdatingAggregate {
             };
             self.previous_results = all.chunks(ROWS_MAX).map(previous_results).collect();
         }
-        let mut given = 0;
-        while given < GROUPS_PER_CALL
+        let mut emitted = 0;
+        while emitted < GROUPS_PER_CALL
             && let Some(previous_results) = self.previous_results.pop()
         {
-            given += previous_results.slots.len();
+            emitted += previous_results.slots.len();
             self.emit(&previous_results, output)?;
         }
         Ok(())
@@ -388,7 +387,7 @@ impl Operator for UpdatingAggregate {
     fn combiner(&self) -> Option<Combiner> {
         match self.operation {
             Some(_) => None,
-            None => Combine::combiner(&self.shape, None),
+            None => Combine::combiner(&self.spec, None),
         }
     }
 
@@ -401,15 +400,15 @@ impl Operator for UpdatingAggregate {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT));
+        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-            let of_group: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
-            let touched = self.update_times(&of_group);
+            let group_slots: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
+            let updated_at = self.update_times(&group_slots);
             writer.block(slots[0].0, |bytes| {
-                for (slot, touched) in of_group.into_iter().zip(touched) {
+                for (slot, updated_at) in group_slots.into_iter().zip(updated_at) {
                     self.pane.groups.put(slot as usize, bytes);
-                    bytes.extend_from_slice(&touched.to_le_bytes());
-                    if touched != DELETED {
+                    bytes.extend_from_slice(&updated_at.to_le_bytes());
+                    if updated_at != DELETED {
                         self.pane.put_accumulators(slot, bytes);
                     }
                 }
@@ -420,18 +419,22 @@ impl Operator for UpdatingAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let is_old = part.common.iter().any(|block| block.len() != 1);
-        if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
+        let is_old_format = part.common.iter().any(|block| block.len() != 1);
+        if part
+            .common
+            .iter()
+            .any(|block| block.len() == 1 && block[0] != FORMAT_VERSION)
+        {
             return Err(crate::operators::restore::newer_version());
         }
-        self.has_unemitted |= is_old;
+        self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
-            self.get(block, is_old).ok_or_else(corrupt_state)?;
+            self.get(block, is_old_format).ok_or_else(corrupt_state)?;
         }
         Ok(())
     }
 
     fn state_bytes(&self) -> usize {
-        self.pane.bytes() + self.touched.capacity() * 4
+        self.pane.bytes() + self.updated_at.capacity() * 4
     }
 }

@@ -1,7 +1,7 @@
 //! The hash table of one side of an append-only join.
 //!
 //! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous one in the
-//! bucket. Old rows are evicted by advancing `begin`: a smaller number ends a chain, so no link needs an update.
+//! bucket. Old rows are evicted by advancing `first_live`: a smaller number ends a chain, so no link needs an update.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -48,8 +48,8 @@ pub(super) struct JoinBuffer {
     /// For an outer side: which rows have matched.
     matched: Vec<bool>,
     /// For an outer side: the expiry time of each row.
-    due: BinaryHeap<Reverse<(EventTime, u32)>>,
-    begin: u32,
+    expiry_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
+    first_live: u32,
     /// The first row that is in no snapshot yet.
     unwritten: u32,
     /// Rows of earlier snapshots that have had their first match since.
@@ -69,8 +69,8 @@ impl JoinBuffer {
             retention_ms,
             outer,
             matched: Vec::new(),
-            due: BinaryHeap::new(),
-            begin: NONE + 1,
+            expiry_queue: BinaryHeap::new(),
+            first_live: NONE + 1,
             unwritten: NONE + 1,
             newly_matched: Vec::new(),
             renumbered: false,
@@ -94,29 +94,29 @@ impl JoinBuffer {
     /// The hash that all rows appear to share, judged by a sample of three.
     pub(super) fn only_hash(&self) -> Option<u64> {
         let last = self.len().checked_sub(1)?;
-        let hash = |place: usize| self.link(self.begin + place as u32).hash;
+        let hash = |offset: usize| self.link(self.first_live + offset as u32).hash;
         (hash(0) == hash(last) && hash(0) == hash(last / 2)).then(|| hash(0))
     }
 
     /// Returns true if a row with this time could only match late rows.
     pub(super) fn is_expired(&self, time: EventTime, watermark: EventTime) -> bool {
-        self.end_of(time) <= watermark
+        self.expiry_of(time) <= watermark
     }
 
-    fn end_of(&self, time: EventTime) -> EventTime {
+    fn expiry_of(&self, time: EventTime) -> EventTime {
         time.saturating_add(self.retention_ms)
     }
 
     pub(super) fn len(&self) -> usize {
-        (self.rows.end() - self.begin) as usize
+        (self.rows.end() - self.first_live) as usize
     }
 
-    fn at(&self, row: u32) -> usize {
+    fn ring_index(&self, row: u32) -> usize {
         row as usize & (self.links.len() - 1)
     }
 
     pub(super) fn link(&self, row: u32) -> &Link {
-        &self.links[self.at(row)]
+        &self.links[self.ring_index(row)]
     }
 
     /// The newest row in the bucket of a hash. Check it with [`JoinBuffer::has`].
@@ -132,19 +132,19 @@ impl JoinBuffer {
 
     /// Returns true if `row` has not been evicted.
     pub(super) fn has(&self, row: u32) -> bool {
-        row >= self.begin
+        row >= self.first_live
     }
 
-    /// Reserves capacity for `more` rows.
-    pub(super) fn reserve(&mut self, more: usize) -> Result<(), OperatorError> {
-        if u32::try_from(more)
+    /// Reserves capacity for `additional` rows.
+    pub(super) fn reserve(&mut self, additional: usize) -> Result<(), OperatorError> {
+        if u32::try_from(additional)
             .ok()
-            .and_then(|more| self.rows.end().checked_add(more))
+            .and_then(|additional| self.rows.end().checked_add(additional))
             .is_none()
         {
             self.compact(|_, _| true)?;
         }
-        let slots = (self.len() + more).next_power_of_two().max(16);
+        let slots = (self.len() + additional).next_power_of_two().max(16);
         if slots <= self.links.len() {
             return Ok(());
         }
@@ -153,11 +153,11 @@ impl JoinBuffer {
                 "a join side exceeds the limit of 2 billion rows per worker".to_owned(),
             ));
         }
-        let rows = self.begin..self.rows.end();
+        let rows = self.first_live..self.rows.end();
         let mut links = vec![NO_LINK; slots];
         let mut matched = vec![false; if self.outer { slots } else { 0 }];
         for row in rows.clone() {
-            let (from, to) = (self.at(row), row as usize & (slots - 1));
+            let (from, to) = (self.ring_index(row), row as usize & (slots - 1));
             links[to] = self.links[from];
             if self.outer {
                 matched[to] = self.matched[from];
@@ -173,9 +173,9 @@ impl JoinBuffer {
 
     /// Links a row in as the head of its bucket.
     fn chain(&mut self, row: u32) {
-        let at = self.at(row);
-        let slot = self.links[at].hash as usize & (self.heads.len() - 1);
-        self.links[at].older = std::mem::replace(&mut self.heads[slot], row);
+        let ring_index = self.ring_index(row);
+        let slot = self.links[ring_index].hash as usize & (self.heads.len() - 1);
+        self.links[ring_index].older = std::mem::replace(&mut self.heads[slot], row);
     }
 
     /// Appends rows with their hashes and optional event times. Returns the number of the first.
@@ -188,21 +188,22 @@ impl JoinBuffer {
         self.reserve(batch.num_rows())?;
         let first = self.rows.end();
         let (chunk, from) = self.rows.push(batch);
-        for row in from.max(self.begin)..first {
-            let at = self.at(row);
-            self.links[at].chunk = chunk;
+        for row in from.max(self.first_live)..first {
+            let ring_index = self.ring_index(row);
+            self.links[ring_index].chunk = chunk;
         }
-        for (place, (row, &hash)) in (first..).zip(hashes).enumerate() {
-            let at = self.at(row);
-            self.links[at] = Link {
+        for (offset, (row, &hash)) in (first..).zip(hashes).enumerate() {
+            let ring_index = self.ring_index(row);
+            self.links[ring_index] = Link {
                 hash,
-                time: times.map_or(0, |times| times[place]),
+                time: times.map_or(0, |times| times[offset]),
                 older: NONE,
                 chunk,
             };
             if self.outer {
-                self.matched[at] = false;
-                self.due.push(Reverse((self.end_of(self.links[at].time), row)));
+                self.matched[ring_index] = false;
+                self.expiry_queue
+                    .push(Reverse((self.expiry_of(self.links[ring_index].time), row)));
             }
             self.chain(row);
         }
@@ -211,21 +212,21 @@ impl JoinBuffer {
 
     /// Gathers the columns of `rows`, which must not be empty.
     pub(super) fn columns(&self, rows: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
-        let places: Vec<(u32, u32)> = rows.map(|row| (self.link(row).chunk, row)).collect();
-        self.rows.columns(&places)
+        let locations: Vec<(u32, u32)> = rows.map(|row| (self.link(row).chunk, row)).collect();
+        self.rows.columns(&locations)
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = u32> + use<> {
-        self.begin..self.rows.end()
+        self.first_live..self.rows.end()
     }
 
     pub(super) fn is_matched(&self, row: u32) -> bool {
-        self.matched[self.at(row)]
+        self.matched[self.ring_index(row)]
     }
 
     pub(super) fn set_matched(&mut self, row: u32) {
-        let at = self.at(row);
-        if self.outer && !std::mem::replace(&mut self.matched[at], true) && row < self.unwritten {
+        let ring_index = self.ring_index(row);
+        if self.outer && !std::mem::replace(&mut self.matched[ring_index], true) && row < self.unwritten {
             self.newly_matched.push(row);
         }
     }
@@ -233,11 +234,15 @@ impl JoinBuffer {
     /// For an outer side: returns the unmatched rows that have expired by `watermark`, each only once.
     pub(super) fn take_unmatched(&mut self, watermark: EventTime) -> Vec<u32> {
         let mut unmatched = Vec::new();
-        while self.due.peek().is_some_and(|Reverse((end, _))| *end <= watermark) {
-            if let Some(Reverse((_, row))) = self.due.pop() {
-                let at = self.at(row);
+        while self
+            .expiry_queue
+            .peek()
+            .is_some_and(|Reverse((end, _))| *end <= watermark)
+        {
+            if let Some(Reverse((_, row))) = self.expiry_queue.pop() {
+                let ring_index = self.ring_index(row);
                 // Mark the row as matched, so that it is not emitted again.
-                unmatched.extend((!std::mem::replace(&mut self.matched[at], true)).then_some(row));
+                unmatched.extend((!std::mem::replace(&mut self.matched[ring_index], true)).then_some(row));
             }
         }
         unmatched.sort_unstable();
@@ -246,30 +251,30 @@ impl JoinBuffer {
 
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
     pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), OperatorError> {
-        let before = self.begin;
-        while self.begin < self.rows.end() && self.is_expired(self.link(self.begin).time, watermark) {
-            self.begin += 1;
+        let previous = self.first_live;
+        while self.first_live < self.rows.end() && self.is_expired(self.link(self.first_live).time, watermark) {
+            self.first_live += 1;
         }
-        if self.begin > before {
-            self.rows.drop_before(self.begin);
+        if self.first_live > previous {
+            self.rows.drop_before(self.first_live);
         }
         if self.len() < self.sweep_at {
             return Ok(());
         }
-        let is_left = |row: &u32| !self.is_expired(self.link(*row).time, watermark);
-        let left = self.rows().filter(is_left).count();
-        self.sweep_at = (2 * left).max(4 * ROWS_MAX);
-        if left < self.len() / 2 {
+        let is_live = |row: &u32| !self.is_expired(self.link(*row).time, watermark);
+        let live_count = self.rows().filter(is_live).count();
+        self.sweep_at = (2 * live_count).max(4 * ROWS_MAX);
+        if live_count < self.len() / 2 {
             self.compact(|_, end| end > watermark)?;
         }
         Ok(())
     }
 
-    /// Retains the rows for which `stays(hash, expiry time)` is true, and renumbers them.
-    pub(super) fn compact(&mut self, stays: impl Fn(u64, EventTime) -> bool) -> Result<(), OperatorError> {
+    /// Retains the rows for which `keep(hash, expiry time)` is true, and renumbers them.
+    pub(super) fn compact(&mut self, keep: impl Fn(u64, EventTime) -> bool) -> Result<(), OperatorError> {
         let mut new = JoinBuffer::new(self.retention_ms, self.outer);
-        let stays = |link: &Link| stays(link.hash, self.end_of(link.time));
-        let rows: Vec<u32> = self.rows().filter(|&row| stays(self.link(row))).collect();
+        let keep = |link: &Link| keep(link.hash, self.expiry_of(link.time));
+        let rows: Vec<u32> = self.rows().filter(|&row| keep(self.link(row))).collect();
         new.reserve(rows.len())?;
         for rows in rows.chunks(ROWS_MAX) {
             let (hashes, times): (Vec<u64>, Vec<i64>) = rows
@@ -284,14 +289,14 @@ impl JoinBuffer {
                 &hashes,
                 Some(&times),
             )?;
-            for (row, &before) in (first..).zip(rows) {
-                if self.outer && self.is_matched(before) {
+            for (row, &previous) in (first..).zip(rows) {
+                if self.outer && self.is_matched(previous) {
                     new.set_matched(row);
                 }
             }
         }
         new.sweep_at = self.sweep_at;
-        new.unwritten = new.begin + rows.partition_point(|&row| row < self.unwritten) as u32;
+        new.unwritten = new.first_live + rows.partition_point(|&row| row < self.unwritten) as u32;
         new.renumbered = self.outer;
         *self = new;
         Ok(())
@@ -306,9 +311,9 @@ impl JoinBuffer {
     /// written.
     pub(super) fn take_unwritten(&mut self, all: bool) -> Vec<(u32, RecordBatch)> {
         let from = if all {
-            self.begin
+            self.first_live
         } else {
-            self.unwritten.max(self.begin)
+            self.unwritten.max(self.first_live)
         };
         self.unwritten = self.rows.end();
         self.renumbered = false;
@@ -323,6 +328,6 @@ impl JoinBuffer {
     /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let links = self.links.capacity() * (size_of::<Link>() + size_of::<u32>());
-        self.rows.bytes() + links + self.matched.capacity() + self.due.capacity() * 16
+        self.rows.bytes() + links + self.matched.capacity() + self.expiry_queue.capacity() * 16
     }
 }

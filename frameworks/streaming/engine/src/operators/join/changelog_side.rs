@@ -19,7 +19,7 @@ pub(super) struct Row {
     pub(super) partners: i64,
     /// The arrival time, for the TTL.
     pub(super) since: u32,
-    before: u32,
+    previous: u32,
     next: u32,
 }
 
@@ -67,8 +67,8 @@ impl Rows {
     /// The numbers of the rows of a slot.
     pub(super) fn of(&self, slot: u32) -> impl Iterator<Item = u32> {
         let first = self.heads.get(slot as usize).copied().unwrap_or(NONE);
-        let there = |number: u32| (number != NONE).then_some(number);
-        std::iter::successors(there(first), move |number| there(self.row(*number).next))
+        let non_empty = |number: u32| (number != NONE).then_some(number);
+        std::iter::successors(non_empty(first), move |number| non_empty(self.row(*number).next))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = u32> {
@@ -99,7 +99,7 @@ impl Rows {
             count,
             partners,
             since,
-            before: NONE,
+            previous: NONE,
             next: head,
         };
         self.bytes += bytes.len();
@@ -114,7 +114,7 @@ impl Rows {
             }
         };
         if head != NONE {
-            self.rows[head as usize].before = number;
+            self.rows[head as usize].previous = number;
         }
         self.heads[slot as usize] = number;
         if let Some(index) = &mut self.index {
@@ -128,21 +128,21 @@ impl Rows {
     /// Removes a row, and returns its bytes.
     pub(super) fn remove(&mut self, number: u32) -> Box<[u8]> {
         let row = &mut self.rows[number as usize];
-        let (slot, before, next) = (row.slot, row.before, row.next);
+        let (slot, previous, next) = (row.slot, row.previous, row.next);
         (row.count, row.since) = (0, DELETED);
         let bytes = std::mem::take(&mut row.bytes);
         self.bytes -= bytes.len();
         if let Some(index) = &mut self.index
-            && let Ok(entry) = index.find_entry(key::hash_bytes(&bytes), |known| *known == number)
+            && let Ok(entry) = index.find_entry(key::hash_bytes(&bytes), |entry| *entry == number)
         {
             entry.remove();
         }
-        match before {
+        match previous {
             NONE => self.heads[slot as usize] = next,
-            before => self.rows[before as usize].next = next,
+            previous => self.rows[previous as usize].next = next,
         }
         if next != NONE {
-            self.rows[next as usize].before = before;
+            self.rows[next as usize].previous = previous;
         }
         self.free.push(number);
         bytes

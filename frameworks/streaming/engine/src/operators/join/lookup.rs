@@ -106,25 +106,27 @@ impl LookupJoin {
                 false => Ok(()),
             };
         }
-        let theirs = self.table.newest(&slots);
+        let table_columns = self.table.newest(&slots);
         let rows = UInt32Array::from(rows);
-        let mine = match rows.len() == batch.num_rows() {
+        let stream_columns = match rows.len() == batch.num_rows() {
             true => batch.columns().to_vec(),
-            false => taken(batch.columns(), &rows)?,
+            false => take_rows(batch.columns(), &rows)?,
         };
-        let pairs = self.pairs.batch([mine, theirs.clone()].concat(), rows.len())?;
+        let pairs = self
+            .pairs
+            .batch([stream_columns, table_columns.clone()].concat(), rows.len())?;
         let chosen = self.pairs.chosen(&pairs)?;
         if rows.len() == batch.num_rows() && chosen.is_none() {
             output.emit(pairs);
         } else if self.outer {
             // Keep the row order, and pad unmatched rows with NULL.
-            let mut places = vec![None; batch.num_rows()];
-            for (place, row) in rows.values().iter().enumerate() {
-                let is_true = chosen.as_ref().is_none_or(|chosen| chosen.value(place));
-                places[*row as usize] = is_true.then_some(place as u32);
+            let mut indices = vec![None; batch.num_rows()];
+            for (index, row) in rows.values().iter().enumerate() {
+                let is_true = chosen.as_ref().is_none_or(|chosen| chosen.value(index));
+                indices[*row as usize] = is_true.then_some(index as u32);
             }
-            let theirs = taken(&theirs, &UInt32Array::from(places))?;
-            let columns = [batch.columns().to_vec(), theirs].concat();
+            let table_columns = take_rows(&table_columns, &UInt32Array::from(indices))?;
+            let columns = [batch.columns().to_vec(), table_columns].concat();
             output.emit(self.pairs.batch(columns, batch.num_rows())?);
         } else {
             output.emit(match chosen {
@@ -140,7 +142,7 @@ fn columns_of(batch: &RecordBatch, columns: &[usize]) -> Vec<ArrayRef> {
     columns.iter().map(|&column| Arc::clone(batch.column(column))).collect()
 }
 
-fn taken(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
+fn take_rows(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
     let columns = columns.iter().map(|column| take(column, rows, None));
     columns.collect::<Result<_, _>>().map_err(OperatorError::arrow)
 }
@@ -161,8 +163,8 @@ impl Operator for LookupJoin {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let table = &self.table;
         let slots = table.unsaved(writer.is_base()).into_iter().map(|(_, slot)| slot);
-        let (there, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
-        for (tag, slots) in [(PRESENT, there), (DELETED, deleted)] {
+        let (present, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
+        for (tag, slots) in [(PRESENT, present), (DELETED, deleted)] {
             for slots in slots.chunks(ROWS_MAX) {
                 let hashes: Vec<u64> = slots.iter().map(|&slot| table.keys().hash(slot as usize)).collect();
                 self.codec.put(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});
@@ -173,18 +175,18 @@ impl Operator for LookupJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let (mut there, mut deleted) = (Vec::new(), Vec::new());
+        let (mut present, mut deleted) = (Vec::new(), Vec::new());
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);
             let rows = match reader.u8().ok_or_else(corrupt_state)? {
                 DELETED => &mut deleted,
-                _ => &mut there,
+                _ => &mut present,
             };
             while !reader.is_empty() {
                 rows.push(reader.bytes().ok_or_else(corrupt_state)?);
             }
         }
-        for (rows, deletes) in [(there, false), (deleted, true)] {
+        for (rows, deletes) in [(present, false), (deleted, true)] {
             for batch in self.codec.batches(&rows)? {
                 self.table.restore(batch, deletes);
             }

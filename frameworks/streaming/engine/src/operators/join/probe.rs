@@ -54,7 +54,7 @@ impl Matcher {
     ) -> Matcher {
         let left = inputs[0].fields().len();
         let equal = keys[0].iter().zip(keys[1]).map(|(one, other)| (*one, left + other));
-        let proven = match keys {
+        let is_hash_exact = match keys {
             [&[one], &[other]] => {
                 let (one, other) = (inputs[0].field(one).data_type(), inputs[1].field(other).data_type());
                 one == other && has_injective_hash(one)
@@ -63,7 +63,7 @@ impl Matcher {
         };
         Matcher {
             left,
-            keys_to_compare: equal.filter(|_| !proven).collect(),
+            keys_to_compare: equal.filter(|_| !is_hash_exact).collect(),
             condition,
             schema,
             candidates: Vec::new(),
@@ -91,11 +91,11 @@ impl Matcher {
             std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
             candidates.retain_mut(|(probe_row, row)| {
                 let link = others.link(*row);
-                let place = *probe_row as usize;
-                if link.hash == probe.hashes[place] && !others.is_expired(link.time, probe.watermark) {
-                    let near = probe.near.is_none_or(|(times, least, most)| {
-                        let later = link.time.saturating_sub(times[place]);
-                        least <= later && later <= most
+                let index = *probe_row as usize;
+                if link.hash == probe.hashes[index] && !others.is_expired(link.time, probe.watermark) {
+                    let near = probe.near.is_none_or(|(times, min_offset, max_offset)| {
+                        let offset = link.time.saturating_sub(times[index]);
+                        min_offset <= offset && offset <= max_offset
                     });
                     if near {
                         self.found.push((*probe_row, *row));
@@ -124,13 +124,15 @@ impl Matcher {
             return Ok(());
         }
         let rows = UInt32Array::from_iter_values(self.found.iter().map(|(probe_row, _)| *probe_row));
-        let mine = probe.batch.columns().iter().map(|column| take(column, &rows, None));
-        let mut columns = mine.collect::<Result<Vec<_>, _>>().map_err(OperatorError::arrow)?;
-        let theirs = others.columns(self.found.iter().map(|(_, row)| *row));
+        let probe_columns = probe.batch.columns().iter().map(|column| take(column, &rows, None));
+        let mut columns = probe_columns
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(OperatorError::arrow)?;
+        let build_columns = others.columns(self.found.iter().map(|(_, row)| *row));
         if probe.side == LEFT {
-            columns.extend(theirs);
+            columns.extend(build_columns);
         } else {
-            columns.splice(0..0, theirs);
+            columns.splice(0..0, build_columns);
         }
         let batch = self.batch(columns, self.found.len())?;
         let chosen = self.chosen(&batch)?;
@@ -160,22 +162,22 @@ impl Matcher {
         for &(one, other) in &self.keys_to_compare {
             let equal = equal(pairs.column(one), pairs.column(other))?;
             chosen = Some(match chosen {
-                Some(chosen) => both(&chosen, &equal),
+                Some(chosen) => and(&chosen, &equal),
                 None => equal,
             });
         }
         if let Some(condition) = &self.condition {
-            let holds = condition.evaluate(pairs);
-            let holds = holds
+            let passes = condition.evaluate(pairs);
+            let passes = passes
                 .as_boolean_opt()
                 .ok_or_else(|| OperatorError(format!("join condition {condition} is not BOOLEAN")))?;
-            let holds = match holds.null_count() {
-                0 => holds.clone(),
-                _ => prep_null_mask_filter(holds),
+            let passes = match passes.null_count() {
+                0 => passes.clone(),
+                _ => prep_null_mask_filter(passes),
             };
             chosen = Some(match chosen {
-                Some(chosen) => both(&chosen, &holds),
-                None => holds,
+                Some(chosen) => and(&chosen, &passes),
+                None => passes,
             });
         }
         Ok(chosen.filter(|chosen| chosen.true_count() < chosen.len()))
@@ -219,7 +221,7 @@ fn has_injective_hash(data_type: &DataType) -> bool {
 }
 
 /// Logical AND of arrays without NULL.
-fn both(one: &BooleanArray, other: &BooleanArray) -> BooleanArray {
+fn and(one: &BooleanArray, other: &BooleanArray) -> BooleanArray {
     (one.values() & other.values()).into()
 }
 

@@ -82,7 +82,7 @@ impl Side {
         });
         let keys = shape.keys[side].clone();
         let outer = shape.is_outer(side);
-        let retention_ms = near.map_or(EventTime::MAX, |(_, _, most)| most);
+        let retention_ms = near.map_or(EventTime::MAX, |(_, _, max_offset)| max_offset);
         Side {
             not_null: keys.iter().copied().chain(near.map(|(time, ..)| time)).collect(),
             keys,
@@ -264,18 +264,18 @@ impl Operator for StreamJoin {
             return Ok(());
         }
         let [left, right] = &mut self.sides;
-        let (mine, others) = if port == LEFT { (left, right) } else { (right, left) };
-        key::hashes(&batch, &mine.keys, &mut self.hashes);
+        let (own, others) = if port == LEFT { (left, right) } else { (right, left) };
+        key::hashes(&batch, &own.keys, &mut self.hashes);
         let probe = ProbeBatch {
             side: port,
             batch: &batch,
             hashes: &self.hashes,
-            near: mine
-                .near
-                .map(|(_, least, most)| (times(mine.near, &batch).unwrap_or_default(), least, most)),
+            near: own.near.map(|(_, min_offset, max_offset)| {
+                (times(own.near, &batch).unwrap_or_default(), min_offset, max_offset)
+            }),
             watermark: self.watermark,
         };
-        let mut matched = vec![false; if mine.outer { batch.num_rows() } else { 0 }];
+        let mut matched = vec![false; if own.outer { batch.num_rows() } else { 0 }];
         self.pairs.find(&probe, &mut others.buffer, &mut matched, output)?;
         self.store(port, batch, matched, output)
     }

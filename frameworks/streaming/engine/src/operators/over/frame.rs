@@ -7,7 +7,7 @@ use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef};
 
 use crate::batch::EventTime;
-use crate::operators::aggregate::accumulator::{digits, ordered};
+use crate::operators::aggregate::accumulator::{digits, to_ordered};
 use crate::plan::{Bound, Descending, Frame};
 
 /// The rows of one partition within [`SortedRows`].
@@ -93,7 +93,7 @@ impl<'a> RangeKeys<'a> {
         // The first sort column is the key or `key IS NULL`. In both cases, NULLs come first if it descends.
         let null = if order[0].1.0 { i128::MIN } else { i128::MAX };
         let value: Box<dyn Fn(usize) -> i128> = match column.as_primitive_opt::<Float64Type>() {
-            Some(doubles) => Box::new(|row| ordered(doubles.value(row) + 0.0).into()),
+            Some(doubles) => Box::new(|row| to_ordered(doubles.value(row) + 0.0).into()),
             None => digits(column),
         };
         let ascending = (0..column.len()).map(|row| match column.is_valid(row) {
@@ -114,7 +114,7 @@ impl<'a> RangeKeys<'a> {
             Bound::RangeOfDouble(bits) if self.column.is_valid(place) => {
                 let value = self.column.as_primitive::<Float64Type>().value(place);
                 let moved = value + f64::from(self.sign) * f64::from_bits(bits);
-                i128::from(ordered(moved + 0.0)) * i128::from(self.sign)
+                i128::from(to_ordered(moved + 0.0)) * i128::from(self.sign)
             }
             _ => self.ascending[place],
         }

@@ -11,7 +11,7 @@ use arrow_select::take::take;
 use super::frame::{Frames, PartitionRows, SortedRows};
 use super::pane::Partition;
 use crate::batch::{DataType, SchemaRef};
-use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
+use crate::operators::aggregate::accumulator::{self, Accumulator, AccumulatorInput};
 use crate::plan::{Aggregate, Bound, Frame, Function, OverCall, OverFunction};
 
 /// The approximate total number of rows in the frames that are aggregated at once.
@@ -264,7 +264,7 @@ fn accumulated(
     let slots = parts.iter().flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
     accumulator.update(
         &slots.collect::<Vec<_>>(),
-        &Rows::unfiltered(values.transpose()?.as_ref()),
+        &AccumulatorInput::unfiltered(values.transpose()?.as_ref()),
     );
     Ok(accumulator.finish(&parts.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
 }

@@ -22,7 +22,7 @@ use self::open_sessions::OpenSessions;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
+use crate::operators::aggregate::accumulator::{self, Accumulator, AccumulatorInput};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::Groups;
@@ -126,7 +126,7 @@ impl SessionAggregate {
         let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
         for (accumulator, aggregate) in self.accumulators.iter_mut().zip(&self.aggregates) {
             accumulator.resize(sessions);
-            let rows = Rows {
+            let rows = AccumulatorInput {
                 argument: aggregate.argument.map(|column| batch.column(column)),
                 filter: aggregate.filter.map(|column| batch.column(column).as_boolean()),
                 times: times.values(),
