@@ -14,7 +14,7 @@ use crate::master::Master;
 use crate::state::agent::Phase;
 
 /// `check_all_offered` is skipped above this many agent and framework role pairs.
-const EXPLAINED_MAX: usize = 500;
+const CHECKED_PAIRS_MAX: usize = 500;
 
 /// Checks all invariants.
 ///
@@ -34,7 +34,7 @@ pub fn check(master: &Master) -> Result<(), String> {
     check_tasks(leader)?;
     check_matches_registry(master, leader)?;
     check_layouts(master, leader)?;
-    streams(leader)?;
+    check_streams(leader)?;
     leader.gangs.check(leader)?;
     leader.allocator().check()
 }
@@ -42,8 +42,8 @@ pub fn check(master: &Master) -> Result<(), String> {
 /// The framework state's size is correct, and no removed framework has a namespace.
 fn check_framework_state(master: &Master) -> Result<(), String> {
     let state = &master.registry.state;
-    if let Some(left) = state.namespaces().find(|name| !master.registry.is_open(name)) {
-        return Err(format!("namespace {left} belongs to a removed framework"));
+    if let Some(stale) = state.namespaces().find(|name| !master.registry.is_open(name)) {
+        return Err(format!("namespace {stale} belongs to a removed framework"));
     }
     state.check()
 }
@@ -68,15 +68,15 @@ fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
 /// For every agent, offered + allocated + free = total. The allocations of framework roles match.
 fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
     for (slot, agent) in leader.agents.iter() {
-        let (used, has_overlap) = agent_usage::count(leader, slot);
-        let own = &leader.agent_usage[slot];
-        if used != own.used {
+        let (used, has_overlap) = agent_usage::recompute_usage(leader, slot);
+        let usage = &leader.agent_usage[slot];
+        if used != usage.used {
             return Err(format!(
                 "agent {} records {} as used instead of {used}",
-                agent.id, own.used
+                agent.id, usage.used
             ));
         }
-        if has_overlap && !own.has_overlap {
+        if has_overlap && !usage.has_overlap {
             return Err(format!(
                 "agent {} uses a resource twice, but its overlap flag is clear",
                 agent.id
@@ -92,9 +92,9 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         if *free != expected {
             return Err(format!("agent {} has {expected} free, not {free}", agent.id));
         }
-        let used = used.non_revocable() + &own.backing;
-        let overdrawn = !agent.total.contains(&used);
-        if !has_overlap && !overdrawn && free.clone() + &used != agent.total {
+        let used = used.non_revocable() + &usage.backing;
+        let is_overcommitted = !agent.total.contains(&used);
+        if !has_overlap && !is_overcommitted && free.clone() + &used != agent.total {
             return Err(format!(
                 "agent {}: {free} free + {used} used is not {}",
                 agent.id, agent.total
@@ -138,12 +138,12 @@ fn check_quota_limits(master: &Master, leader: &LeaderState) -> Result<(), Strin
             if consumed.get(resource).thousandths() <= *limit {
                 continue;
             }
-            let counts = |offer: &&Offer| {
+            let is_counted = |offer: &&Offer| {
                 let mut entries = offer.resources.iter();
                 usage::is_within(&leader.framework_roles[offer.framework_role].role, &quota.role)
                     && entries.any(|entry| entry.name() == resource && usage::is_plain(entry))
             };
-            if leader.offers.values().find(counts).is_some() {
+            if leader.offers.values().find(is_counted).is_some() {
                 return Err(format!("role {} is offered {resource} beyond its limit", quota.role));
             }
         }
@@ -153,15 +153,15 @@ fn check_quota_limits(master: &Master, leader: &LeaderState) -> Result<(), Strin
 
 /// Everything that could be offered is offered. Skipped in large clusters.
 fn check_all_offered(leader: &LeaderState) -> Result<(), String> {
-    if leader.framework_roles.iter().count() * leader.agents.iter().count() > EXPLAINED_MAX {
+    if leader.framework_roles.iter().count() * leader.agents.iter().count() > CHECKED_PAIRS_MAX {
         return Ok(());
     }
     for (framework_role, state) in leader.framework_roles.iter() {
-        for (agent, at) in leader.agents.iter() {
+        for (agent, agent_state) in leader.agents.iter() {
             if let Ok(resources) = leader.allocator().verdict(framework_role, agent) {
                 return Err(format!(
                     "{resources} of agent {} could be offered to {}",
-                    at.id, state.role
+                    agent_state.id, state.role
                 ));
             }
         }
@@ -219,8 +219,8 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
             return Err(format!("task {id} is not listed with its agent"));
         }
         let unreachable = matches!(leader.agents[task.agent].phase, Phase::Unreachable { .. });
-        let holds = !task.state().is_terminal() && !unreachable;
-        if task.held && !holds {
+        let may_hold = !task.state().is_terminal() && !unreachable;
+        if task.held && !may_hold {
             return Err(format!("task {id} holds resources as {:?}", task.state()));
         }
     }
@@ -250,11 +250,11 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
 /// The leader's agents and frameworks match the registry.
 fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
-        let Some(known) = master.registry.agents.get(&agent.id) else {
+        let Some(stored) = master.registry.agents.get(&agent.id) else {
             return Err(format!("agent {} is not in the registry", agent.id));
         };
         let unreachable = matches!(agent.phase, Phase::Unreachable { .. });
-        if unreachable != known.unreachable_ms.is_some() && !agent.in_flight {
+        if unreachable != stored.unreachable_ms.is_some() && !agent.in_flight {
             return Err(format!(
                 "the leader and the registry disagree on whether agent {} is unreachable",
                 agent.id
@@ -262,10 +262,10 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
         }
     }
     for (_, framework) in leader.frameworks.iter() {
-        let Some(known) = master.registry.frameworks.get(&framework.id) else {
+        let Some(stored) = master.registry.frameworks.get(&framework.id) else {
             return Err(format!("framework {} is not in the registry", framework.id));
         };
-        if framework.stream().is_some() && known.failover_deadline_ms.is_some() {
+        if framework.stream().is_some() && stored.failover_deadline_ms.is_some() {
             return Err(format!("framework {} is connected, but has a deadline", framework.id));
         }
     }
@@ -285,8 +285,8 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
 /// The leader's layouts match the registry, volumes are unique, and parked resources are listed with their agent.
 fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
-        let known = master.registry.agents.get(&agent.id);
-        let layout = known.and_then(|known| known.layout.clone()).unwrap_or_default();
+        let stored = master.registry.agents.get(&agent.id);
+        let layout = stored.and_then(|stored| stored.layout.clone()).unwrap_or_default();
         if layout != agent.layout {
             return Err(format!("the layout of agent {} differs from the registry", agent.id));
         }
@@ -320,7 +320,7 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
 }
 
 /// Streams and connections point to their owners.
-fn streams(leader: &LeaderState) -> Result<(), String> {
+fn check_streams(leader: &LeaderState) -> Result<(), String> {
     for (stream, state) in &leader.streams {
         if let StreamState::Open(slot) = state
             && leader.frameworks.get(*slot).and_then(|framework| framework.stream()) != Some(*stream)

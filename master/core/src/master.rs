@@ -136,13 +136,13 @@ impl Master {
     /// Returns a read-only view of the cluster, or `None` on followers. This is cheap at any size.
     pub fn view(&self) -> Option<View> {
         let leader = self.leader.as_deref()?;
-        let known = ViewContext {
+        let context = ViewContext {
             config: &self.config,
             registry: &self.registry,
             history: &self.history,
             now: self.now,
         };
-        Some(View::new(leader, &known))
+        Some(View::new(leader, &context))
     }
 
     /// Applies one input, and appends its effects in the order in which they must be carried out.
@@ -159,25 +159,25 @@ impl Master {
                 change,
             } => self.committed(index, proposal, &change, effects),
             Input::BecameLeader { incarnation } => self.become_leader(incarnation, Counters::default(), effects),
-            Input::LostLeadership => self.lost_leadership(effects),
-            Input::ClockSet => self.start_over(effects),
-            input => match self.parts(effects) {
+            Input::LostLeadership => self.step_down(effects),
+            Input::ClockSet => self.rebuild_leader_state(effects),
+            input => match self.handler_args(effects) {
                 Some((leader, mut step)) => handle(leader, &mut step, input),
                 None => handle_on_follower(&self.registry, input, effects),
             },
         }
-        if let Some((leader, mut step)) = self.parts(effects) {
+        if let Some((leader, mut step)) = self.handler_args(effects) {
             pending_calls::resume_deferred(leader, &mut step);
             request_forwarding::fail_disconnected(leader, &mut step);
             drain::advance(leader, &mut step);
             allocation::run(leader, &mut step);
             operator_events::publish(leader, &mut step);
-            arm(leader, &mut step);
+            arm_timer(leader, &mut step);
         }
     }
 
     /// Splits the master into the arguments of a handler. Returns `None` on followers.
-    fn parts<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut LeaderState, Step<'a>)> {
+    fn handler_args<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut LeaderState, Step<'a>)> {
         let leader = self.leader.as_deref_mut()?;
         let step = Step {
             config: &self.config,
@@ -196,13 +196,13 @@ impl Master {
             return;
         }
         self.applied = index;
-        let is_away = matches!(change.body, Some(Body::FrameworkDisconnected(_)));
-        if is_away && self.leader.is_none() && self.config.plants(PlantedBug::FollowersPassOver) {
+        let is_disconnection = matches!(change.body, Some(Body::FrameworkDisconnected(_)));
+        if is_disconnection && self.leader.is_none() && self.config.plants(PlantedBug::FollowersPassOver) {
             return;
         }
         let applied = self.registry.apply(index, change);
         self.history.add(index, change);
-        let Some((leader, mut step)) = self.parts(effects) else {
+        let Some((leader, mut step)) = self.handler_args(effects) else {
             return;
         };
         framework_state::on_applied(leader, &mut step, index, change, &applied);
@@ -214,26 +214,26 @@ impl Master {
         if let Some(pending) = proposal.and_then(|id| leader.pending.remove(&id)) {
             pending_calls::on_committed(leader, &mut step, pending, (index, &applied));
         } else if let Some(proposal) = proposal.and_then(|id| leader.proposals.remove(&id)) {
-            proposals::committed(leader, &mut step, proposal);
+            proposals::on_committed(leader, &mut step, proposal);
         } else if !framework_state::is_independent(change) {
-            self.start_over(effects);
+            self.rebuild_leader_state(effects);
         }
     }
 
     /// Rebuilds the leader state, so that all agents and schedulers reconnect. Needed after a clock jump, or after an
     /// unexpected registry change: one that was reported as dropped, or one from an earlier term.
-    fn start_over(&mut self, effects: &mut Effects) {
+    fn rebuild_leader_state(&mut self, effects: &mut Effects) {
         let Some(leader) = &mut self.leader else { return };
-        let (incarnation, made) = (leader.incarnation.clone(), std::mem::take(&mut leader.made));
-        self.become_leader(incarnation, made, effects);
+        let (incarnation, counters) = (leader.incarnation.clone(), std::mem::take(&mut leader.made));
+        self.become_leader(incarnation, counters, effects);
     }
 
-    /// Builds the leader state from the registry. New ids use `incarnation` and continue from `made`.
-    fn become_leader(&mut self, incarnation: String, made: Counters, effects: &mut Effects) {
-        self.lost_leadership(effects);
-        let allocation = Allocation::new(BaseState::new(incarnation, made, self.now), &self.config);
+    /// Builds the leader state from the registry. New ids use `incarnation` and continue from `counters`.
+    fn become_leader(&mut self, incarnation: String, counters: Counters, effects: &mut Effects) {
+        self.step_down(effects);
+        let allocation = Allocation::new(BaseState::new(incarnation, counters, self.now), &self.config);
         self.leader = Some(Box::new(LeaderState::new(Cluster::new(allocation))));
-        if let Some((leader, mut step)) = self.parts(effects) {
+        if let Some((leader, mut step)) = self.handler_args(effects) {
             agents::recover(leader, &mut step);
             quota::recover(leader, &mut step);
             frameworks::recover(leader, &mut step);
@@ -242,7 +242,7 @@ impl Master {
     }
 
     /// Drops the leader state, fails pending calls and closes all streams.
-    fn lost_leadership(&mut self, effects: &mut Effects) {
+    fn step_down(&mut self, effects: &mut Effects) {
         let Some(leader) = self.leader.take() else { return };
         for request in pending_calls::unanswered_requests(&leader) {
             effects.answer(request, Answer::NotLeader);
@@ -261,7 +261,7 @@ impl Master {
 }
 
 /// Sets the driver's timer if an earlier wake-up is needed.
-fn arm(leader: &mut LeaderState, step: &mut Step<'_>) {
+fn arm_timer(leader: &mut LeaderState, step: &mut Step<'_>) {
     allocation::set_timers(leader, step);
     if let Some(at) = leader.timers.arm() {
         step.effects.push(Effect::Wake { at });
@@ -297,7 +297,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             if let Some(pending) = leader.pending.remove(&proposal) {
                 pending_calls::on_dropped(leader, step, pending);
             } else if let Some(proposal) = leader.proposals.remove(&proposal) {
-                proposals::dropped(leader, step, proposal);
+                proposals::on_dropped(leader, step, proposal);
             }
         }
         Input::AgentRegister {
@@ -319,7 +319,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             mut call,
         } => match authorization::authorize_subscribe(leader, step, &caller, &mut call) {
             Ok(()) => frameworks::subscribe(leader, step, request, (stream, dialect, caller), *call),
-            Err(refusal) => step.effects.answer(request, refusal),
+            Err(denial) => step.effects.answer(request, denial),
         },
         Input::SchedulerCall { request, stream, call } => scheduler::call(leader, step, request, stream, *call),
         Input::SchedulerDisconnected { stream } => frameworks::on_disconnected(leader, step, stream),

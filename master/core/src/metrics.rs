@@ -161,14 +161,14 @@ impl Master {
             ..ClusterMetrics::default()
         };
         for (slot, framework) in leader.frameworks.iter() {
-            let known = &mut metrics.frameworks;
+            let counts = &mut metrics.frameworks;
             match framework.phase {
-                framework::Phase::Connected(_) => known.connected += 1,
-                framework::Phase::Away { recovered: true } => known.recovered += 1,
-                framework::Phase::Away { recovered: false } => known.disconnected += 1,
+                framework::Phase::Connected(_) => counts.connected += 1,
+                framework::Phase::Away { recovered: true } => counts.recovered += 1,
+                framework::Phase::Away { recovered: false } => counts.disconnected += 1,
             }
             if leader.framework_allocations[slot].trust.penalized_until().is_some() || framework.is_lagging {
-                known.held_back += 1;
+                counts.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }
             if framework.stream().is_none() {
@@ -211,11 +211,11 @@ impl AgentCounts {
         if let Some(drain) = drain {
             let grace = drain.config.max_grace_period.map_or(0, |grace| grace.nanoseconds);
             let grace = Duration::from_nanos(u64::try_from(grace).unwrap_or_default());
-            let due = Timestamp::from_millis_i64(drain.started_ms)
+            let late_at = Timestamp::from_millis_i64(drain.started_ms)
                 .plus(grace)
                 .plus(DRAIN_LATE);
             self.draining += 1;
-            self.draining_late += u64::from(due < now);
+            self.draining_late += u64::from(late_at < now);
         }
     }
 }
@@ -239,12 +239,12 @@ fn roles(leader: &LeaderState) -> BTreeMap<String, RoleMetrics> {
     for (slot, framework_role) in leader.framework_roles.iter() {
         let offered = offered.remove(&slot).unwrap_or_default();
         let role = roles.entry(framework_role.role.clone()).or_default();
-        let is_served = leader.frameworks[framework_role.framework].stream().is_some();
-        let is_wanting = is_served
+        let is_connected = leader.frameworks[framework_role.framework].stream().is_some();
+        let wants_offers = is_connected
             && framework_role.subscribed
             && !framework_role.suppressed
             && !leader.allocator().is_demand_met(slot);
-        role.waiting += u64::from(is_wanting && offered.is_empty());
+        role.waiting += u64::from(wants_offers && offered.is_empty());
         let held = leader.allocator().held(slot);
         let allocated = held.iter().map(|(name, held)| {
             let offered = offered.get(name).copied().unwrap_or_default();

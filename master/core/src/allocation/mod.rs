@@ -148,7 +148,7 @@ pub(crate) fn deactivate_agent(allocation: &mut Allocation, step: &mut Step<'_>,
 
 /// Resumes offering an agent, unless an operator has deactivated it.
 pub(crate) fn reactivate_agent(allocation: &mut Allocation, slot: AgentSlot) {
-    let offered = allocation.agents[slot].takes_tasks();
+    let offered = allocation.agents[slot].accepts_tasks();
     allocation.allocator.set_agent_active(slot, offered);
 }
 

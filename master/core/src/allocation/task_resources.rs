@@ -61,7 +61,7 @@ pub(crate) fn insert(
             base.framework_roles[framework_role].role.clone(),
         )
     };
-    base.changes.note(added);
+    base.changes.track(added);
     allocation.frameworks[framework].tasks.insert(id, task);
     allocation.agents[agent].tasks.insert(task);
     task

@@ -27,7 +27,7 @@ pub(crate) fn handle(
     agents::reset_missed_pings(leader, slot);
     match body {
         agent_message::Body::StatusUpdate(update) => status_updates::status_update(leader, step, slot, update),
-        agent_message::Body::Freed(task) => status_updates::freed(leader, slot, &task),
+        agent_message::Body::Freed(task) => status_updates::on_resources_freed(leader, slot, &task),
         agent_message::Body::Conditions(conditions) => {
             agents::set_disk_full(leader, step, slot, conditions.disk_full())
         }

@@ -274,7 +274,7 @@ fn inactive_agent_reason(agent: &Agent) -> Kind {
         Phase::Unreachable { .. } => Kind::AgentUnreachable,
         Phase::Disconnected => Kind::AgentDisconnected,
         Phase::Attached(_) if agent.standing.drain.is_some() => Kind::AgentDraining,
-        Phase::Attached(_) if !agent.takes_tasks() => Kind::AgentDeactivated,
+        Phase::Attached(_) if !agent.accepts_tasks() => Kind::AgentDeactivated,
         Phase::Attached(_) => Kind::AgentLeaving,
     }
 }

@@ -101,7 +101,7 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
 pub(crate) fn unanswered_requests(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
     let proposed = leader.pending.values().filter_map(Pending::request);
     proposed
-        .chain(proposals::waiting(leader))
+        .chain(proposals::unanswered_requests(leader))
         .chain(leader.roles.waiting())
         .chain(leader.state.waiting())
         .chain(leader.access.waiting())

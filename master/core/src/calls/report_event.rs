@@ -61,7 +61,7 @@ pub(crate) fn report(
         framework_id: Some(framework.id.clone()),
         framework_name: Some(framework.info.name.clone()),
     };
-    proposals::note(leader, step, event);
+    proposals::record_event(leader, step, event);
     Ok(())
 }
 

@@ -126,7 +126,7 @@ fn propose_state(
         cluster,
         step,
         Body::SetStanding(change),
-        Proposal::SetStanding(slot, request),
+        Proposal::SetDrainState(slot, request),
     );
 }
 

@@ -32,19 +32,19 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             agent_id: admit.agent.id.clone(),
             ..event(step, "agent-joined", &admit.agent.hostname)
         },
-        (Body::MarkReachable(_), Proposal::Return(slot, _)) => {
+        (Body::MarkReachable(_), Proposal::Reregister(slot, _)) => {
             let since = cluster.agents[*slot].unreachable_since()?;
             let message = format!("unreachable for {} s", step.now.since(since).as_secs());
             agent_event(cluster, step, *slot, "agent-back", &message)
         }
-        (_, Proposal::Unreachable(slot)) => {
+        (_, Proposal::MarkUnreachable(slot)) => {
             let message = match cluster.agents[*slot].phase {
                 Phase::Recovered => "did not reregister after the master was elected",
                 _ => "does not respond",
             };
             agent_event(cluster, step, *slot, "agent-unreachable", message)
         }
-        (_, Proposal::Gone(slot, request)) => {
+        (_, Proposal::MarkGone(slot, request)) => {
             let agent = &cluster.agents[*slot];
             let message = match request {
                 Some(_) => "by an operator",
@@ -53,8 +53,8 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             };
             agent_event(cluster, step, *slot, "agent-gone", message)
         }
-        (_, Proposal::Leave(slot)) => agent_event(cluster, step, *slot, "agent-left", ""),
-        (Body::SetStanding(set), Proposal::SetStanding(slot, _)) => {
+        (_, Proposal::Unregister(slot)) => agent_event(cluster, step, *slot, "agent-left", ""),
+        (Body::SetStanding(set), Proposal::SetDrainState(slot, _)) => {
             let kind = drain_event_kind(&cluster.agents[*slot], &set.standing)?;
             agent_event(cluster, step, *slot, kind, "")
         }
@@ -65,7 +65,7 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
         (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].absence_recorded => {
             framework_event(cluster, step, *slot, "framework-back", "")
         }
-        (_, Proposal::Deadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
+        (_, Proposal::SetDeadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
             let timeout = cluster.frameworks[*slot].failover_timeout().as_secs();
             let message = format!("its scheduler has {timeout} s to reconnect");
             framework_event(cluster, step, *slot, "framework-away", &message)

@@ -215,15 +215,15 @@ pub(crate) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     }
     let committed = agent.layout.operations.iter().any(|operation| operation.uuid == uuid);
     if committed {
-        let layout = resource_layout::without(agent, step, &uuid);
-        let change = resource_layout::change(cluster, slot, layout);
-        propose(cluster, step, change, Proposal::Forget(slot));
+        let layout = resource_layout::without_operation(agent, step, &uuid);
+        let change = resource_layout::to_change(cluster, slot, layout);
+        propose(cluster, step, change, Proposal::RemoveOperation(slot));
     }
 }
 
 /// Handles the committed removal of an operation.
 pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    resource_layout::take(cluster, step, slot);
+    resource_layout::load_committed(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
 }
 

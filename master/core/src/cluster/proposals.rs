@@ -26,29 +26,26 @@ pub(crate) enum Proposal {
     /// A new agent.
     Admit(Box<Registration>, v1::AgentInfo),
     /// A reregistering agent that was unreachable or has changed.
-    Return(AgentSlot, Box<Registration>),
+    Reregister(AgentSlot, Box<Registration>),
     /// An attached agent's total has changed.
     Resize(AgentSlot),
-    Unreachable(AgentSlot),
-    /// The agent is marked gone.
-    Gone(AgentSlot, Option<RequestId>),
+    MarkUnreachable(AgentSlot),
+    MarkGone(AgentSlot, Option<RequestId>),
     /// The agent is drained, deactivated or reactivated, or has finished draining.
-    SetStanding(AgentSlot, Option<RequestId>),
-    /// An acknowledged operation is removed.
-    Forget(AgentSlot),
+    SetDrainState(AgentSlot, Option<RequestId>),
+    RemoveOperation(AgentSlot),
     /// The agent shuts down gracefully.
-    Leave(AgentSlot),
+    Unregister(AgentSlot),
     /// A new framework.
     RegisterFramework(Box<Subscription>, v1::FrameworkInfo),
     /// A known framework subscribes again.
     Resubscribe(FrameworkSlot, Box<Subscription>),
     UpdateFramework(FrameworkSlot, Box<Update>),
     /// The failover deadline of a disconnected framework.
-    Deadline(FrameworkSlot),
+    SetDeadline(FrameworkSlot),
     Remove(FrameworkSlot, Removal),
     /// An operator changes the maintenance schedule.
-    Maintain(RequestId),
-    /// No follow-up is needed.
+    SetMaintenance(RequestId),
     NoFollowUp,
 }
 
@@ -75,39 +72,39 @@ pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, pr
 }
 
 /// Proposes an event without a registry change.
-pub(crate) fn note(cluster: &mut Cluster, step: &mut Step<'_>, event: wire::Event) {
-    let nothing = Body::ForgetCompleted(wire::ForgetCompleted::default());
-    let id = step.propose(nothing, Some(Box::new(event)));
+pub(crate) fn record_event(cluster: &mut Cluster, step: &mut Step<'_>, event: wire::Event) {
+    let empty_change = Body::ForgetCompleted(wire::ForgetCompleted::default());
+    let id = step.propose(empty_change, Some(Box::new(event)));
     cluster.proposals.insert(id, Proposal::NoFollowUp);
 }
 
 /// Continues after a proposal was committed.
-pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
+pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     match proposal {
         Proposal::Admit(registration, info) => agents::on_admitted(cluster, step, *registration, info),
-        Proposal::Return(agent, registration) => agents::resume_reregistration(cluster, step, agent, *registration),
+        Proposal::Reregister(agent, registration) => agents::resume_reregistration(cluster, step, agent, *registration),
         Proposal::Resize(agent) => agents::on_resized(cluster, step, agent),
-        Proposal::Unreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
-        Proposal::Gone(agent, request) => agents::on_marked_gone(cluster, step, agent, request),
-        Proposal::SetStanding(agent, request) => drain::on_committed(cluster, step, agent, request),
-        Proposal::Forget(agent) => operation_status::on_removed(cluster, step, agent),
-        Proposal::Leave(agent) => agents::on_unregistered(cluster, step, agent),
+        Proposal::MarkUnreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
+        Proposal::MarkGone(agent, request) => agents::on_marked_gone(cluster, step, agent, request),
+        Proposal::SetDrainState(agent, request) => drain::on_committed(cluster, step, agent, request),
+        Proposal::RemoveOperation(agent) => operation_status::on_removed(cluster, step, agent),
+        Proposal::Unregister(agent) => agents::on_unregistered(cluster, step, agent),
         Proposal::RegisterFramework(subscription, info) => {
             frameworks::on_registered(cluster, step, *subscription, info)
         }
         Proposal::Resubscribe(framework, subscription) => {
             frameworks::on_resubscribed(cluster, step, framework, *subscription);
         }
-        Proposal::UpdateFramework(framework, update) => frameworks::on_committed(cluster, step, framework, *update),
-        Proposal::Deadline(framework) => frameworks::on_deadline_committed(cluster, step, framework),
+        Proposal::UpdateFramework(framework, update) => frameworks::on_updated(cluster, step, framework, *update),
+        Proposal::SetDeadline(framework) => frameworks::on_deadline_committed(cluster, step, framework),
         Proposal::Remove(framework, removal) => frameworks::on_removed(cluster, step, framework, removal),
-        Proposal::Maintain(request) => maintenance::on_committed(cluster, step, request),
+        Proposal::SetMaintenance(request) => maintenance::on_committed(cluster, step, request),
         Proposal::NoFollowUp => {}
     }
 }
 
 /// Handles a proposal that was dropped although this master still leads. Waiting callers are asked to retry.
-pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
+pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     if let Some(request) = proposal.request() {
         step.effects.answer(request, Answer::NotLeader);
     }
@@ -118,19 +115,19 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
             }
             agents::close(cluster, step, registration.connection);
         }
-        Proposal::Return(agent, registration) => {
+        Proposal::Reregister(agent, registration) => {
             agents::close(cluster, step, registration.connection);
             agents::run_deferred(cluster, step, agent);
         }
         Proposal::Resize(agent)
-        | Proposal::Unreachable(agent)
-        | Proposal::Gone(agent, _)
-        | Proposal::SetStanding(agent, _)
-        | Proposal::Leave(agent) => {
+        | Proposal::MarkUnreachable(agent)
+        | Proposal::MarkGone(agent, _)
+        | Proposal::SetDrainState(agent, _)
+        | Proposal::Unregister(agent) => {
             drain::on_dropped(cluster, step, agent);
             agents::on_proposal_dropped(cluster, step, agent);
         }
-        Proposal::Forget(agent) => agents::on_proposal_dropped(cluster, step, agent),
+        Proposal::RemoveOperation(agent) => agents::on_proposal_dropped(cluster, step, agent),
         Proposal::RegisterFramework(subscription, _) => {
             cluster.streams.remove(&subscription.stream);
         }
@@ -139,10 +136,10 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
             frameworks::run_deferred(cluster, step, framework);
         }
         Proposal::UpdateFramework(framework, _) => frameworks::run_deferred(cluster, step, framework),
-        Proposal::Deadline(framework) | Proposal::Remove(framework, _) => {
+        Proposal::SetDeadline(framework) | Proposal::Remove(framework, _) => {
             frameworks::on_proposal_dropped(cluster, step, framework);
         }
-        Proposal::Maintain(_) => maintenance::on_dropped(cluster, step),
+        Proposal::SetMaintenance(_) => maintenance::on_dropped(cluster, step),
         Proposal::NoFollowUp => {}
     }
 }
@@ -150,20 +147,20 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
 impl Proposal {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
-            Proposal::Gone(_, request) | Proposal::SetStanding(_, request) => *request,
+            Proposal::MarkGone(_, request) | Proposal::SetDrainState(_, request) => *request,
             Proposal::RegisterFramework(subscription, _) | Proposal::Resubscribe(_, subscription) => {
                 Some(subscription.request)
             }
             Proposal::UpdateFramework(_, update) => Some(update.request),
             Proposal::Remove(_, removal) => removal.request(),
-            Proposal::Maintain(request) => Some(*request),
+            Proposal::SetMaintenance(request) => Some(*request),
             _ => None,
         }
     }
 }
 
 /// Returns all requests that wait for a registry change.
-pub(crate) fn waiting(cluster: &Cluster) -> impl Iterator<Item = RequestId> {
+pub(crate) fn unanswered_requests(cluster: &Cluster) -> impl Iterator<Item = RequestId> {
     let proposed = cluster.proposals.values().filter_map(Proposal::request);
     proposed
         .chain(cluster.agent_queues.iter().filter_map(Deferred::request))
@@ -177,7 +174,7 @@ pub(crate) fn waiting(cluster: &Cluster) -> impl Iterator<Item = RequestId> {
 }
 
 /// Proposes to evict the oldest completed frameworks and gone agents beyond the limits.
-pub(crate) fn forget_excess(cluster: &mut Cluster, step: &mut Step<'_>) {
+pub(crate) fn evict_excess(cluster: &mut Cluster, step: &mut Step<'_>) {
     let excess = step
         .registry
         .excess(step.config.completed_frameworks_max, step.config.gone_agents_max);

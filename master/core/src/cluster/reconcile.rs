@@ -39,33 +39,33 @@ pub(crate) fn reconcile(
     request: RequestId,
     call: Reconcile,
 ) {
-    if let Err(why) = update_replay::has_room(cluster, slot, call.tasks.len()) {
-        return step.effects.answer(request, Answer::Exhausted(why));
+    if let Err(reason) = update_replay::check_capacity(cluster, slot, call.tasks.len()) {
+        return step.effects.answer(request, Answer::Exhausted(reason));
     }
     step.effects.answer(request, Answer::Accepted);
     if call.tasks.is_empty() {
         for (task, agent) in parked_resources::waiting(cluster, slot) {
-            let status = waiting(cluster, step, task, agent);
+            let status = staging_status(cluster, step, task, agent);
             send::event(cluster, step, slot, scheduler_events::update(status));
         }
-        update_replay::all(cluster, step, slot);
+        update_replay::start_implicit(cluster, step, slot);
     } else {
-        update_replay::named(cluster, step, slot, call.tasks);
+        update_replay::queue_explicit(cluster, step, slot, call.tasks);
     }
 }
 
 /// Sends the status of a task unless it is terminal.
-pub(crate) fn open(cluster: &Cluster, step: &mut Step<'_>, slot: FrameworkSlot, task: TaskSlot) {
+pub(crate) fn send_if_active(cluster: &Cluster, step: &mut Step<'_>, slot: FrameworkSlot, task: TaskSlot) {
     let state = cluster.tasks[task].state();
     // For a framework that is not partition-aware, an unreachable task is lost, which is terminal.
     let aware = cluster.frameworks[slot].partition_aware();
     if !state.is_terminal() && (aware || state != TaskState::TaskUnreachable) {
-        let status = known(cluster, step, task);
+        let status = current_status(cluster, step, task);
         send::event(cluster, step, slot, scheduler_events::update(status));
     }
 }
 
-fn waiting(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: AgentSlot) -> TaskStatus {
+fn staging_status(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: AgentSlot) -> TaskStatus {
     let (state, reason) = (TaskState::TaskStaging, Some(Reason::Reconciliation));
     TaskStatus {
         agent_id: Some(cluster.agents[agent].id.clone()),
@@ -74,18 +74,18 @@ fn waiting(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: AgentSl
 }
 
 /// Sends the status of one task.
-pub(crate) fn one(
+pub(crate) fn send_status(
     cluster: &Cluster,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     task_id: &v1::TaskId,
     agent_id: Option<&v1::AgentId>,
 ) {
-    named(cluster, step, slot, task_id, agent_id, &mut None);
+    send_status_in_batch(cluster, step, slot, task_id, agent_id, &mut None);
 }
 
-/// Like [`one`]. `recovering` caches, across a batch, whether some agent has not reregistered since the election.
-pub(crate) fn named(
+/// Like [`send_status`]. `recovering` caches, across a batch, whether some agent has not reregistered since the election.
+pub(crate) fn send_status_in_batch(
     cluster: &Cluster,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
@@ -95,22 +95,22 @@ pub(crate) fn named(
 ) {
     let framework = &cluster.frameworks[slot];
     let status = if let Some(task) = framework.tasks.get(task_id) {
-        Some(known(cluster, step, task))
-    } else if let Some(ended) = framework.completed.get(task_id) {
-        Some(of_record(step, ended, ended.state()))
+        Some(current_status(cluster, step, task))
+    } else if let Some(completed) = framework.completed.get(task_id) {
+        Some(status_from_record(step, completed, completed.state()))
     } else if let Some((task, agent)) = parked_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
-        Some(waiting(cluster, step, task, agent))
+        Some(staging_status(cluster, step, task, agent))
     } else if let Some(waiting) = gangs::status(cluster, step, slot, task_id) {
         Some(waiting)
     } else {
-        unknown(cluster, step, slot, task_id, agent_id, recovering)
+        unknown_task_status(cluster, step, slot, task_id, agent_id, recovering)
     };
     if let Some(status) = status {
         send::event(cluster, step, slot, scheduler_events::update(status));
     }
 }
 
-fn known(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
+fn current_status(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
     let task: &Task = &cluster.tasks[slot];
     if task.state() == TaskState::TaskUnreachable
         && let Some(since) = cluster.agents[task.agent].unreachable_since()
@@ -121,10 +121,10 @@ fn known(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
         };
     }
     // Use the state that was last sent, so that the framework never sees states out of order.
-    of_record(step, &task.record, task.record.sent_state().unwrap_or(task.state()))
+    status_from_record(step, &task.record, task.record.sent_state().unwrap_or(task.state()))
 }
 
-fn of_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStatus {
+fn status_from_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStatus {
     let mut task = record.task();
     let reason = Some(Reason::Reconciliation);
     let status = scheduler_events::by_master(step.now, &task.task_id, state, reason, "the latest state of the task");
@@ -137,7 +137,7 @@ fn of_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStat
     status
 }
 
-fn unknown(
+fn unknown_task_status(
     cluster: &Cluster,
     step: &Step<'_>,
     slot: FrameworkSlot,
@@ -153,8 +153,8 @@ fn unknown(
         (_, Some(Phase::Attached(_) | Phase::Disconnected)) => {
             (TaskState::TaskGone, "the agent does not know the task")
         }
-        (_, Some(Phase::Unreachable { since: at })) => {
-            since = Some(*at);
+        (_, Some(Phase::Unreachable { since: time })) => {
+            since = Some(*time);
             (TaskState::TaskUnreachable, "the agent is unreachable")
         }
         (Some(id), None) if step.registry.is_gone(id) => (
@@ -163,8 +163,8 @@ fn unknown(
         ),
         (Some(_), None) => (TaskState::TaskUnknown, "neither the task nor the agent is known"),
         (None, None) => {
-            let find = || cluster.agents.iter().any(|(_, agent)| agent.phase == Phase::Recovered);
-            if *recovering.get_or_insert_with(find) {
+            let any_recovering = || cluster.agents.iter().any(|(_, agent)| agent.phase == Phase::Recovered);
+            if *recovering.get_or_insert_with(any_recovering) {
                 return None;
             }
             (TaskState::TaskUnknown, "the task is not known")

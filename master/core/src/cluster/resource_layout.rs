@@ -17,35 +17,35 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
 /// Returns an agent's total: its declared resources with the layout applied.
-pub(crate) fn total(declared: &Resources, converted: &Resources) -> Resources {
+pub(crate) fn compute_total(declared: &Resources, converted: &Resources) -> Resources {
     if let Some(rest) = declared.checked_sub(&converted.clone().to_declared()) {
         return rest + converted;
     }
-    let (mut rest, mut made) = (declared.clone(), Resources::new());
+    let (mut rest, mut applied) = (declared.clone(), Resources::new());
     // Volumes hold data, so they take precedence over plain reservations.
     let volumes = converted.iter().filter(|entry| entry.key().volume_id().is_some());
     let others = converted.iter().filter(|entry| entry.key().volume_id().is_none());
     for entry in volumes.chain(others) {
-        let one = converted.filter(|other| other.key() == entry.key());
-        let origin = one.clone().to_declared();
-        let there = rest.common(&origin);
+        let resource = converted.filter(|other| other.key() == entry.key());
+        let declared_form = resource.clone().to_declared();
+        let available = rest.common(&declared_form);
         let volume = entry.key().volume_id().is_some();
-        if volume && there != origin {
+        if volume && available != declared_form {
             continue;
         }
-        rest = rest.checked_sub(&there).unwrap_or_default();
-        made += if there == origin {
-            one
+        rest = rest.checked_sub(&available).unwrap_or_default();
+        applied += if available == declared_form {
+            resource
         } else {
             let layers = entry.key().reservations().iter().filter(|layer| layer.dynamic);
-            layers.fold(there, Resources::reserve)
+            layers.fold(available, Resources::reserve)
         };
     }
-    rest + made
+    rest + applied
 }
 
 /// Returns the agent's layout after these conversions.
-pub(crate) fn after(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion]) -> Option<wire::Layout> {
+pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion]) -> Option<wire::Layout> {
     let mut converted = agent.converted.clone();
     let version = agent.layout.version + 1;
     let mut destroyed: Vec<_> = agent.layout.destroyed.clone();
@@ -66,20 +66,20 @@ pub(crate) fn after(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion])
         version,
         resources: converted.to_wire(),
         destroyed,
-        operations: open(agent, step).cloned().collect(),
+        operations: live_operations(agent, step).cloned().collect(),
     })
 }
 
 /// Returns the operations whose frameworks still exist, and so may acknowledge them.
-fn open<'a>(agent: &'a Agent, step: &'a Step<'_>) -> impl Iterator<Item = &'a wire::Operation> {
+fn live_operations<'a>(agent: &'a Agent, step: &'a Step<'_>) -> impl Iterator<Item = &'a wire::Operation> {
     let operations = agent.layout.operations.iter();
     operations.filter(|operation| step.registry.frameworks.contains_key(&operation.framework_id))
 }
 
 /// Returns the layout without an acknowledged operation.
-pub(crate) fn without(agent: &Agent, step: &Step<'_>, uuid: &[u8]) -> wire::Layout {
+pub(crate) fn without_operation(agent: &Agent, step: &Step<'_>, uuid: &[u8]) -> wire::Layout {
     wire::Layout {
-        operations: open(agent, step)
+        operations: live_operations(agent, step)
             .filter(|operation| operation.uuid != uuid)
             .cloned()
             .collect(),
@@ -88,10 +88,10 @@ pub(crate) fn without(agent: &Agent, step: &Step<'_>, uuid: &[u8]) -> wire::Layo
 }
 
 /// Applies the committed layout from the registry.
-pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+pub(crate) fn load_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
-    let known = step.registry.agents.get(&agent.id);
-    agent.set_layout(known.and_then(|known| known.layout.as_ref()));
+    let stored = step.registry.agents.get(&agent.id);
+    agent.set_layout(stored.and_then(|stored| stored.layout.as_ref()));
     if !matches!(agent.phase, Phase::Unreachable { .. }) {
         allocation::sync_agent(cluster, slot);
     }
@@ -103,19 +103,21 @@ impl Agent {
     pub(crate) fn set_layout(&mut self, layout: Option<&wire::Layout>) {
         self.layout = layout.cloned().unwrap_or_default();
         self.converted = Resources::from_wire(&self.layout.resources).unwrap_or_default();
-        self.count_total();
+        self.recompute_total();
     }
 
     /// Recomputes the total from the declared resources and the layout.
-    pub(crate) fn count_total(&mut self) {
+    pub(crate) fn recompute_total(&mut self) {
         let declared = Resources::from_wire(&self.info.resources).unwrap_or_default();
-        self.total = total(&declared.unallocate(), &self.converted);
+        self.total = compute_total(&declared.unallocate(), &self.converted);
     }
 
     /// Returns true if the agent can create volumes and report the result.
-    pub(crate) fn follows_layouts(&self) -> bool {
-        let wanted = v1::agent_info::capability::Type::AgentOperationFeedback as i32;
-        self.capabilities.iter().any(|own| own.r#type == Some(wanted))
+    pub(crate) fn supports_layouts(&self) -> bool {
+        let required = v1::agent_info::capability::Type::AgentOperationFeedback as i32;
+        self.capabilities
+            .iter()
+            .any(|capability| capability.r#type == Some(required))
     }
 }
 
@@ -135,7 +137,7 @@ pub(crate) fn volume_name(entry: &Entry) -> Option<(String, String)> {
 }
 
 /// Builds the change for a new layout, and marks the agent as having a pending change.
-pub(crate) fn change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layout) -> Body {
+pub(crate) fn to_change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layout) -> Body {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = true;
     let agent_id = agent.id.clone();
@@ -146,7 +148,7 @@ pub(crate) fn change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layou
 pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     let Some(connection) = agent.connection() else { return };
-    if agent.layout.version == 0 || !agent.follows_layouts() {
+    if agent.layout.version == 0 || !agent.supports_layouts() {
         return;
     }
     let destroyed = agent.layout.destroyed.iter().map(|destroyed| link::DestroyedVolume {

@@ -36,9 +36,9 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let mut status = update.status;
     status.agent_id = Some(cluster.agents[agent].id.clone());
     status.timestamp = status.timestamp.or(Some(step.now.as_secs_f64()));
-    let known = cluster.frameworks[framework].tasks.get(&status.task_id);
-    let Some(slot) = known.filter(|slot| cluster.tasks[*slot].agent == agent) else {
-        return unknown_task(cluster, step, framework, agent, status);
+    let found = cluster.frameworks[framework].tasks.get(&status.task_id);
+    let Some(slot) = found.filter(|slot| cluster.tasks[*slot].agent == agent) else {
+        return handle_unknown_task(cluster, step, framework, agent, status);
     };
     let task = &mut cluster.tasks[slot];
     task.reported = true;
@@ -49,8 +49,8 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
     // Always forward a terminal update: only its acknowledgement completes the task.
-    let passed = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
-    let is_due = match passed.filter(|uuid| task.is_acknowledged(uuid)) {
+    let non_terminal_uuid = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
+    let should_forward = match non_terminal_uuid.filter(|uuid| task.is_acknowledged(uuid)) {
         // The acknowledgement is in flight to the agent, or was lost.
         Some(uuid) => {
             if task.record.unacknowledged() == Some(uuid) {
@@ -69,7 +69,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     if latest.is_terminal() {
         task_resources::release(cluster, slot);
     }
-    if is_due {
+    if should_forward {
         send::event(cluster, step, framework, scheduler_events::update(status));
     }
     gangs::task_state_changed(cluster, step, slot);
@@ -96,7 +96,7 @@ fn send_acknowledgement(
 }
 
 /// Frees a task's resources when its container is gone, ahead of the terminal update.
-pub(crate) fn freed(cluster: &mut Cluster, agent: AgentSlot, freed: &link::Freed) {
+pub(crate) fn on_resources_freed(cluster: &mut Cluster, agent: AgentSlot, freed: &link::Freed) {
     let framework = cluster.framework_ids.get(&freed.framework_id);
     let task = framework.and_then(|slot| cluster.frameworks[*slot].tasks.get(&freed.task_id));
     if let Some(slot) = task.filter(|slot| cluster.tasks[*slot].agent == agent) {
@@ -106,7 +106,7 @@ pub(crate) fn freed(cluster: &mut Cluster, agent: AgentSlot, freed: &link::Freed
 
 /// Handles an update for a task that is not active on this agent. For a completed task, the acknowledgement was lost,
 /// so it is resent. Any other update goes to the framework.
-fn unknown_task(
+fn handle_unknown_task(
     cluster: &Cluster,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
@@ -151,11 +151,11 @@ pub(crate) fn acknowledge(
     send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid.clone());
     let Some(task) = task else { return };
     let state = &mut cluster.tasks[task];
-    let ended = state.record.sent_state().is_some_and(TaskState::is_terminal);
+    let is_terminal = state.record.sent_state().is_some_and(TaskState::is_terminal);
     state.pending = None;
     state.record.acknowledge();
     state.acknowledged = call.uuid.try_into().ok();
-    if ended {
+    if is_terminal {
         tasks::complete(cluster, step, task);
     }
 }
@@ -182,8 +182,8 @@ fn check_acknowledge(
         let rejection = Rejection::new("agent_id", problem, format!("{:?}", agent.id.value));
         return Err(CallError::NoEffect(rejection));
     }
-    let known = task.record.unacknowledged() == Some(&call.uuid) || task.is_acknowledged(&call.uuid);
-    if !known && agent.connection().is_some() && task.reported {
+    let found = task.record.unacknowledged() == Some(&call.uuid) || task.is_acknowledged(&call.uuid);
+    if !found && agent.connection().is_some() && task.reported {
         let accepted = "the `status.uuid` of the task's latest update";
         let rejection = Rejection::new("uuid", "does not match an unacknowledged update", accepted);
         return Err(CallError::NoEffect(rejection));

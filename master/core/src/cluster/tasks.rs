@@ -43,7 +43,7 @@ pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
 }
 
 /// Turns the tasks of a removed framework into orphans, which keep their resources until they terminate.
-pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
+pub(crate) fn orphan_all(cluster: &mut Cluster, framework: FrameworkSlot) {
     for slot in std::mem::take(&mut cluster.frameworks[framework].tasks).iter() {
         if let Some(task) = cluster.tasks.remove(slot) {
             cluster.agents[task.agent].tasks.remove(&slot);
@@ -53,15 +53,21 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
 }
 
 /// Terminates a task on the master's authority, and notifies the framework.
-fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: Termination) {
+fn terminate(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, termination: Termination) {
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
     let (framework, agent) = (task.framework, task.agent);
-    let ended = task.state().is_terminal();
-    let state = base.frameworks[framework].compatible_state(end.state);
+    let was_terminal = task.state().is_terminal();
+    let state = base.frameworks[framework].compatible_state(termination.state);
     task.advance(state);
-    if !ended {
-        let mut status = scheduler_events::by_master(step.now, &task.record.id(), state, Some(end.reason), end.message);
+    if !was_terminal {
+        let mut status = scheduler_events::by_master(
+            step.now,
+            &task.record.id(),
+            state,
+            Some(termination.reason),
+            termination.message,
+        );
         status.agent_id = Some(base.agents[agent].id.clone());
         task.record.describe(&mut status);
         base.record(slot, &status);
@@ -72,14 +78,14 @@ fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: Terminat
 }
 
 /// Terminates all tasks of a removed agent.
-pub(crate) fn end_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, how: Termination) {
+pub(crate) fn terminate_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, termination: Termination) {
     for slot in cluster.agents[agent].tasks.clone() {
-        end(cluster, step, slot, how);
+        terminate(cluster, step, slot, termination);
     }
 }
 
 /// Marks the tasks of an unreachable agent as unreachable, and frees their resources.
-pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, since: Timestamp) {
+pub(crate) fn mark_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, since: Timestamp) {
     for slot in cluster.agents[agent].tasks.clone() {
         task_resources::release(cluster, slot);
         let task = &mut cluster.tasks[slot];
@@ -110,34 +116,34 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
 }
 
 /// Reconciles the master's tasks with the authoritative list from a registering agent. If the agent was unreachable
-/// before an election, frameworks may consider tasks unreachable that this master does not know. `shut_down` holds
+/// before an election, frameworks may consider tasks unreachable that this master does not know. `unknown_frameworks` holds
 /// unknown frameworks that have executors on the agent.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     agent: AgentSlot,
-    listed: Vec<v1::Task>,
+    reported: Vec<v1::Task>,
     was_unreachable: bool,
-    mut shut_down: BTreeSet<v1::FrameworkId>,
+    mut unknown_frameworks: BTreeSet<v1::FrameworkId>,
 ) {
     orphans::remove_all(cluster, agent);
-    let mut unlisted = cluster.agents[agent].tasks.clone();
+    let mut unreported = cluster.agents[agent].tasks.clone();
     let mut held = Vec::new();
-    for wire in listed {
+    for wire in reported {
         let Some(&framework) = cluster.framework_ids.get(&wire.framework_id) else {
-            shut_down.insert(wire.framework_id.clone());
+            unknown_frameworks.insert(wire.framework_id.clone());
             orphans::add_reported(cluster, agent, wire);
             continue;
         };
         // The task was launched under the agent's former id, whose tasks were all given up.
-        let former = !wire.agent_id.value.is_empty() && wire.agent_id != cluster.agents[agent].id;
+        let has_former_agent_id = !wire.agent_id.value.is_empty() && wire.agent_id != cluster.agents[agent].id;
         match cluster.frameworks[framework].tasks.get(&wire.task_id) {
             Some(slot) if cluster.tasks[slot].agent == agent => {
-                unlisted.remove(&slot);
-                resume(cluster, step, slot, wire);
+                unreported.remove(&slot);
+                update_from_report(cluster, step, slot, wire);
                 held.push(slot);
             }
-            None if !former => {
+            None if !has_former_agent_id => {
                 let slot = adopt(cluster, framework, agent, wire);
                 if was_unreachable && !cluster.tasks[slot].state().is_terminal() {
                     report_reachable(cluster, step, slot, v1::TaskStatus::default());
@@ -151,27 +157,27 @@ pub(crate) fn reconcile_reported(
         }
     }
     task_resources::hold(cluster, agent, &held);
-    for id in shut_down {
+    for id in unknown_frameworks {
         send::shut_down_framework(cluster, step, agent, &id);
     }
-    for slot in unlisted {
+    for slot in unreported {
         let state = if cluster.tasks[slot].reported {
             TaskState::TaskGone
         } else {
             TaskState::TaskDropped
         };
-        let how = Termination {
+        let termination = Termination {
             state,
             reason: Reason::Reconciliation,
             message: "the agent does not know the task",
         };
-        end(cluster, step, slot, how);
+        terminate(cluster, step, slot, termination);
     }
     send_kills(cluster, step, agent);
 }
 
 /// Updates a known task from the agent's report.
-fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: v1::Task) {
+fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: v1::Task) {
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;
     let state = wire.state();
@@ -188,7 +194,7 @@ fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: 
 }
 
 /// Notifies a framework that an unreachable task is back, with the status from the agent's report.
-fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, listed: TaskStatus) {
+fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, reported: TaskStatus) {
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
     let reason = Some(Reason::AgentReregistered);
@@ -200,7 +206,7 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
         "the agent has reregistered",
     );
     status.agent_id = Some(base.agents[task.agent].id.clone());
-    task_record::complete(&mut status, listed);
+    task_record::complete(&mut status, reported);
     task.record.describe(&mut status);
     let framework = task.framework;
     base.record(slot, &status);

@@ -16,7 +16,7 @@ use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
 /// The limit for queued explicit reconciliations. A single call may exceed it.
-const NAMED_MAX: usize = 100_000;
+const EXPLICIT_MAX: usize = 100_000;
 
 /// The statuses that remain to be sent to one framework.
 #[derive(Debug, Default)]
@@ -24,13 +24,13 @@ pub(crate) struct UpdateReplay {
     /// The pass over unacknowledged updates.
     pending: Option<TaskCursor>,
     /// Tasks from explicit reconciliation.
-    named: VecDeque<Task>,
+    explicit: VecDeque<Task>,
     /// The pass over all non-terminal tasks, for implicit reconciliation.
-    open: Option<TaskCursor>,
+    implicit: Option<TaskCursor>,
     /// True if another such pass must follow.
-    again: bool,
+    repeat_implicit: bool,
     /// True while waiting for `Input::Continue`.
-    waits: bool,
+    is_paused: bool,
 }
 
 /// A resumable pass over a framework's tasks.
@@ -41,25 +41,25 @@ struct TaskCursor {
 }
 
 impl UpdateReplay {
-    fn is_over(&self) -> bool {
-        self.pending.is_none() && self.named.is_empty() && self.open.is_none()
+    fn is_done(&self) -> bool {
+        self.pending.is_none() && self.explicit.is_empty() && self.implicit.is_none()
     }
 }
 
 impl TaskCursor {
-    /// Returns up to `left` tasks and subtracts their number from it. The flag is true if the pass is complete.
-    fn next(&mut self, cluster: &Cluster, slot: FrameworkSlot, left: &mut usize) -> (Vec<TaskSlot>, bool) {
-        let all = cluster.frameworks[slot].tasks.after(self.last);
-        let found: Vec<TaskSlot> = all.take(*left).collect();
-        self.last = found.last().copied().or(self.last);
-        let is_over = found.len() < *left;
-        *left -= found.len();
-        (found, is_over)
+    /// Returns up to `budget` tasks and subtracts their number from it. The flag is true if the pass is complete.
+    fn next(&mut self, cluster: &Cluster, slot: FrameworkSlot, budget: &mut usize) -> (Vec<TaskSlot>, bool) {
+        let tasks = cluster.frameworks[slot].tasks.after(self.last);
+        let batch: Vec<TaskSlot> = tasks.take(*budget).collect();
+        self.last = batch.last().copied().or(self.last);
+        let is_done = batch.len() < *budget;
+        *budget -= batch.len();
+        (batch, is_done)
     }
 }
 
 /// Starts resending unacknowledged updates to a scheduler that has subscribed.
-pub(crate) fn begin(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(crate) fn resend_unacknowledged(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let replay = UpdateReplay {
         pending: Some(TaskCursor::default()),
         ..UpdateReplay::default()
@@ -69,31 +69,31 @@ pub(crate) fn begin(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
 }
 
 /// Starts an implicit reconciliation.
-pub(crate) fn all(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+pub(crate) fn start_implicit(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let replay = cluster.replays.entry(slot).or_default();
-    if replay.open.is_some() {
-        replay.again = true;
+    if replay.implicit.is_some() {
+        replay.repeat_implicit = true;
     } else {
-        replay.open = Some(TaskCursor::default());
+        replay.implicit = Some(TaskCursor::default());
     }
     send_batch(cluster, step, slot);
 }
 
 /// Checks that the queue has room for this many more tasks.
-pub(crate) fn has_room(cluster: &Cluster, slot: FrameworkSlot, names: usize) -> Result<(), String> {
-    let waiting = cluster.replays.get(&slot).map_or(0, |replay| replay.named.len());
-    if waiting == 0 || waiting + names <= NAMED_MAX {
+pub(crate) fn check_capacity(cluster: &Cluster, slot: FrameworkSlot, count: usize) -> Result<(), String> {
+    let waiting = cluster.replays.get(&slot).map_or(0, |replay| replay.explicit.len());
+    if waiting == 0 || waiting + count <= EXPLICIT_MAX {
         return Ok(());
     }
     Err(format!(
-        "{waiting} tasks from earlier RECONCILE calls are still queued, and the limit is {NAMED_MAX}: read the \
+        "{waiting} tasks from earlier RECONCILE calls are still queued, and the limit is {EXPLICIT_MAX}: read the \
          pending events, then retry"
     ))
 }
 
 /// Queues an explicit reconciliation.
-pub(crate) fn named(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, tasks: Vec<Task>) {
-    cluster.replays.entry(slot).or_default().named.extend(tasks);
+pub(crate) fn queue_explicit(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, tasks: Vec<Task>) {
+    cluster.replays.entry(slot).or_default().explicit.extend(tasks);
     send_batch(cluster, step, slot);
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamI
         return;
     };
     if let Some(replay) = cluster.replays.get_mut(&slot) {
-        replay.waits = false;
+        replay.is_paused = false;
         send_batch(cluster, step, slot);
     }
 }
@@ -116,41 +116,41 @@ fn send_batch(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let Some(mut replay) = cluster.replays.remove(&slot) else {
         return;
     };
-    if replay.waits {
+    if replay.is_paused {
         cluster.replays.insert(slot, replay);
         return;
     }
-    let mut left = step.config.statuses_per_step_max.max(1);
-    if let Some(round) = &mut replay.pending {
-        let (found, is_over) = round.next(cluster, slot, &mut left);
-        for task in found {
+    let mut budget = step.config.statuses_per_step_max.max(1);
+    if let Some(cursor) = &mut replay.pending {
+        let (batch, is_done) = cursor.next(cluster, slot, &mut budget);
+        for task in batch {
             tasks::send_pending(cluster, step, task);
         }
-        if is_over {
+        if is_done {
             replay.pending = None;
         }
     }
     let mut recovering = None;
-    while left > 0
-        && let Some(task) = replay.named.pop_front()
+    while budget > 0
+        && let Some(task) = replay.explicit.pop_front()
     {
-        left -= 1;
+        budget -= 1;
         let agent_id = task.agent_id.as_ref();
-        reconcile::named(cluster, step, slot, &task.task_id, agent_id, &mut recovering);
+        reconcile::send_status_in_batch(cluster, step, slot, &task.task_id, agent_id, &mut recovering);
     }
-    if left > 0
-        && let Some(round) = &mut replay.open
+    if budget > 0
+        && let Some(cursor) = &mut replay.implicit
     {
-        let (found, is_over) = round.next(cluster, slot, &mut left);
-        for task in found {
-            reconcile::open(cluster, step, slot, task);
+        let (batch, is_done) = cursor.next(cluster, slot, &mut budget);
+        for task in batch {
+            reconcile::send_if_active(cluster, step, slot, task);
         }
-        if is_over {
-            replay.open = std::mem::take(&mut replay.again).then(TaskCursor::default);
+        if is_done {
+            replay.implicit = std::mem::take(&mut replay.repeat_implicit).then(TaskCursor::default);
         }
     }
-    if !replay.is_over() {
-        replay.waits = true;
+    if !replay.is_done() {
+        replay.is_paused = true;
         step.effects.push(Effect::Continue { stream });
         cluster.replays.insert(slot, replay);
     }

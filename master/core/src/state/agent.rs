@@ -80,8 +80,8 @@ pub(crate) struct Link {
 impl Agent {
     /// Returns a framework's executors on this agent. Called for every offer, but most agents have none.
     pub(crate) fn executors_of(&self, framework: &v1::FrameworkId) -> Vec<v1::ExecutorId> {
-        let own = self.executors.keys().filter(|(of, _)| of == framework);
-        own.map(|(_, executor)| executor.clone()).collect()
+        let keys = self.executors.keys().filter(|(owner, _)| owner == framework);
+        keys.map(|(_, executor)| executor.clone()).collect()
     }
 
     pub(crate) fn new(id: v1::AgentId, info: SharedAgentInfo, phase: Phase, registered: Timestamp) -> Self {
@@ -137,7 +137,7 @@ impl Agent {
     }
 
     /// Returns true if the agent is active and its disk is not full.
-    pub(crate) fn takes_tasks(&self) -> bool {
+    pub(crate) fn accepts_tasks(&self) -> bool {
         self.is_offered() && !self.disk_full
     }
 

@@ -12,10 +12,10 @@ use crate::state::step::Step;
 pub(crate) struct SharedAgentInfo(Arc<wire::Agent>);
 
 impl SharedAgentInfo {
-    pub(crate) fn of(step: &Step<'_>, info: v1::AgentInfo) -> Self {
-        let known = info.id.as_ref().and_then(|id| step.registry.agents.get(id));
-        if let Some(known) = known.filter(|known| known.info == info) {
-            return Self(known.clone());
+    pub(crate) fn new(step: &Step<'_>, info: v1::AgentInfo) -> Self {
+        let stored = info.id.as_ref().and_then(|id| step.registry.agents.get(id));
+        if let Some(stored) = stored.filter(|stored| stored.info == info) {
+            return Self(stored.clone());
         }
         Self(Arc::new(wire::Agent {
             info,

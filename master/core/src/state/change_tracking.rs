@@ -26,19 +26,19 @@ pub(crate) enum TrackedChange {
 pub(crate) struct ChangeTracker {
     /// True if there are subscribers.
     pub(crate) enabled: bool,
-    noted: Vec<TrackedChange>,
+    pending: Vec<TrackedChange>,
 }
 
 impl ChangeTracker {
-    pub(crate) fn note(&mut self, change: impl FnOnce() -> TrackedChange) {
+    pub(crate) fn track(&mut self, change: impl FnOnce() -> TrackedChange) {
         if self.enabled {
-            self.noted.push(change());
+            self.pending.push(change());
         }
     }
 
     /// Removes and returns all changes, in order.
     pub(crate) fn take(&mut self) -> Vec<TrackedChange> {
-        std::mem::take(&mut self.noted)
+        std::mem::take(&mut self.pending)
     }
 }
 
@@ -47,7 +47,7 @@ impl BaseState {
     pub(crate) fn record(&mut self, slot: TaskSlot, status: &TaskStatus) {
         let task = &mut self.tasks[slot];
         if task.record.add(status) {
-            self.changes.note(|| {
+            self.changes.track(|| {
                 let updated = TaskUpdated {
                     framework_id: self.frameworks[task.framework].id.clone(),
                     status: status.clone(),

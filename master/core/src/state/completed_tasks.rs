@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_found_by_its_id_until_it_is_forgotten() {
+    fn a_task_is_found_by_id_until_it_is_evicted() {
         let mut completed = CompletedTasks::default();
         for (id, name) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4")] {
             completed.push(id.into(), TaskRecord::new(task(id, name)), 3);

@@ -110,7 +110,8 @@ pub(crate) fn propose_conversions(
         }
     }
     let all: Vec<&Conversion> = conversions.iter().collect();
-    let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !batch.is_empty())
+    let Some(mut layout) =
+        resource_layout::apply_conversions(&leader.agents[slot], step, &all).filter(|_| !batch.is_empty())
     else {
         for operation in &batch {
             let message = "the agent's recorded layout does not contain the operation's resources".to_owned();
@@ -139,7 +140,7 @@ pub(crate) fn propose_conversions(
         batch,
         remaining,
     };
-    let change = resource_layout::change(leader, slot, layout);
+    let change = resource_layout::to_change(leader, slot, layout);
     propose(leader, step, change, None, Pending::Convert(slot, Box::new(pending)));
     None
 }
@@ -200,7 +201,7 @@ fn check(
 /// Checks that the registry level and the agent support conversions.
 fn check_supported(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
     feature_level::check_at(step, LEVEL, "changing reservations or volumes")?;
-    if agent.follows_layouts() {
+    if agent.supports_layouts() {
         return Ok(());
     }
     Err(format!(
@@ -236,7 +237,7 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
             ..
         } => {
             let is_alive = pending_accept::release(leader, parked, &mut pending_accept);
-            resource_layout::take(leader, step, slot);
+            resource_layout::load_committed(leader, step, slot);
             resource_layout::send(leader, step, slot);
             if is_alive {
                 pending_accept.launcher.remaining = remaining;
@@ -246,7 +247,7 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
         }
         PendingConversion::Operator { parked, request } => {
             parked_resources::unpark(leader, parked);
-            resource_layout::take(leader, step, slot);
+            resource_layout::load_committed(leader, step, slot);
             resource_layout::send(leader, step, slot);
             step.effects.answer(request, Answer::Accepted);
         }

@@ -145,7 +145,7 @@ impl OperatorOperation {
             };
             return Err(Rejection::new(self.field, problem, accepted));
         }
-        let layout = resource_layout::after(agent, step, &[&conversion]).ok_or_else(|| {
+        let layout = resource_layout::apply_conversions(agent, step, &[&conversion]).ok_or_else(|| {
             let problem = "refers to resources that are not in the agent's recorded layout";
             Rejection::new(self.field, problem, "resources of the agent")
         })?;
@@ -162,7 +162,7 @@ impl OperatorOperation {
             parked: parked_resources::park(leader, parked),
             request: self.request,
         };
-        let change = resource_layout::change(leader, slot, layout);
+        let change = resource_layout::to_change(leader, slot, layout);
         propose(leader, step, change, None, Pending::Convert(slot, Box::new(pending)));
         Ok(())
     }

@@ -48,7 +48,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
             reason: Reason::AgentDisconnected,
             message: "the agent disconnected",
         };
-        tasks::end_all(cluster, step, slot, termination);
+        tasks::terminate_all(cluster, step, slot, termination);
     }
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
         cluster,
         step,
         Body::MarkUnreachable(change),
-        Proposal::Unreachable(slot),
+        Proposal::MarkUnreachable(slot),
     );
 }
 
@@ -128,11 +128,11 @@ pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, 
     (agent.phase, agent.absence_recorded) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();
     cluster.timers.cancel(Timer::AgentAway(slot));
-    tasks::agent_unreachable(cluster, step, slot, since);
+    tasks::mark_unreachable(cluster, step, slot, since);
     orphans::remove_all(cluster, slot);
     executors::remove_all(cluster, slot);
     allocation::remove_from_allocator(cluster, slot);
-    cluster.changes.note(|| TrackedChange::AgentRemoved(id.clone()));
+    cluster.changes.track(|| TrackedChange::AgentRemoved(id.clone()));
     send::event_to_all(cluster, step, &scheduler_events::failure(id, None));
     super::run_deferred(cluster, step, slot);
 }

@@ -125,7 +125,7 @@ pub(crate) fn on_resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     if let Some(stored) = step.registry.agents.get(&agent.id) {
         agent.info = SharedAgentInfo::from(stored.clone());
     }
-    agent.count_total();
+    agent.recompute_total();
     let shrunk = !agent.total.contains(&old_total);
     if let Phase::Attached(_) = agent.phase {
         allocation::sync_agent(cluster, slot);

@@ -203,7 +203,7 @@ pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registrati
     cluster.admitting.remove(&id);
     let mut agent = Agent::new(
         id.clone(),
-        SharedAgentInfo::of(step, info),
+        SharedAgentInfo::new(step, info),
         Phase::Disconnected,
         step.now,
     );
@@ -251,7 +251,7 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
         return attach(cluster, step, slot, *registration);
     };
     agent.in_flight = true;
-    propose(cluster, step, change, Proposal::Return(slot, registration));
+    propose(cluster, step, change, Proposal::Reregister(slot, registration));
 }
 
 /// Continues a reregistration after a registry change was committed. Another change may be needed.
@@ -291,8 +291,8 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     let ping_at = step.now.plus(step.config.ping_interval);
     cluster.timers.set(Timer::Ping(slot), ping_at);
     let agent = &mut cluster.agents[slot];
-    agent.info = SharedAgentInfo::of(step, register.agent);
-    agent.count_total();
+    agent.info = SharedAgentInfo::new(step, register.agent);
+    agent.recompute_total();
     let agent = &mut cluster.agents[slot];
     if agent.registered != step.now {
         agent.reregistered = Some(step.now);
@@ -301,7 +301,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     // The address is empty only if this master has not seen the agent before.
     if was_unreachable || agent.address.is_empty() {
         let id = agent.id.clone();
-        cluster.changes.note(|| TrackedChange::AgentAdded(id));
+        cluster.changes.track(|| TrackedChange::AgentAdded(id));
     }
     let agent = &mut cluster.agents[slot];
     agent.phase = Phase::Attached(Link {

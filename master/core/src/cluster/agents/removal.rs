@@ -46,7 +46,7 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
         at_ms: step.now.as_millis_i64(),
         may_return: is_down.then_some(true),
     };
-    propose(cluster, step, Body::MarkGone(change), Proposal::Gone(slot, request));
+    propose(cluster, step, Body::MarkGone(change), Proposal::MarkGone(slot, request));
 }
 
 pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
@@ -65,7 +65,7 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
         message: "the agent was marked gone by an operator",
     };
     remove(cluster, step, slot, termination);
-    proposals::forget_excess(cluster, step);
+    proposals::evict_excess(cluster, step);
 }
 
 /// Handles an attached agent's graceful shutdown.
@@ -84,7 +84,7 @@ pub(super) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
         agent_id: agent.id.clone(),
     };
     allocation::deactivate_agent(cluster, step, slot);
-    propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
+    propose(cluster, step, Body::RemoveAgent(change), Proposal::Unregister(slot));
 }
 
 pub(crate) fn on_unregistered(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
@@ -106,7 +106,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
     pending_accept::abandon_queued(cluster, step, slot);
     evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);
-    tasks::end_all(cluster, step, slot, termination);
+    tasks::terminate_all(cluster, step, slot, termination);
     executors::remove_all(cluster, slot);
     if cluster.agents[slot].connection().is_some() {
         super::timeout::on_detached(cluster);
@@ -119,7 +119,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
         return;
     };
     if agent.unreachable_since().is_none() {
-        cluster.changes.note(|| TrackedChange::AgentRemoved(agent.id.clone()));
+        cluster.changes.track(|| TrackedChange::AgentRemoved(agent.id.clone()));
     }
     send::event_to_all(cluster, step, &scheduler_events::failure(agent.id.clone(), None));
     for deferred in queue {

@@ -73,7 +73,7 @@ pub(super) fn on_attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
     if std::mem::take(&mut agent.absence_recorded) {
         let message = format!("disconnected for {} s", step.now.since(agent.away_since).as_secs());
         let event = event_recording::agent_event(cluster, step, slot, "agent-back", &message);
-        proposals::note(cluster, step, event);
+        proposals::record_event(cluster, step, event);
     }
     let reregistration = &mut cluster.reregistration;
     reregistration.attached += 1;
@@ -121,7 +121,7 @@ pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
         // Otherwise the event `agent-unreachable` follows in this step.
         if !is_expired {
             let event = event_recording::agent_event(cluster, step, slot, "agent-away", "");
-            proposals::note(cluster, step, event);
+            proposals::record_event(cluster, step, event);
         }
     }
     schedule(cluster, step, slot);

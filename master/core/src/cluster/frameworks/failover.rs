@@ -27,7 +27,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream
     };
     cluster.streams.remove(&stream);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| TrackedChange::FrameworkUpdated(id));
+    cluster.changes.track(|| TrackedChange::FrameworkUpdated(id));
     cluster.frameworks[slot].phase = Phase::Away { recovered: false };
     cluster.frameworks[slot].is_lagging = false;
     cluster.frameworks[slot].left = step.now;
@@ -77,7 +77,7 @@ fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
         cluster,
         step,
         Body::FrameworkDisconnected(change),
-        Proposal::Deadline(slot),
+        Proposal::SetDeadline(slot),
     );
 }
 

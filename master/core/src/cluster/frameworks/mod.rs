@@ -31,7 +31,7 @@ use crate::state::{scheduler_events, send};
 pub(crate) use failover::{check_timeout, on_deadline_committed, on_disconnected};
 pub(crate) use removal::{on_removed, remove};
 pub(crate) use subscription::{Subscription, on_registered, on_resubscribed, subscribe};
-pub(crate) use update::{Update, on_committed, update};
+pub(crate) use update::{Update, on_updated, update};
 
 const ID_ACCEPTED: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
 

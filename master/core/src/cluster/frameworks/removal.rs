@@ -61,7 +61,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
     }
     parked_resources::disown(cluster, slot);
     gangs::forget_framework(cluster, slot);
-    tasks::forget_framework(cluster, slot);
+    tasks::orphan_all(cluster, slot);
     executors::detach_framework(cluster, slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
@@ -74,7 +74,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
     let info = &framework.info;
     cluster
         .changes
-        .note(|| TrackedChange::FrameworkRemoved(Box::new(info.clone())));
+        .track(|| TrackedChange::FrameworkRemoved(Box::new(info.clone())));
     for deferred in queue {
         match deferred {
             Deferred::Subscribe(subscription) => subscription::dispatch(cluster, step, subscription),
@@ -86,7 +86,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
             Deferred::Remove(removal) => answer_removal(step, removal),
         }
     }
-    proposals::forget_excess(cluster, step);
+    proposals::evict_excess(cluster, step);
 }
 
 fn answer_removal(step: &mut Step<'_>, removal: Removal) {

@@ -203,7 +203,7 @@ pub(crate) fn on_registered(
     let framework = Framework::new(id.clone(), info, false, step.now);
     let slot = allocation::add_framework(cluster, framework);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| TrackedChange::FrameworkAdded(id));
+    cluster.changes.track(|| TrackedChange::FrameworkAdded(id));
     connect(cluster, step, slot, subscription);
 }
 
@@ -249,7 +249,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework.takes_requests = false;
     let id = framework.id.clone();
     if framework.reregistered.is_some() {
-        cluster.changes.note(|| TrackedChange::FrameworkUpdated(id.clone()));
+        cluster.changes.track(|| TrackedChange::FrameworkUpdated(id.clone()));
     }
     let previous = cluster.streams.insert(stream, StreamState::Open(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
@@ -260,7 +260,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     let subscribed = scheduler_events::subscribed(&id, interval, step.config.master_info.as_ref());
     step.effects.send_event(stream, subscribed);
     framework_roles::on_subscribed(cluster, slot, info, options);
-    update_replay::begin(cluster, step, slot);
+    update_replay::resend_unacknowledged(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);
     if previous == Some(StreamState::Opening { ended: true }) {
         failover::on_disconnected(cluster, step, stream);

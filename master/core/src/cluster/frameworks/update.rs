@@ -74,7 +74,7 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }
 
-pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
+pub(crate) fn on_updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     apply_update(cluster, step, slot, update);
     super::run_deferred(cluster, step, slot);
 }
@@ -85,7 +85,7 @@ fn apply_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot,
     gangs::leave_roles(cluster, step, slot);
     offers::leave_roles(cluster, step, slot);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| TrackedChange::FrameworkUpdated(id));
+    cluster.changes.track(|| TrackedChange::FrameworkUpdated(id));
     let framework = &cluster.frameworks[slot];
     let agents: BTreeSet<AgentSlot> = framework.tasks.iter().map(|task| cluster.tasks[task].agent).collect();
     for agent in agents {

@@ -45,7 +45,12 @@ pub(crate) fn handle_request(
         Ok(maintenance) => {
             cluster.maintenance.in_flight = true;
             let change = wire::SetMaintenance { maintenance };
-            propose(cluster, step, Body::SetMaintenance(change), Proposal::Maintain(request));
+            propose(
+                cluster,
+                step,
+                Body::SetMaintenance(change),
+                Proposal::SetMaintenance(request),
+            );
         }
         Err(rejection) => step.effects.answer(request, Answer::Rejected(rejection)),
     }
