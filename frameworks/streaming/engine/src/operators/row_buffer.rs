@@ -8,7 +8,7 @@ use arrow_select::interleave::interleave;
 use arrow_select::take::take;
 
 /// Batches with fewer rows than this are concatenated.
-const SMALL: usize = 1_024;
+const SMALL_BATCH_ROWS: usize = 1_024;
 
 /// [`RowBuffer::merge`] copies at most this much, far less than the offsets of a string column can address.
 const MERGED_BYTES_MAX: usize = 256 << 20;
@@ -72,16 +72,16 @@ impl RowBuffer {
         let mut last = self.chunks.len() - 1;
         while last > 0 {
             let (one, other) = (&self.chunks[last - 1], &self.chunks[last]);
-            let (rows, more) = (one.batch.num_rows(), other.batch.num_rows());
-            if rows >= SMALL || more * 2 < rows {
+            let (rows, next_rows) = (one.batch.num_rows(), other.batch.num_rows());
+            if rows >= SMALL_BATCH_ROWS || next_rows * 2 < rows {
                 break;
             }
             let schema = one.batch.schema();
-            let both = concat_batches(&schema, [&one.batch, &other.batch]).expect("all batches have the same schema");
-            let both = Chunk::new(one.start, both);
+            let merged = concat_batches(&schema, [&one.batch, &other.batch]).expect("all batches have the same schema");
+            let merged = Chunk::new(one.start, merged);
             self.remove(last);
             self.remove(last - 1);
-            self.add(both);
+            self.add(merged);
             last -= 1;
         }
         (self.dropped + last as u32, self.chunks[last].start)
@@ -104,8 +104,8 @@ impl RowBuffer {
         self.chunks.push_back(chunk);
     }
 
-    fn remove(&mut self, at: usize) {
-        let chunk = self.chunks.remove(at);
+    fn remove(&mut self, index: usize) {
+        let chunk = self.chunks.remove(index);
         self.bytes -= chunk.map_or(0, |chunk| chunk.bytes);
     }
 
@@ -121,7 +121,7 @@ impl RowBuffer {
     }
 
     /// The rows from `row` on, in batches, each with the number of its first row.
-    pub(crate) fn from(&self, row: u32) -> impl Iterator<Item = (u32, RecordBatch)> + '_ {
+    pub(crate) fn batches_from(&self, row: u32) -> impl Iterator<Item = (u32, RecordBatch)> + '_ {
         self.chunks.iter().filter_map(move |chunk| {
             let skipped = row.saturating_sub(chunk.start) as usize;
             let rows = chunk.batch.num_rows();
@@ -131,8 +131,8 @@ impl RowBuffer {
 
     /// The chunk that contains `row`.
     pub(crate) fn chunk_of(&self, row: u32) -> u32 {
-        let behind = self.chunks.partition_point(|chunk| chunk.start <= row);
-        self.dropped + behind as u32 - 1
+        let next_chunk = self.chunks.partition_point(|chunk| chunk.start <= row);
+        self.dropped + next_chunk as u32 - 1
     }
 
     /// Gathers the columns of `rows`, given as (chunk, row number). It must not be empty.
@@ -142,23 +142,23 @@ impl RowBuffer {
             (first.min(chunk), last.max(chunk))
         });
         let columns = 0..self.chunks[first].batch.num_columns();
-        let taken = "the indices are within the chunks";
+        let invariant = "the indices are within the chunks";
         if first == last {
             let Chunk { start, batch, .. } = &self.chunks[first];
             let rows = UInt32Array::from_iter_values(rows.iter().map(|(_, row)| row - start));
             return columns
-                .map(|column| take(batch.column(column), &rows, None).expect(taken))
+                .map(|column| take(batch.column(column), &rows, None).expect(invariant))
                 .collect();
         }
-        let places = rows.iter().map(|(chunk, row)| {
+        let indices = rows.iter().map(|(chunk, row)| {
             let chunk = (chunk - self.dropped) as usize;
             (chunk - first, (row - self.chunks[chunk].start) as usize)
         });
-        let places: Vec<(usize, usize)> = places.collect();
+        let indices: Vec<(usize, usize)> = indices.collect();
         let column = |column: usize| {
             let chunks = self.chunks.range(first..=last);
             let arrays: Vec<&dyn Array> = chunks.map(|chunk| &**chunk.batch.column(column)).collect();
-            interleave(&arrays, &places).expect(taken)
+            interleave(&arrays, &indices).expect(invariant)
         };
         columns.map(column).collect()
     }
@@ -177,14 +177,14 @@ mod tests {
     #[test]
     fn rows_keep_their_numbers_however_small_their_batches_are() {
         let mut pile = RowBuffer::new(1);
-        let mut places = vec![0];
+        let mut indices = vec![0];
         let mut next = 1;
         for size in [700, 1, 2, 3, 2_000, 1, 1, 1, 1, 900, 500, 30, 1_500, 7] {
             let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(next..next + size));
             next += size;
             let (chunk, first) = pile.push(RecordBatch::try_from_iter([("n", numbers)]).unwrap());
-            places.resize(next as usize, chunk);
-            places[first as usize..].fill(chunk);
+            indices.resize(next as usize, chunk);
+            indices[first as usize..].fill(chunk);
         }
         assert!(pile.chunks.len() < 10);
         assert_eq!(i64::from(pile.end()), next);
@@ -192,13 +192,13 @@ mod tests {
         let rows: Vec<(u32, u32)> = (900..next as u32)
             .rev()
             .step_by(3)
-            .map(|row| (places[row as usize], row))
+            .map(|row| (indices[row as usize], row))
             .collect();
         let found = pile.columns(&rows).remove(0);
         let expected: Vec<i64> = rows.iter().map(|(_, row)| i64::from(*row)).collect();
         assert_eq!(found.as_primitive::<Int64Type>().values(), &expected[..]);
         assert!(rows.iter().all(|&(chunk, row)| pile.chunk_of(row) == chunk));
-        let rest: usize = pile.from(4_000).map(|(_, batch)| batch.num_rows()).sum();
+        let rest: usize = pile.batches_from(4_000).map(|(_, batch)| batch.num_rows()).sum();
         assert_eq!(rest as i64, next - 4_000);
     }
 }

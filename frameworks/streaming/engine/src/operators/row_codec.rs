@@ -28,7 +28,7 @@ impl RowCodec {
         }
     }
 
-    /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `before` writes a prefix for
+    /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `write_prefix` writes a prefix for
     /// each row.
     pub(crate) fn put(
         &self,
@@ -36,7 +36,7 @@ impl RowCodec {
         hashes: &[u64],
         tag: u8,
         writer: &mut Writer,
-        before: impl Fn(usize, &mut Vec<u8>),
+        write_prefix: impl Fn(usize, &mut Vec<u8>),
     ) {
         let mut order: Vec<(u16, u32)> = hashes.iter().map(|&hash| key::group(hash)).zip(0..).collect();
         sort_by_group(&mut order);
@@ -45,7 +45,7 @@ impl RowCodec {
             writer.block(rows_of_group[0].0, |bytes| {
                 bytes.push(tag);
                 for (_, row) in rows_of_group {
-                    before(*row as usize, bytes);
+                    write_prefix(*row as usize, bytes);
                     put_bytes(bytes, rows.row(*row as usize).as_ref());
                 }
             });

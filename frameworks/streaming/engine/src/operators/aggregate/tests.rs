@@ -261,7 +261,7 @@ fn many_rows_become_one_for_each_group_on_the_worker_where_they_come() {
     first.watermark(9, &mut output).unwrap();
     first.end_epoch(&mut output).unwrap();
     let given: Vec<_> = output.drain().map(|(port, batch)| (port, batch.num_rows())).collect();
-    assert_eq!(given, [(COMBINED, 5), (COMBINED, 5)]);
+    assert_eq!(given, [(PARTIALS_PORT, 5), (COMBINED, 5)]);
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
     };
     assert_eq!(emit(0..200_000), []);
     let all = emit(200_000..300_000);
-    assert!(all.iter().all(|(port, _)| *port == COMBINED), "{all:?}");
+    assert!(all.iter().all(|(port, _)| *port == PARTIALS_PORT), "{all:?}");
     assert_eq!(all.iter().map(|(_, rows)| rows).sum::<usize>(), 300_000);
     assert_eq!(emit(0..10), [(0, 10)]);
 }

@@ -250,7 +250,7 @@ impl JoinBuffer {
     }
 
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
-    pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), OperatorError> {
+    pub(super) fn evict_expired(&mut self, watermark: EventTime) -> Result<(), OperatorError> {
         let previous = self.first_live;
         while self.first_live < self.rows.end() && self.is_expired(self.link(self.first_live).time, watermark) {
             self.first_live += 1;
@@ -281,7 +281,7 @@ impl JoinBuffer {
                 .iter()
                 .map(|&row| (self.link(row).hash, self.link(row).time))
                 .unzip();
-            let schema = self.rows.from(rows[0]).next().map(|(_, batch)| batch.schema());
+            let schema = self.rows.batches_from(rows[0]).next().map(|(_, batch)| batch.schema());
             let schema = schema.expect("a buffered row belongs to a batch");
             let batch = RecordBatch::try_new(schema, self.columns(rows.iter().copied()));
             let first = new.push(
@@ -317,7 +317,7 @@ impl JoinBuffer {
         };
         self.unwritten = self.rows.end();
         self.renumbered = false;
-        self.rows.from(from).collect()
+        self.rows.batches_from(from).collect()
     }
 
     /// Returns the rows of earlier snapshots that have had their first match since.

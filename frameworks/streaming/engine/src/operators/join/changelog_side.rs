@@ -16,16 +16,16 @@ pub(super) struct Row {
     pub(super) slot: u32,
     pub(super) count: i32,
     /// The number of matching rows, for an outer side.
-    pub(super) partners: i64,
+    pub(super) match_count: i64,
     /// The arrival time, for the TTL.
-    pub(super) since: u32,
+    pub(super) arrived_at: u32,
     previous: u32,
     next: u32,
 }
 
 /// The rows of one side, in a doubly linked list for each key. Numbers of removed rows are reused.
 #[derive(Debug, Default)]
-pub(super) struct Rows {
+pub(super) struct SideRows {
     rows: Vec<Row>,
     free: Vec<u32>,
     /// The first row of each slot.
@@ -35,11 +35,11 @@ pub(super) struct Rows {
     bytes: usize,
 }
 
-impl Rows {
-    pub(super) fn new(has_retractions: bool) -> Rows {
-        Rows {
+impl SideRows {
+    pub(super) fn new(has_retractions: bool) -> SideRows {
+        SideRows {
             index: has_retractions.then(HashTable::new),
-            ..Rows::default()
+            ..SideRows::default()
         }
     }
 
@@ -65,7 +65,7 @@ impl Rows {
     }
 
     /// The numbers of the rows of a slot.
-    pub(super) fn of(&self, slot: u32) -> impl Iterator<Item = u32> {
+    pub(super) fn in_slot(&self, slot: u32) -> impl Iterator<Item = u32> {
         let first = self.heads.get(slot as usize).copied().unwrap_or(NONE);
         let non_empty = |number: u32| (number != NONE).then_some(number);
         std::iter::successors(non_empty(first), move |number| non_empty(self.row(*number).next))
@@ -86,19 +86,19 @@ impl Rows {
         };
         match &self.index {
             Some(index) => index.find(key::hash_bytes(bytes), is_same).copied(),
-            None => self.of(slot).find(is_same),
+            None => self.in_slot(slot).find(is_same),
         }
     }
 
     /// Adds a row with a non-zero multiplicity.
-    pub(super) fn add(&mut self, slot: u32, bytes: &[u8], count: i32, partners: i64, since: u32) -> u32 {
+    pub(super) fn add(&mut self, slot: u32, bytes: &[u8], count: i32, match_count: i64, arrived_at: u32) -> u32 {
         let head = self.heads[slot as usize];
         let row = Row {
             bytes: bytes.into(),
             slot,
             count,
-            partners,
-            since,
+            match_count,
+            arrived_at,
             previous: NONE,
             next: head,
         };
@@ -129,7 +129,7 @@ impl Rows {
     pub(super) fn remove(&mut self, number: u32) -> Box<[u8]> {
         let row = &mut self.rows[number as usize];
         let (slot, previous, next) = (row.slot, row.previous, row.next);
-        (row.count, row.since) = (0, DELETED);
+        (row.count, row.arrived_at) = (0, DELETED);
         let bytes = std::mem::take(&mut row.bytes);
         self.bytes -= bytes.len();
         if let Some(index) = &mut self.index

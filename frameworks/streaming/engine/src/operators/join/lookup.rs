@@ -28,7 +28,7 @@ use crate::state::{Part, Writer};
 /// Joins a stream (left) with the current state of a table (right).
 #[derive(Debug)]
 pub struct LookupJoin {
-    pairs: Matcher,
+    matcher: Matcher,
     keys: [Vec<usize>; 2],
     outer: bool,
     /// The BOOLEAN input column that marks deletions. It is not stored in the table.
@@ -50,7 +50,7 @@ impl LookupJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         LookupJoin {
             // The lookup already guarantees equal keys.
-            pairs: Matcher::new(
+            matcher: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
                 [&[], &[]],
@@ -101,7 +101,7 @@ impl LookupJoin {
         if rows.is_empty() {
             return match self.outer {
                 true => self
-                    .pairs
+                    .matcher
                     .emit_unmatched(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
                 false => Ok(()),
             };
@@ -113,24 +113,24 @@ impl LookupJoin {
             false => take_rows(batch.columns(), &rows)?,
         };
         let pairs = self
-            .pairs
+            .matcher
             .batch([stream_columns, table_columns.clone()].concat(), rows.len())?;
-        let chosen = self.pairs.chosen(&pairs)?;
-        if rows.len() == batch.num_rows() && chosen.is_none() {
+        let mask = self.matcher.filter_mask(&pairs)?;
+        if rows.len() == batch.num_rows() && mask.is_none() {
             output.emit(pairs);
         } else if self.outer {
             // Keep the row order, and pad unmatched rows with NULL.
             let mut indices = vec![None; batch.num_rows()];
             for (index, row) in rows.values().iter().enumerate() {
-                let is_true = chosen.as_ref().is_none_or(|chosen| chosen.value(index));
+                let is_true = mask.as_ref().is_none_or(|mask| mask.value(index));
                 indices[*row as usize] = is_true.then_some(index as u32);
             }
             let table_columns = take_rows(&table_columns, &UInt32Array::from(indices))?;
             let columns = [batch.columns().to_vec(), table_columns].concat();
-            output.emit(self.pairs.batch(columns, batch.num_rows())?);
+            output.emit(self.matcher.batch(columns, batch.num_rows())?);
         } else {
-            output.emit(match chosen {
-                Some(chosen) => filter_record_batch(&pairs, &chosen).map_err(OperatorError::arrow)?,
+            output.emit(match mask {
+                Some(mask) => filter_record_batch(&pairs, &mask).map_err(OperatorError::arrow)?,
                 None => pairs,
             });
         }

@@ -34,7 +34,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    fn pairs(&self) -> probe::Matcher {
+    fn matcher(&self) -> probe::Matcher {
         let [left, right] = &self.inputs;
         let keys = [&*self.keys[0], &*self.keys[1]];
         probe::Matcher::new([left, right], self.schema.clone(), keys, self.condition.clone())

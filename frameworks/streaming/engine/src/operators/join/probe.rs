@@ -26,7 +26,7 @@ pub(super) struct ProbeBatch<'a> {
     pub(super) batch: &'a RecordBatch,
     pub(super) hashes: &'a [u64],
     /// For an interval join: the rows' event times, and the minimum and maximum offset of a matching row.
-    pub(super) near: Option<(&'a [i64], i64, i64)>,
+    pub(super) time_bounds: Option<(&'a [i64], i64, i64)>,
     /// Rows that have expired by this watermark do not match, even if they are still buffered.
     pub(super) watermark: EventTime,
 }
@@ -71,52 +71,52 @@ impl Matcher {
         }
     }
 
-    /// Emits all matches between `probe` and `others`. Marks matched rows in `others`, and in `matched` unless it is
+    /// Emits all matches between `probe` and `other_side`. Marks matched rows in `other_side`, and in `matched` unless it is
     /// empty.
-    pub(super) fn find(
+    pub(super) fn probe(
         &mut self,
         probe: &ProbeBatch<'_>,
-        others: &mut JoinBuffer,
+        other_side: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        let newest = probe.hashes.iter().map(|&hash| others.newest(hash));
+        let newest = probe.hashes.iter().map(|&hash| other_side.newest(hash));
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.clear();
-        candidates.extend((0..).zip(newest).filter(|(_, row)| others.has(*row)));
+        candidates.extend((0..).zip(newest).filter(|(_, row)| other_side.has(*row)));
         // Advance all chains in lockstep, so that their cache misses overlap.
         while !candidates.is_empty() {
             // No branch depends on these loads, so their cache misses overlap.
-            let links = candidates.iter().map(|(_, row)| others.link(*row));
+            let links = candidates.iter().map(|(_, row)| other_side.link(*row));
             std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
             candidates.retain_mut(|(probe_row, row)| {
-                let link = others.link(*row);
+                let link = other_side.link(*row);
                 let index = *probe_row as usize;
-                if link.hash == probe.hashes[index] && !others.is_expired(link.time, probe.watermark) {
-                    let near = probe.near.is_none_or(|(times, min_offset, max_offset)| {
+                if link.hash == probe.hashes[index] && !other_side.is_expired(link.time, probe.watermark) {
+                    let time_bounds = probe.time_bounds.is_none_or(|(times, min_offset, max_offset)| {
                         let offset = link.time.saturating_sub(times[index]);
                         min_offset <= offset && offset <= max_offset
                     });
-                    if near {
+                    if time_bounds {
                         self.found.push((*probe_row, *row));
                     }
                 }
-                *row = others.older(*row);
-                others.has(*row)
+                *row = other_side.older(*row);
+                other_side.has(*row)
             });
             if self.found.len() >= ROWS_MAX {
-                self.emit(probe, others, matched, output)?;
+                self.emit(probe, other_side, matched, output)?;
             }
         }
         self.candidates = candidates;
-        self.emit(probe, others, matched, output)
+        self.emit(probe, other_side, matched, output)
     }
 
     /// Emits the candidate pairs that satisfy the join condition.
     fn emit(
         &mut self,
         probe: &ProbeBatch<'_>,
-        others: &mut JoinBuffer,
+        other_side: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), OperatorError> {
@@ -128,24 +128,24 @@ impl Matcher {
         let mut columns = probe_columns
             .collect::<Result<Vec<_>, _>>()
             .map_err(OperatorError::arrow)?;
-        let build_columns = others.columns(self.found.iter().map(|(_, row)| *row));
+        let build_columns = other_side.columns(self.found.iter().map(|(_, row)| *row));
         if probe.side == LEFT {
             columns.extend(build_columns);
         } else {
             columns.splice(0..0, build_columns);
         }
         let batch = self.batch(columns, self.found.len())?;
-        let chosen = self.chosen(&batch)?;
+        let mask = self.filter_mask(&batch)?;
         for (pair, (probe_row, row)) in self.found.drain(..).enumerate() {
-            if chosen.as_ref().is_none_or(|chosen| chosen.value(pair)) {
-                others.set_matched(row);
+            if mask.as_ref().is_none_or(|mask| mask.value(pair)) {
+                other_side.set_matched(row);
                 if let Some(matched) = matched.get_mut(probe_row as usize) {
                     *matched = true;
                 }
             }
         }
-        output.emit(match chosen {
-            Some(chosen) => filter_record_batch(&batch, &chosen).map_err(OperatorError::arrow)?,
+        output.emit(match mask {
+            Some(mask) => filter_record_batch(&batch, &mask).map_err(OperatorError::arrow)?,
             None => batch,
         });
         Ok(())
@@ -157,12 +157,12 @@ impl Matcher {
     }
 
     /// Evaluates key equality and the condition. Returns `None` if all pairs pass.
-    pub(super) fn chosen(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, OperatorError> {
-        let mut chosen: Option<BooleanArray> = None;
+    pub(super) fn filter_mask(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, OperatorError> {
+        let mut mask: Option<BooleanArray> = None;
         for &(one, other) in &self.keys_to_compare {
             let equal = equal(pairs.column(one), pairs.column(other))?;
-            chosen = Some(match chosen {
-                Some(chosen) => and(&chosen, &equal),
+            mask = Some(match mask {
+                Some(mask) => and(&mask, &equal),
                 None => equal,
             });
         }
@@ -175,12 +175,12 @@ impl Matcher {
                 0 => passes.clone(),
                 _ => prep_null_mask_filter(passes),
             };
-            chosen = Some(match chosen {
-                Some(chosen) => and(&chosen, &passes),
+            mask = Some(match mask {
+                Some(mask) => and(&mask, &passes),
                 None => passes,
             });
         }
-        Ok(chosen.filter(|chosen| chosen.true_count() < chosen.len()))
+        Ok(mask.filter(|mask| mask.true_count() < mask.len()))
     }
 
     /// Emits unmatched rows of one side, padded with NULL for the other side.
@@ -255,9 +255,9 @@ pub(super) fn split_nulls(
     split(&batch, &valid).map(|(valid, null)| (valid, Some(null)))
 }
 
-/// Splits a batch into the chosen rows and the others.
-pub(super) fn split(batch: &RecordBatch, chosen: &BooleanArray) -> Result<(RecordBatch, RecordBatch), OperatorError> {
-    let others = BooleanArray::new(!chosen.values(), None);
-    let part = |chosen: &BooleanArray| filter_record_batch(batch, chosen).map_err(OperatorError::arrow);
-    Ok((part(chosen)?, part(&others)?))
+/// Splits a batch into the mask rows and the others.
+pub(super) fn split(batch: &RecordBatch, mask: &BooleanArray) -> Result<(RecordBatch, RecordBatch), OperatorError> {
+    let other_side = BooleanArray::new(!mask.values(), None);
+    let part = |mask: &BooleanArray| filter_record_batch(batch, mask).map_err(OperatorError::arrow);
+    Ok((part(mask)?, part(&other_side)?))
 }

@@ -40,7 +40,7 @@ pub struct TimeBounds {
 /// Joins two append-only streams, and emits matches immediately.
 #[derive(Debug)]
 pub struct StreamJoin {
-    pairs: Matcher,
+    matcher: Matcher,
     sides: [Side; 2],
     /// The bounded inputs. When one ends, the buffer of the other side is dropped.
     bounded: [bool; 2],
@@ -58,12 +58,12 @@ struct Side {
     /// The key and time columns, which must not be NULL.
     not_null: Vec<usize>,
     /// The time column, and the minimum and maximum offset of a matching row.
-    near: Option<(usize, i64, i64)>,
+    time_bounds: Option<(usize, i64, i64)>,
     outer: bool,
     codec: RowCodec,
     buffer: JoinBuffer,
     /// For an outer side during a restore: maps the key group and stored number of a row to its new number.
-    read: HashMap<(KeyGroup, u32), u32>,
+    restored_rows: HashMap<(KeyGroup, u32), u32>,
 }
 
 /// The tag of a snapshot block is the side. With this flag, the block lists the numbers of matched rows instead of
@@ -71,26 +71,26 @@ struct Side {
 const MATCHED: u8 = 2;
 
 impl Side {
-    fn new(shape: &Shape, side: usize, near: Option<TimeBounds>) -> Side {
-        let near = near.map(|near| match side {
-            LEFT => (near.times[0], near.lower_ms, near.upper_ms),
+    fn new(shape: &Shape, side: usize, time_bounds: Option<TimeBounds>) -> Side {
+        let time_bounds = time_bounds.map(|time_bounds| match side {
+            LEFT => (time_bounds.times[0], time_bounds.lower_ms, time_bounds.upper_ms),
             _ => (
-                near.times[1],
-                near.upper_ms.saturating_neg(),
-                near.lower_ms.saturating_neg(),
+                time_bounds.times[1],
+                time_bounds.upper_ms.saturating_neg(),
+                time_bounds.lower_ms.saturating_neg(),
             ),
         });
         let keys = shape.keys[side].clone();
         let outer = shape.is_outer(side);
-        let retention_ms = near.map_or(EventTime::MAX, |(_, _, max_offset)| max_offset);
+        let retention_ms = time_bounds.map_or(EventTime::MAX, |(_, _, max_offset)| max_offset);
         Side {
-            not_null: keys.iter().copied().chain(near.map(|(time, ..)| time)).collect(),
+            not_null: keys.iter().copied().chain(time_bounds.map(|(time, ..)| time)).collect(),
             keys,
-            near,
+            time_bounds,
             outer,
             codec: RowCodec::new(&shape.inputs[side]),
             buffer: JoinBuffer::new(retention_ms, outer),
-            read: HashMap::new(),
+            restored_rows: HashMap::new(),
         }
     }
 
@@ -118,20 +118,26 @@ impl Side {
     }
 
     /// Restores the rows of one snapshot part.
-    fn restore(&mut self, read: &RestoredRows<'_>, hashes: &mut Vec<u64>) -> Result<(), OperatorError> {
-        let mut numbers = read.numbers.iter();
-        for batch in self.codec.batches(&read.rows)? {
+    fn restore(&mut self, restored_rows: &RestoredRows<'_>, hashes: &mut Vec<u64>) -> Result<(), OperatorError> {
+        let mut numbers = restored_rows.numbers.iter();
+        for batch in self.codec.batches(&restored_rows.rows)? {
             key::hashes(&batch, &self.keys, hashes);
             let rows = batch.num_rows();
-            let first = self.buffer.push(batch.clone(), hashes, times(self.near, &batch))?;
+            let first = self
+                .buffer
+                .push(batch.clone(), hashes, times(self.time_bounds, &batch))?;
             for (row, &(group, number, matched)) in (first..).zip(numbers.by_ref().take(rows)) {
-                self.read.insert((group, number), row);
+                self.restored_rows.insert((group, number), row);
                 if matched {
                     self.buffer.set_matched(row);
                 }
             }
         }
-        for row in read.matched.iter().filter_map(|row| self.read.get(row)) {
+        for row in restored_rows
+            .matched
+            .iter()
+            .filter_map(|row| self.restored_rows.get(row))
+        {
             self.buffer.set_matched(*row);
         }
         Ok(())
@@ -140,10 +146,10 @@ impl Side {
 
 impl StreamJoin {
     /// Creates the operator. Its output may lag the watermark by `delay_ms`.
-    pub fn new(shape: &Shape, near: Option<TimeBounds>, delay_ms: i64) -> StreamJoin {
+    pub fn new(shape: &Shape, time_bounds: Option<TimeBounds>, delay_ms: i64) -> StreamJoin {
         StreamJoin {
-            pairs: shape.pairs(),
-            sides: [Side::new(shape, 0, near), Side::new(shape, 1, near)],
+            matcher: shape.matcher(),
+            sides: [Side::new(shape, 0, time_bounds), Side::new(shape, 1, time_bounds)],
             bounded: [false; 2],
             delay_ms,
             watermark: BEGINNING,
@@ -166,7 +172,7 @@ impl StreamJoin {
         let buffer = &mut self.sides[port].buffer;
         for rows in buffer.take_unmatched(watermark).chunks(ROWS_MAX) {
             let columns = buffer.columns(rows.iter().copied());
-            self.pairs.emit_unmatched(port, columns, rows.len(), output)?;
+            self.matcher.emit_unmatched(port, columns, rows.len(), output)?;
         }
         Ok(())
     }
@@ -180,7 +186,7 @@ impl StreamJoin {
             return Ok(());
         };
         for side in &mut self.sides {
-            side.read = HashMap::new();
+            side.restored_rows = HashMap::new();
             side.buffer
                 .compact(|hash, end| end > restored_watermarks.for_hash(hash))?;
         }
@@ -214,7 +220,7 @@ impl StreamJoin {
             return Ok(());
         }
         let side = &mut self.sides[port];
-        let times = times(side.near, &batch);
+        let times = times(side.time_bounds, &batch);
         let first = side.buffer.push(batch.clone(), &self.hashes, times)?;
         let found = (first..).zip(matched).filter(|(_, matched)| *matched);
         found.for_each(|(row, _)| side.buffer.set_matched(row));
@@ -224,7 +230,7 @@ impl StreamJoin {
     /// Returns, for each row, whether it has expired. `self.hashes` must belong to `batch`.
     fn expired(&self, port: usize, batch: &RecordBatch) -> Vec<bool> {
         let side = &self.sides[port];
-        let times = times(side.near, batch);
+        let times = times(side.time_bounds, batch);
         let is_expired = |(row, hash): (usize, &u64)| {
             let floor = self
                 .restored_watermarks
@@ -237,7 +243,7 @@ impl StreamJoin {
     }
 
     fn emit_unmatched(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        self.pairs
+        self.matcher
             .emit_unmatched(port, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
@@ -248,8 +254,8 @@ fn retain<T>(values: &mut Vec<T>, expired: &[bool]) {
     values.retain(|_| expired.next() == Some(&false));
 }
 
-fn times(near: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]> {
-    let (time, ..) = near?;
+fn times(time_bounds: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]> {
+    let (time, ..) = time_bounds?;
     Some(batch.column(time).as_primitive::<TimestampMillisecondType>().values())
 }
 
@@ -264,19 +270,24 @@ impl Operator for StreamJoin {
             return Ok(());
         }
         let [left, right] = &mut self.sides;
-        let (own, others) = if port == LEFT { (left, right) } else { (right, left) };
+        let (own, other_side) = if port == LEFT { (left, right) } else { (right, left) };
         key::hashes(&batch, &own.keys, &mut self.hashes);
         let probe = ProbeBatch {
             side: port,
             batch: &batch,
             hashes: &self.hashes,
-            near: own.near.map(|(_, min_offset, max_offset)| {
-                (times(own.near, &batch).unwrap_or_default(), min_offset, max_offset)
+            time_bounds: own.time_bounds.map(|(_, min_offset, max_offset)| {
+                (
+                    times(own.time_bounds, &batch).unwrap_or_default(),
+                    min_offset,
+                    max_offset,
+                )
             }),
             watermark: self.watermark,
         };
         let mut matched = vec![false; if own.outer { batch.num_rows() } else { 0 }];
-        self.pairs.find(&probe, &mut others.buffer, &mut matched, output)?;
+        self.matcher
+            .probe(&probe, &mut other_side.buffer, &mut matched, output)?;
         self.store(port, batch, matched, output)
     }
 
@@ -285,7 +296,7 @@ impl Operator for StreamJoin {
         self.watermark = watermark;
         for port in [0, 1] {
             self.emit_expired(port, watermark, output)?;
-            self.sides[port].buffer.forget(watermark)?;
+            self.sides[port].buffer.evict_expired(watermark)?;
         }
         self.restored_watermarks
             .take_if(|restored| restored.highest() <= watermark);
@@ -293,10 +304,10 @@ impl Operator for StreamJoin {
     }
 
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
-        let (own, others) = (&self.sides[port], &self.sides[1 - port].buffer);
+        let (own, other_side) = (&self.sides[port], &self.sides[1 - port].buffer);
         // The time bounds of an interval join rule out most buffered rows.
-        match others.only_hash() {
-            Some(hash) if own.near.is_none() && has_only_hash(batch, &own.keys, hash) => others.len(),
+        match other_side.only_hash() {
+            Some(hash) if own.time_bounds.is_none() && has_only_hash(batch, &own.keys, hash) => other_side.len(),
             _ => 0,
         }
     }
@@ -337,16 +348,17 @@ impl Operator for StreamJoin {
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored = true;
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        let mut read = [RestoredRows::default(), RestoredRows::default()];
+        let mut restored_rows = [RestoredRows::default(), RestoredRows::default()];
         for (group, block) in &part.blocks {
             let tag = *block.first().ok_or_else(corrupt_state)?;
             let side = usize::from(tag & 1);
-            let (side, read) = (&self.sides[side], &mut read[side]);
-            read.block(tag & MATCHED, *group, &block[1..], side.outer)
+            let (side, restored_rows) = (&self.sides[side], &mut restored_rows[side]);
+            restored_rows
+                .block(tag & MATCHED, *group, &block[1..], side.outer)
                 .ok_or_else(corrupt_state)?;
         }
-        for (side, read) in self.sides.iter_mut().zip(read) {
-            side.restore(&read, &mut self.hashes)?;
+        for (side, restored_rows) in self.sides.iter_mut().zip(restored_rows) {
+            side.restore(&restored_rows, &mut self.hashes)?;
         }
         Ok(())
     }

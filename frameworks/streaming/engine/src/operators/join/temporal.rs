@@ -42,7 +42,7 @@ type Row = Box<[u8]>;
 /// Joins a stream (left) with a versioned table (right).
 #[derive(Debug)]
 pub struct TemporalJoin {
-    pairs: Matcher,
+    matcher: Matcher,
     stream: SchemaRef,
     formats: [RowFormat; 2],
     keys: [Vec<usize>; 2],
@@ -80,7 +80,7 @@ impl TemporalJoin {
         let key = |&key: &usize| right.field(key).data_type().clone();
         let types: Vec<DataType> = shape.keys[1].iter().map(key).collect();
         TemporalJoin {
-            pairs: Matcher::new(
+            matcher: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
                 [&[], &[]],
@@ -130,23 +130,23 @@ impl TemporalJoin {
                 ),
                 false => (time, Row::from(rows.row(row).as_ref())),
             };
-            let is_whole = keys.iter().all(|key| key.is_valid(row));
-            let (Some(time), true) = (time, is_whole) else { continue };
-            let place = versions.partition_point(|(known, _)| *known < time);
+            let has_key = keys.iter().all(|key| key.is_valid(row));
+            let (Some(time), true) = (time, has_key) else { continue };
+            let index = versions.partition_point(|(valid_from, _)| *valid_from < time);
             let version = (time, bytes);
-            match versions.get_mut(place).filter(|(known, _)| *known == time) {
-                Some(same) => *same = version,
-                None => versions.insert(place, version),
+            match versions.get_mut(index).filter(|(valid_from, _)| *valid_from == time) {
+                Some(existing) => *existing = version,
+                None => versions.insert(index, version),
             }
             // Versions older than the one valid at the watermark are no longer needed.
-            let past = versions.partition_point(|(known, _)| *known <= self.watermark);
+            let past = versions.partition_point(|(valid_from, _)| *valid_from <= self.watermark);
             versions.drain(..past.saturating_sub(1));
             self.changed[*slot as usize] = true;
         }
         Ok(())
     }
 
-    fn wait(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
+    fn buffer_stream_rows(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(batch, &self.keys[LEFT], &mut self.hashes);
         let rows = self.formats[LEFT].rows(batch.columns());
         let mut late = Vec::new();
@@ -183,15 +183,15 @@ impl TemporalJoin {
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
         let keys = self.key_columns(LEFT, &batch);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
-        let (mut found, mut places) = (Vec::new(), Vec::with_capacity(rows.len()));
+        let (mut found, mut indices) = (Vec::new(), Vec::with_capacity(rows.len()));
         for (row, (time, slot)) in times(&batch, self.times[LEFT]).into_iter().zip(&self.slots).enumerate() {
             let versions = match *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)) {
                 true => &self.versions[*slot as usize][..],
                 false => &[],
             };
-            let before = versions.partition_point(|(known, _)| time.is_some_and(|time| *known <= time));
-            let version = versions[..before].last().filter(|(_, row)| !row.is_empty());
-            places.push(version.map(|(_, row)| {
+            let valid_count = versions.partition_point(|(valid_from, _)| time.is_some_and(|time| *valid_from <= time));
+            let version = versions[..valid_count].last().filter(|(_, row)| !row.is_empty());
+            indices.push(version.map(|(_, row)| {
                 found.push(&**row);
                 found.len() as u32 - 1
             }));
@@ -199,24 +199,26 @@ impl TemporalJoin {
         if found.is_empty() && !self.outer {
             return Ok(());
         }
-        let theirs = self.formats[1].columns(found.into_iter());
-        let joined = |places: Vec<Option<u32>>| {
-            let places = UInt32Array::from(places);
-            let theirs = theirs.iter().map(|column| take(column, &places, None));
-            let theirs = theirs.collect::<Result<Vec<_>, _>>().map_err(OperatorError::arrow)?;
-            self.pairs
-                .batch([batch.columns().to_vec(), theirs].concat(), batch.num_rows())
+        let table_columns = self.formats[1].columns(found.into_iter());
+        let joined = |indices: Vec<Option<u32>>| {
+            let indices = UInt32Array::from(indices);
+            let table_columns = table_columns.iter().map(|column| take(column, &indices, None));
+            let table_columns = table_columns
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(OperatorError::arrow)?;
+            self.matcher
+                .batch([batch.columns().to_vec(), table_columns].concat(), batch.num_rows())
         };
         // A row without a version never matches, even if the condition is TRUE for NULL.
-        let pairs = joined(places.clone())?;
-        let chosen = self.pairs.chosen(&pairs)?;
-        let is_pair = |row: usize| places[row].is_some() && chosen.as_ref().is_none_or(|chosen| chosen.value(row));
+        let pairs = joined(indices.clone())?;
+        let mask = self.matcher.filter_mask(&pairs)?;
+        let is_match = |row: usize| indices[row].is_some() && mask.as_ref().is_none_or(|mask| mask.value(row));
         if self.outer {
-            let places = (0..places.len()).map(|row| places[row].filter(|_| is_pair(row)));
-            output.emit(joined(places.collect())?);
+            let indices = (0..indices.len()).map(|row| indices[row].filter(|_| is_match(row)));
+            output.emit(joined(indices.collect())?);
         } else {
-            let pairs_only = (0..places.len()).map(|row| Some(is_pair(row))).collect();
-            output.emit(filter_record_batch(&pairs, &pairs_only).map_err(OperatorError::arrow)?);
+            let match_mask = (0..indices.len()).map(|row| Some(is_match(row))).collect();
+            output.emit(filter_record_batch(&pairs, &match_mask).map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -253,7 +255,7 @@ impl Operator for TemporalJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         match port {
             _ if batch.num_rows() == 0 => Ok(()),
-            LEFT => self.wait(&batch, output),
+            LEFT => self.buffer_stream_rows(&batch, output),
             _ => self.update(Upserts::new(batch), output),
         }
     }

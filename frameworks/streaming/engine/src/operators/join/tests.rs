@@ -81,14 +81,14 @@ fn shape(keys: &[usize], outer: JoinKind, condition: bool) -> Shape {
 }
 
 /// The reference result, computed over all rows at once.
-fn expected(sides: &[Vec<Row>; 2], shape: &Shape, near: impl Fn(&Row, &Row) -> bool) -> Vec<String> {
+fn expected(sides: &[Vec<Row>; 2], shape: &Shape, time_bounds: impl Fn(&Row, &Row) -> bool) -> Vec<String> {
     let [left, right] = sides;
     let mut lines = Vec::new();
     let mut matched = [vec![false; left.len()], vec![false; right.len()]];
     for (at, one) in left.iter().enumerate() {
         for (beside, other) in right.iter().enumerate() {
             let equal = shape.keys[0].is_empty() || (one.key.is_some() && one.key == other.key);
-            if equal && near(one, other) && (shape.condition.is_none() || other.ok == Some(true)) {
+            if equal && time_bounds(one, other) && (shape.condition.is_none() || other.ok == Some(true)) {
                 lines.push(format!("{} {}", text(Some(one)), text(Some(other))));
                 (matched[0][at], matched[1][beside]) = (true, true);
             }
@@ -173,8 +173,8 @@ proptest! {
         steps in steps(),
     ) {
         let shape = shape(&keys, outer, condition);
-        let near = TimeBounds { times: [0, 0], lower_ms: lower, upper_ms: lower + width };
-        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(near), 0)) };
+        let time_bounds = TimeBounds { times: [0, 0], lower_ms: lower, upper_ms: lower + width };
+        let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(time_bounds), 0)) };
         let mut instances = Instances::new(make, vec![keys.clone(), keys], 2);
         let sides = drive(&mut instances, steps);
         let is_near = |one: &Row, other: &Row| (lower..=lower + width).contains(&(other.time - one.time));
@@ -334,12 +334,12 @@ fn times<F: FnMut() -> Box<dyn Operator>>(instances: &Instances<F>) -> Vec<Strin
 /// An interval join in which the right row is up to 10 ms after the left one.
 fn ten_later(outer: JoinKind) -> Instances<impl FnMut() -> Box<dyn Operator>> {
     let shape = shape(&[1], outer, false);
-    let near = TimeBounds {
+    let time_bounds = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
     };
-    let make = move || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(near), 10)) };
+    let make = move || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(time_bounds), 10)) };
     Instances::new(make, vec![vec![1]; 2], 1)
 }
 
@@ -391,12 +391,12 @@ fn a_row_for_a_window_that_is_over_is_dropped() {
 #[test]
 fn rows_that_are_over_are_forgotten_even_behind_one_that_is_not() {
     let shape = shape(&[1], JoinKind::Inner, false);
-    let near = TimeBounds {
+    let time_bounds = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
     };
-    let mut operator = StreamJoin::new(&shape, Some(near), 10);
+    let mut operator = StreamJoin::new(&shape, Some(time_bounds), 10);
     let mut output = Output::default();
     operator.batch(0, rows(&[(1_000_000, 5)]), &mut output).unwrap();
     let mut most = 0;

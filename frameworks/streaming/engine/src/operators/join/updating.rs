@@ -19,7 +19,7 @@ use arrow_array::{ArrayRef, Int8Array, RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 
 use super::Shape;
-use super::changelog_side::Rows;
+use super::changelog_side::SideRows;
 use super::probe::{LEFT, Matcher, has_only_hash, split_nulls};
 use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes;
@@ -33,7 +33,7 @@ use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// A flag in the tag of a block: counts are absolute, not increments.
 const ABSOLUTE_COUNT: u8 = 2;
 
@@ -43,7 +43,7 @@ struct Side {
     keys: Vec<usize>,
     outer: bool,
     format: RowFormat,
-    rows: Rows,
+    rows: SideRows,
     /// Changes since the last snapshot: slot, row, count increment and arrival time.
     unwritten: Vec<(u32, Box<[u8]>, i32, u32)>,
     expiry: Option<Expiry>,
@@ -52,7 +52,7 @@ struct Side {
 /// Joins two changelogs.
 #[derive(Debug)]
 pub struct UpdatingJoin {
-    pairs: Matcher,
+    matcher: Matcher,
     /// The output schema. It has no operation column if the output is append-only.
     schema: SchemaRef,
     sides: [Side; 2],
@@ -78,7 +78,7 @@ impl UpdatingJoin {
     /// Creates the operator. Each input is a changelog or append-only, and has an optional state TTL.
     pub fn new(shape: &Shape, ttl_ms: [Option<i64>; 2]) -> UpdatingJoin {
         let inputs = [0, 1].map(|side| changes::without(&shape.inputs[side]));
-        let plain = changes::without(&shape.schema);
+        let pair_schema = changes::without(&shape.schema);
         let side = |side: usize| {
             let types = inputs[side]
                 .fields()
@@ -89,7 +89,7 @@ impl UpdatingJoin {
                 keys: shape.keys[side].clone(),
                 outer: shape.is_outer(side),
                 format: RowFormat::new(types),
-                rows: Rows::new(changes::are_in(&shape.inputs[side])),
+                rows: SideRows::new(changes::are_in(&shape.inputs[side])),
                 unwritten: Vec::new(),
                 expiry: ttl_ms[side].map(Expiry::new),
             }
@@ -98,7 +98,12 @@ impl UpdatingJoin {
         let types: Vec<DataType> = shape.keys[LEFT].iter().map(data_type).collect();
         UpdatingJoin {
             // Equal slots already guarantee equal keys.
-            pairs: Matcher::new([&inputs[0], &inputs[1]], plain, [&[], &[]], shape.condition.clone()),
+            matcher: Matcher::new(
+                [&inputs[0], &inputs[1]],
+                pair_schema,
+                [&[], &[]],
+                shape.condition.clone(),
+            ),
             schema: Arc::clone(&shape.schema),
             sides: [side(0), side(1)],
             groups: Groups::new(&types),
@@ -130,62 +135,63 @@ impl UpdatingJoin {
         output: &mut Output,
     ) -> Result<(), OperatorError> {
         let mut unmatched = Output::default();
-        self.pairs.emit_unmatched(side, columns, signs.len(), &mut unmatched)?;
+        self.matcher
+            .emit_unmatched(side, columns, signs.len(), &mut unmatched)?;
         for (_, batch) in unmatched.drain() {
             self.emit(batch, signs.clone(), output)?;
         }
         Ok(())
     }
 
-    /// Calls `each` with batches of the pairs between `incoming` and the other side that satisfy the condition.
-    fn each_pair(
+    /// Calls `visit` with batches of the pairs between `incoming` and the other side that satisfy the condition.
+    fn for_each_pair(
         &self,
         incoming: &Incoming<'_>,
-        mut each: impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
+        mut visit: impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
     ) -> Result<(), OperatorError> {
-        let others = &self.sides[1 - incoming.side];
+        let other_side = &self.sides[1 - incoming.side];
         let mut found: Vec<(u32, u32)> = Vec::new();
-        for (place, &slot) in (0..).zip(incoming.slots) {
-            for number in others.rows.of(slot) {
-                found.push((place, number));
+        for (index, &slot) in (0..).zip(incoming.slots) {
+            for number in other_side.rows.in_slot(slot) {
+                found.push((index, number));
                 if found.len() == ROWS_MAX {
-                    self.filter_pairs(incoming, &mut found, &mut each)?;
+                    self.filter_pairs(incoming, &mut found, &mut visit)?;
                 }
             }
         }
-        self.filter_pairs(incoming, &mut found, &mut each)
+        self.filter_pairs(incoming, &mut found, &mut visit)
     }
 
     fn filter_pairs(
         &self,
         incoming: &Incoming<'_>,
         found: &mut Vec<(u32, u32)>,
-        each: &mut impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
+        visit: &mut impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
     ) -> Result<(), OperatorError> {
         if found.is_empty() {
             return Ok(());
         }
-        let others = &self.sides[1 - incoming.side];
-        let places = UInt32Array::from_iter_values(found.iter().map(|(place, _)| *place));
-        let mine = take_record_batch(incoming.batch, &places).map_err(OperatorError::arrow)?;
-        let theirs = found.iter().map(|(_, number)| &*others.rows.row(*number).bytes);
-        let theirs = others.format.columns(theirs);
+        let other_side = &self.sides[1 - incoming.side];
+        let indices = UInt32Array::from_iter_values(found.iter().map(|(index, _)| *index));
+        let incoming_rows = take_record_batch(incoming.batch, &indices).map_err(OperatorError::arrow)?;
+        let stored_columns = found.iter().map(|(_, number)| &*other_side.rows.row(*number).bytes);
+        let stored_columns = other_side.format.columns(stored_columns);
         let columns = match incoming.side {
-            LEFT => [mine.columns(), &theirs[..]].concat(),
-            _ => [&theirs[..], mine.columns()].concat(),
+            LEFT => [incoming_rows.columns(), &stored_columns[..]].concat(),
+            _ => [&stored_columns[..], incoming_rows.columns()].concat(),
         };
-        let batch = self.pairs.batch(columns, found.len())?;
-        match self.pairs.chosen(&batch)? {
-            None => each(&batch, found)?,
-            Some(chosen) => {
-                let places: Vec<u32> = (0..)
-                    .zip(chosen.values())
-                    .filter(|(_, is)| *is)
-                    .map(|(place, _)| place)
+        let batch = self.matcher.batch(columns, found.len())?;
+        match self.matcher.filter_mask(&batch)? {
+            None => visit(&batch, found)?,
+            Some(mask) => {
+                let indices: Vec<u32> = (0..)
+                    .zip(mask.values())
+                    .filter(|(_, passes)| *passes)
+                    .map(|(index, _)| index)
                     .collect();
-                let left: Vec<(u32, u32)> = places.iter().map(|place| found[*place as usize]).collect();
-                let batch = take_record_batch(&batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?;
-                each(&batch, &left)?;
+                let matches: Vec<(u32, u32)> = indices.iter().map(|index| found[*index as usize]).collect();
+                let batch = take_record_batch(&batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?;
+                visit(&batch, &matches)?;
             }
         }
         found.clear();
@@ -194,50 +200,51 @@ impl UpdatingJoin {
 
     /// Applies changes: emits their pairs, and updates the NULL-padded rows of both sides. `numbers` is set if the
     /// changes are expired rows, which are then removed.
-    fn change(
+    fn apply_changes(
         &mut self,
         incoming: &Incoming<'_>,
         numbers: Option<&[u32]>,
         output: &mut Output,
     ) -> Result<(), OperatorError> {
         let side = incoming.side;
-        let (mine_outer, other_outer) = (self.sides[side].outer, self.sides[1 - side].outer);
-        let mut partners = vec![0_i64; if mine_outer { incoming.slots.len() } else { 0 }];
-        let mut found_by_others: HashMap<u32, i64> = HashMap::new();
-        self.each_pair(incoming, |batch, pairs| {
-            let (mut places, mut signs) = (Vec::with_capacity(pairs.len()), Vec::with_capacity(pairs.len()));
-            for (pair, &(place, number)) in (0..).zip(pairs) {
-                let sign = incoming.signs[place as usize];
+        let (is_outer, other_is_outer) = (self.sides[side].outer, self.sides[1 - side].outer);
+        let mut match_count = vec![0_i64; if is_outer { incoming.slots.len() } else { 0 }];
+        let mut match_deltas: HashMap<u32, i64> = HashMap::new();
+        self.for_each_pair(incoming, |batch, pairs| {
+            let (mut indices, mut signs) = (Vec::with_capacity(pairs.len()), Vec::with_capacity(pairs.len()));
+            for (pair, &(index, number)) in (0..).zip(pairs) {
+                let sign = incoming.signs[index as usize];
                 let count = self.sides[1 - side].rows.row(number).count;
                 // A row with count 2 makes two pairs. A negative count inverts the sign.
                 for _ in 0..count.unsigned_abs() {
-                    places.push(pair);
+                    indices.push(pair);
                     signs.push(if count < 0 { -sign } else { sign });
                 }
-                if let Some(partners) = partners.get_mut(place as usize) {
-                    *partners += i64::from(count);
+                if let Some(match_count) = match_count.get_mut(index as usize) {
+                    *match_count += i64::from(count);
                 }
-                if other_outer {
-                    *found_by_others.entry(number).or_default() += i64::from(sign);
+                if other_is_outer {
+                    *match_deltas.entry(number).or_default() += i64::from(sign);
                 }
             }
-            let is_plain = places.len() == pairs.len() && (0..).zip(&places).all(|(at, place)| at == *place);
-            let batch = match is_plain {
+            let is_identity =
+                indices.len() == pairs.len() && (0..).zip(&indices).all(|(position, index)| position == *index);
+            let batch = match is_identity {
                 true => batch.clone(),
-                false => take_record_batch(batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?,
+                false => take_record_batch(batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?,
             };
             self.emit(batch, signs, output)
         })?;
-        self.update_match_counts(1 - side, found_by_others, output)?;
-        if mine_outer {
-            let (mut places, mut signs) = (Vec::new(), Vec::new());
-            for (place, _) in (0..).zip(&partners).filter(|(_, partners)| **partners == 0) {
-                places.push(place);
-                signs.push(incoming.signs[place as usize]);
+        self.update_match_counts(1 - side, match_deltas, output)?;
+        if is_outer {
+            let (mut indices, mut signs) = (Vec::new(), Vec::new());
+            for (index, _) in (0..).zip(&match_count).filter(|(_, match_count)| **match_count == 0) {
+                indices.push(index);
+                signs.push(incoming.signs[index as usize]);
             }
-            if !places.is_empty() {
+            if !indices.is_empty() {
                 let unmatched =
-                    take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?;
+                    take_record_batch(incoming.batch, &UInt32Array::from(indices)).map_err(OperatorError::arrow)?;
                 self.emit_unmatched(side, unmatched.columns().to_vec(), signs, output)?;
             }
         }
@@ -245,7 +252,7 @@ impl UpdatingJoin {
             Some(numbers) => numbers
                 .iter()
                 .for_each(|number| drop(self.sides[side].rows.remove(*number))),
-            None => self.store(incoming, &partners),
+            None => self.store(incoming, &match_count),
         }
         Ok(())
     }
@@ -258,14 +265,14 @@ impl UpdatingJoin {
         found: HashMap<u32, i64>,
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        let mut found: Vec<(u32, i64)> = found.into_iter().filter(|(_, more)| *more != 0).collect();
+        let mut found: Vec<(u32, i64)> = found.into_iter().filter(|(_, delta)| *delta != 0).collect();
         found.sort_unstable();
         let (mut unmatched, mut signs) = (Vec::new(), Vec::new());
-        for (number, more) in found {
+        for (number, delta) in found {
             let row = self.sides[side].rows.row_mut(number);
-            let before = row.partners;
-            row.partners += more;
-            let sign = match (before == 0, row.partners == 0) {
+            let previous = row.match_count;
+            row.match_count += delta;
+            let sign = match (previous == 0, row.match_count == 0) {
                 (true, false) => -1,
                 (false, true) => 1,
                 _ => continue,
@@ -276,64 +283,64 @@ impl UpdatingJoin {
             }
         }
         for (numbers, signs) in unmatched.chunks(ROWS_MAX).zip(signs.chunks(ROWS_MAX)) {
-            let of_side = &self.sides[side];
-            let rows = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
-            let columns = of_side.format.columns(rows);
+            let state = &self.sides[side];
+            let rows = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
+            let columns = state.format.columns(rows);
             self.emit_unmatched(side, columns, signs.to_vec(), output)?;
         }
         Ok(())
     }
 
     /// Applies the changes to the stored rows.
-    fn store(&mut self, incoming: &Incoming<'_>, partners: &[i64]) {
+    fn store(&mut self, incoming: &Incoming<'_>, match_count: &[i64]) {
         let side = &mut self.sides[incoming.side];
-        let since = side.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
+        let arrived_at = side.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         let rows = side.format.rows(incoming.batch.columns());
-        for (place, (row, &slot)) in rows.iter().zip(incoming.slots).enumerate() {
-            let (bytes, more) = (row.as_ref(), i32::from(incoming.signs[place]));
-            let partners = partners.get(place).copied().unwrap_or(0);
-            side.add(slot, bytes, more, partners, since);
-            side.unwritten.push((slot, bytes.into(), more, since));
+        for (index, (row, &slot)) in rows.iter().zip(incoming.slots).enumerate() {
+            let (bytes, delta) = (row.as_ref(), i32::from(incoming.signs[index]));
+            let match_count = match_count.get(index).copied().unwrap_or(0);
+            side.add(slot, bytes, delta, match_count, arrived_at);
+            side.unwritten.push((slot, bytes.into(), delta, arrived_at));
         }
     }
 
     /// Removes the rows of a side whose TTL has passed.
     fn expire(&mut self, side: usize, output: &mut Output) -> Result<(), OperatorError> {
-        let of_side = &mut self.sides[side];
-        let Some(expiry) = &mut of_side.expiry else {
+        let state = &mut self.sides[side];
+        let Some(expiry) = &mut state.expiry else {
             return Ok(());
         };
-        let Some(over) = expiry.cutoff() else { return Ok(()) };
+        let Some(cutoff) = expiry.cutoff() else { return Ok(()) };
         let now = expiry.now();
-        let all: Vec<u32> = of_side.rows.all().collect();
-        let mut old = Vec::new();
+        let all: Vec<u32> = state.rows.all().collect();
+        let mut expired = Vec::new();
         for number in all {
-            let row = of_side.rows.row_mut(number);
-            if row.since == UNKNOWN {
-                row.since = now;
-            } else if row.since <= over {
-                old.push(number);
+            let row = state.rows.row_mut(number);
+            if row.arrived_at == UNKNOWN {
+                row.arrived_at = now;
+            } else if row.arrived_at <= cutoff {
+                expired.push(number);
             }
         }
-        self.ttl_cutoff = self.ttl_cutoff.max(i64::from(over));
+        self.ttl_cutoff = self.ttl_cutoff.max(i64::from(cutoff));
         if !changes::are_in(&self.schema) {
             let rows = &mut self.sides[side].rows;
-            old.into_iter().for_each(|number| drop(rows.remove(number)));
+            expired.into_iter().for_each(|number| drop(rows.remove(number)));
             return Ok(());
         }
-        for numbers in old.chunks(ROWS_MAX) {
-            let of_side = &self.sides[side];
-            let bytes = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
-            let columns = of_side.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(OperatorError::arrow)?;
-            let slots: Vec<u32> = numbers.iter().map(|number| of_side.rows.row(*number).slot).collect();
+        for numbers in expired.chunks(ROWS_MAX) {
+            let state = &self.sides[side];
+            let bytes = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
+            let columns = state.format.columns(bytes);
+            let batch = RecordBatch::try_new(Arc::clone(&state.schema), columns).map_err(OperatorError::arrow)?;
+            let slots: Vec<u32> = numbers.iter().map(|number| state.rows.row(*number).slot).collect();
             let incoming = Incoming {
                 side,
                 batch: &batch,
                 slots: &slots,
                 signs: &vec![changes::DELETE; numbers.len()],
             };
-            self.change(&incoming, Some(numbers), output)?;
+            self.apply_changes(&incoming, Some(numbers), output)?;
         }
         Ok(())
     }
@@ -352,42 +359,42 @@ impl UpdatingJoin {
                 let floor = restored_watermarks.as_ref().map_or(BEGINNING, |restored| {
                     restored.for_hash(self.groups.hash(row.slot as usize))
                 });
-                if row.since > UNKNOWN && i64::from(row.since) <= floor {
+                if row.arrived_at > UNKNOWN && i64::from(row.arrived_at) <= floor {
                     side.rows.remove(number);
                 }
             }
         }
         for side in [0, 1] {
             if self.sides[side].outer {
-                self.count_partners(side)?;
+                self.recount_matches(side)?;
             }
         }
         Ok(())
     }
 
-    fn count_partners(&mut self, side: usize) -> Result<(), OperatorError> {
+    fn recount_matches(&mut self, side: usize) -> Result<(), OperatorError> {
         let all: Vec<u32> = self.sides[side].rows.all().collect();
         for numbers in all.chunks(ROWS_MAX) {
-            let of_side = &self.sides[side];
-            let bytes = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
-            let columns = of_side.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(OperatorError::arrow)?;
-            let slots: Vec<u32> = numbers.iter().map(|number| of_side.rows.row(*number).slot).collect();
+            let state = &self.sides[side];
+            let bytes = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
+            let columns = state.format.columns(bytes);
+            let batch = RecordBatch::try_new(Arc::clone(&state.schema), columns).map_err(OperatorError::arrow)?;
+            let slots: Vec<u32> = numbers.iter().map(|number| state.rows.row(*number).slot).collect();
             let incoming = Incoming {
                 side,
                 batch: &batch,
                 slots: &slots,
                 signs: &[],
             };
-            let mut partners = vec![0_i64; numbers.len()];
-            self.each_pair(&incoming, |_, pairs| {
-                for (place, number) in pairs {
-                    partners[*place as usize] += i64::from(self.sides[1 - side].rows.row(*number).count);
+            let mut match_count = vec![0_i64; numbers.len()];
+            self.for_each_pair(&incoming, |_, pairs| {
+                for (index, number) in pairs {
+                    match_count[*index as usize] += i64::from(self.sides[1 - side].rows.row(*number).count);
                 }
                 Ok(())
             })?;
-            for (number, partners) in numbers.iter().zip(partners) {
-                self.sides[side].rows.row_mut(*number).partners = partners;
+            for (number, match_count) in numbers.iter().zip(match_count) {
+                self.sides[side].rows.row_mut(*number).match_count = match_count;
             }
         }
         Ok(())
@@ -405,28 +412,28 @@ impl UpdatingJoin {
 
     fn read(&mut self, block: &[u8]) -> Result<(), OperatorError> {
         let (tag, block) = block.split_first().ok_or_else(corrupt_state)?;
-        let (side, is_whole) = (usize::from(tag & 1), tag & ABSOLUTE_COUNT != 0);
+        let (side, is_absolute) = (usize::from(tag & 1), tag & ABSOLUTE_COUNT != 0);
         let mut reader = Reader(block);
         let mut read = Vec::new();
         while !reader.is_empty() {
             let row = reader.bytes().ok_or_else(corrupt_state)?;
-            let (count, since) = reader.u32().zip(reader.u32()).ok_or_else(corrupt_state)?;
-            read.push((row, count as i32, since));
+            let (count, arrived_at) = reader.u32().zip(reader.u32()).ok_or_else(corrupt_state)?;
+            read.push((row, count as i32, arrived_at));
         }
         for read in read.chunks(ROWS_MAX) {
             let columns = self.sides[side].format.columns(read.iter().map(|(row, ..)| *row));
             let batch =
                 RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns).map_err(OperatorError::arrow)?;
             self.find(side, &batch);
-            let of_side = &mut self.sides[side];
-            for (&slot, &(row, count, since)) in self.slots.iter().zip(read) {
-                let known = match is_whole {
-                    true => of_side.rows.find(slot, row),
+            let state = &mut self.sides[side];
+            for (&slot, &(row, count, arrived_at)) in self.slots.iter().zip(read) {
+                let existing = match is_absolute {
+                    true => state.rows.find(slot, row),
                     false => None,
                 };
-                let before = known.map_or(0, |number| of_side.rows.row(number).count);
-                if count != before {
-                    of_side.add(slot, row, count - before, 0, since);
+                let previous = existing.map_or(0, |number| state.rows.row(number).count);
+                if count != previous {
+                    state.add(slot, row, count - previous, 0, arrived_at);
                 }
             }
         }
@@ -435,18 +442,18 @@ impl UpdatingJoin {
 }
 
 impl Side {
-    /// Adds `more` to the count of a row.
-    fn add(&mut self, slot: u32, bytes: &[u8], more: i32, partners: i64, since: u32) {
-        let known = match self.rows.is_indexed() || more < 0 {
+    /// Adds `delta` to the count of a row.
+    fn add(&mut self, slot: u32, bytes: &[u8], delta: i32, match_count: i64, arrived_at: u32) {
+        let existing = match self.rows.is_indexed() || delta < 0 {
             true => self.rows.find(slot, bytes),
             false => None,
         };
-        let Some(number) = known else {
-            self.rows.add(slot, bytes, more, partners, since);
+        let Some(number) = existing else {
+            self.rows.add(slot, bytes, delta, match_count, arrived_at);
             return;
         };
         let row = self.rows.row_mut(number);
-        row.count += more;
+        row.count += delta;
         if row.count == 0 {
             self.rows.remove(number);
         }
@@ -455,36 +462,36 @@ impl Side {
     /// Writes the changed rows, or all rows for a base snapshot.
     fn write(&mut self, tag: u8, groups: &Groups, writer: &mut Writer) {
         let unwritten = std::mem::take(&mut self.unwritten);
-        let is_whole = self.rows.is_indexed();
+        let is_absolute = self.rows.is_indexed();
         let mut rows: Vec<(u16, &[u8], i32, u32)> = Vec::new();
         let group = |slot: u32| key::group(groups.hash(slot as usize));
         if writer.is_base() {
-            let each = self.rows.all().map(|number| self.rows.row(number));
-            rows.extend(each.map(|row| (group(row.slot), &*row.bytes, row.count, row.since)));
+            let visit = self.rows.all().map(|number| self.rows.row(number));
+            rows.extend(visit.map(|row| (group(row.slot), &*row.bytes, row.count, row.arrived_at)));
         } else {
-            for (slot, bytes, more, since) in &unwritten {
-                let count = match is_whole {
+            for (slot, bytes, delta, arrived_at) in &unwritten {
+                let count = match is_absolute {
                     true => self
                         .rows
                         .find(*slot, bytes)
                         .map_or(0, |number| self.rows.row(number).count),
-                    false => *more,
+                    false => *delta,
                 };
-                rows.push((group(*slot), bytes, count, *since));
+                rows.push((group(*slot), bytes, count, *arrived_at));
             }
         }
         rows.sort_unstable();
-        if is_whole {
+        if is_absolute {
             rows.dedup_by_key(|(group, bytes, ..)| (*group, *bytes));
         }
-        let tag = if is_whole { tag | ABSOLUTE_COUNT } else { tag };
+        let tag = if is_absolute { tag | ABSOLUTE_COUNT } else { tag };
         for rows in rows.chunk_by(|one, other| one.0 == other.0) {
             writer.block(rows[0].0, |bytes| {
                 bytes.push(tag);
-                for (_, row, count, since) in rows {
+                for (_, row, count, arrived_at) in rows {
                     put_bytes(bytes, row);
                     bytes.extend_from_slice(&count.to_le_bytes());
-                    bytes.extend_from_slice(&since.to_le_bytes());
+                    bytes.extend_from_slice(&arrived_at.to_le_bytes());
                 }
             });
         }
@@ -521,7 +528,7 @@ impl Operator for UpdatingJoin {
             slots: &slots,
             signs: &signs(operations, batch.num_rows()),
         };
-        self.change(&incoming, None, output)?;
+        self.apply_changes(&incoming, None, output)?;
         self.slots = slots;
         Ok(())
     }
@@ -562,7 +569,7 @@ impl Operator for UpdatingJoin {
         }
         let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
         writer.for_owners(|bytes| {
-            bytes.push(FORMAT);
+            bytes.push(FORMAT_VERSION);
             RestoredWatermarks::put(None, owned, ttl_cutoff, bytes);
         });
         for (tag, side) in (0..).zip(&mut self.sides) {
@@ -576,7 +583,7 @@ impl Operator for UpdatingJoin {
         let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT, floor)) => restored_watermarks.get(floor).ok_or_else(corrupt_state)?,
+                Some((&FORMAT_VERSION, floor)) => restored_watermarks.get(floor).ok_or_else(corrupt_state)?,
                 _ => {
                     return Err(crate::operators::restore::newer_version());
                 }

@@ -30,9 +30,9 @@ type Window = (EventTime, EventTime);
 /// Joins two streams within windows.
 #[derive(Debug)]
 pub struct WindowJoin {
-    pairs: Matcher,
+    matcher: Matcher,
     sides: [Side; 2],
-    windows: BTreeMap<Window, [Rows; 2]>,
+    windows: BTreeMap<Window, [WindowRows; 2]>,
     watermark: EventTime,
     restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
@@ -51,16 +51,16 @@ struct Side {
 
 /// The rows of one side in one window.
 #[derive(Debug)]
-struct Rows {
-    pile: RowBuffer,
+struct WindowRows {
+    buffer: RowBuffer,
     /// The first row that is in no snapshot yet.
     unwritten: u32,
 }
 
-impl Rows {
-    fn new() -> Rows {
-        Rows {
-            pile: RowBuffer::new(0),
+impl WindowRows {
+    fn new() -> WindowRows {
+        WindowRows {
+            buffer: RowBuffer::new(0),
             unwritten: 0,
         }
     }
@@ -80,7 +80,7 @@ impl WindowJoin {
             }
         };
         WindowJoin {
-            pairs: shape.pairs(),
+            matcher: shape.matcher(),
             sides: [side(0), side(1)],
             windows: BTreeMap::new(),
             watermark: BEGINNING,
@@ -90,7 +90,7 @@ impl WindowJoin {
     }
 
     /// Buffers rows that all belong to `window`.
-    fn take(
+    fn buffer_rows(
         &mut self,
         side: usize,
         window: Window,
@@ -104,8 +104,11 @@ impl WindowJoin {
         }
         let batch = self.drop_late(side, last, batch)?;
         if batch.num_rows() > 0 {
-            let rows = self.windows.entry(window).or_insert_with(|| [Rows::new(), Rows::new()]);
-            rows[side].pile.push(batch);
+            let rows = self
+                .windows
+                .entry(window)
+                .or_insert_with(|| [WindowRows::new(), WindowRows::new()]);
+            rows[side].buffer.push(batch);
         }
         Ok(())
     }
@@ -116,15 +119,15 @@ impl WindowJoin {
             return Ok(batch);
         };
         key::hashes(&batch, &self.sides[side].partition_columns, &mut self.hashes);
-        let drop_late: BooleanArray = self
+        let on_time: BooleanArray = self
             .hashes
             .iter()
             .map(|&hash| Some(restored_watermarks.for_hash(hash) < last))
             .collect();
-        if drop_late.true_count() == batch.num_rows() {
+        if on_time.true_count() == batch.num_rows() {
             return Ok(batch);
         }
-        split(&batch, &drop_late).map(|(drop_late, _)| drop_late)
+        split(&batch, &on_time).map(|(on_time, _)| on_time)
     }
 
     /// Splits a batch by window. The window columns contain no NULL.
@@ -136,7 +139,7 @@ impl WindowJoin {
             return Ok(());
         };
         if ends.iter().all(|end| *end == first.0) && starts.iter().all(|start| *start == first.1) {
-            return self.take(side, first, batch, output);
+            return self.buffer_rows(side, first, batch, output);
         }
         let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
         for (row, window) in ends.iter().copied().zip(starts.iter().copied()).enumerate() {
@@ -144,56 +147,56 @@ impl WindowJoin {
         }
         for (window, rows) in rows {
             let part = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(OperatorError::arrow)?;
-            self.take(side, window, part, output)?;
+            self.buffer_rows(side, window, part, output)?;
         }
         Ok(())
     }
 
     /// Joins and emits a window.
-    fn fire(&mut self, window: Window, rows: &[Rows; 2], output: &mut Output) -> Result<(), OperatorError> {
+    fn fire(&mut self, window: Window, rows: &[WindowRows; 2], output: &mut Output) -> Result<(), OperatorError> {
         let last = window.0.saturating_sub(1);
-        let count = |side: usize| rows[side].pile.end() as usize;
-        let (fewer, more) = if count(0) <= count(1) { (0, 1) } else { (1, 0) };
-        if count(fewer) == 0 && !self.sides[more].outer {
+        let count = |side: usize| rows[side].buffer.end() as usize;
+        let (build_side, probe_side) = if count(0) <= count(1) { (0, 1) } else { (1, 0) };
+        if count(build_side) == 0 && !self.sides[probe_side].outer {
             return Ok(());
         }
-        let mut buffer = JoinBuffer::new(EventTime::MAX, self.sides[fewer].outer);
-        buffer.reserve(count(fewer))?;
-        for (_, batch) in rows[fewer].pile.from(0) {
-            let batch = self.drop_late(fewer, last, batch)?;
-            key::hashes(&batch, &self.sides[fewer].partition_columns, &mut self.hashes);
+        let mut buffer = JoinBuffer::new(EventTime::MAX, self.sides[build_side].outer);
+        buffer.reserve(count(build_side))?;
+        for (_, batch) in rows[build_side].buffer.batches_from(0) {
+            let batch = self.drop_late(build_side, last, batch)?;
+            key::hashes(&batch, &self.sides[build_side].partition_columns, &mut self.hashes);
             buffer.push(batch, &self.hashes, None)?;
         }
-        for (_, batch) in rows[more].pile.from(0) {
-            let batch = self.drop_late(more, last, batch)?;
-            key::hashes(&batch, &self.sides[more].partition_columns, &mut self.hashes);
-            let outer = self.sides[more].outer;
+        for (_, batch) in rows[probe_side].buffer.batches_from(0) {
+            let batch = self.drop_late(probe_side, last, batch)?;
+            key::hashes(&batch, &self.sides[probe_side].partition_columns, &mut self.hashes);
+            let outer = self.sides[probe_side].outer;
             let mut matched = vec![false; if outer { batch.num_rows() } else { 0 }];
             let probe = ProbeBatch {
-                side: more,
+                side: probe_side,
                 batch: &batch,
                 hashes: &self.hashes,
-                near: None,
+                time_bounds: None,
                 watermark: BEGINNING,
             };
-            self.pairs.find(&probe, &mut buffer, &mut matched, output)?;
+            self.matcher.probe(&probe, &mut buffer, &mut matched, output)?;
             if outer {
                 let (_, unmatched) = split(&batch, &BooleanArray::from(matched))?;
-                self.emit_unmatched(more, &unmatched, output)?;
+                self.emit_unmatched(probe_side, &unmatched, output)?;
             }
         }
-        if self.sides[fewer].outer {
+        if self.sides[build_side].outer {
             let unmatched: Vec<u32> = buffer.rows().filter(|&row| !buffer.is_matched(row)).collect();
             for rows in unmatched.chunks(ROWS_MAX) {
                 let columns = buffer.columns(rows.iter().copied());
-                self.pairs.emit_unmatched(fewer, columns, rows.len(), output)?;
+                self.matcher.emit_unmatched(build_side, columns, rows.len(), output)?;
             }
         }
         Ok(())
     }
 
     fn emit_unmatched(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        self.pairs
+        self.matcher
             .emit_unmatched(side, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
@@ -240,11 +243,11 @@ impl Operator for WindowJoin {
         for rows in self.windows.values_mut() {
             for (number, (side, rows)) in self.sides.iter().zip(rows).enumerate() {
                 let from = if writer.is_base() { 0 } else { rows.unwritten };
-                for (_, batch) in rows.pile.from(from) {
+                for (_, batch) in rows.buffer.batches_from(from) {
                     key::hashes(&batch, &side.partition_columns, &mut self.hashes);
                     side.codec.put(&batch, &self.hashes, number as u8, writer, |_, _| {});
                 }
-                rows.unwritten = rows.pile.end();
+                rows.unwritten = rows.buffer.end();
             }
         }
         Ok(())
@@ -270,6 +273,6 @@ impl Operator for WindowJoin {
 
     fn state_bytes(&self) -> usize {
         let rows = self.windows.values().flatten();
-        rows.map(|rows| rows.pile.bytes()).sum()
+        rows.map(|rows| rows.buffer.bytes()).sum()
     }
 }

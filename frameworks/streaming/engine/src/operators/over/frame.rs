@@ -46,9 +46,10 @@ impl SortedRows {
             starts: Vec::new(),
         };
         for run in runs {
-            for place in run.all.clone() {
-                if place == run.all.start || !has_peers || sorted.order_of(place) != sorted.order_of(place - 1) {
-                    sorted.starts.push(place);
+            for position in run.all.clone() {
+                if position == run.all.start || !has_peers || sorted.order_of(position) != sorted.order_of(position - 1)
+                {
+                    sorted.starts.push(position);
                 }
                 sorted.groups.push(sorted.starts.len() - 1);
             }
@@ -58,13 +59,13 @@ impl SortedRows {
     }
 
     /// The encoded sort key of a row.
-    pub(super) fn order_of(&self, place: usize) -> &[u8] {
-        self.order.as_ref().map_or(&[], |order| order.row(place).data())
+    pub(super) fn order_of(&self, position: usize) -> &[u8] {
+        self.order.as_ref().map_or(&[], |order| order.row(position).data())
     }
 
     /// A row and its peers.
-    pub(super) fn peers(&self, place: usize) -> Range<usize> {
-        self.starts[self.groups[place]]..self.starts[self.groups[place] + 1]
+    pub(super) fn peers(&self, position: usize) -> Range<usize> {
+        self.starts[self.groups[position]]..self.starts[self.groups[position] + 1]
     }
 }
 
@@ -108,15 +109,15 @@ impl<'a> RangeKeys<'a> {
     }
 
     /// The key of a row plus the offset of `bound`. NULL is within range only of NULL.
-    fn moved(&self, place: usize, bound: Bound) -> i128 {
+    fn with_offset(&self, position: usize, bound: Bound) -> i128 {
         match bound {
-            Bound::Range(distance) if self.column.is_valid(place) => self.ascending[place] + i128::from(distance),
-            Bound::RangeOfDouble(bits) if self.column.is_valid(place) => {
-                let value = self.column.as_primitive::<Float64Type>().value(place);
-                let moved = value + f64::from(self.sign) * f64::from_bits(bits);
-                i128::from(to_ordered(moved + 0.0)) * i128::from(self.sign)
+            Bound::Range(distance) if self.column.is_valid(position) => self.ascending[position] + i128::from(distance),
+            Bound::RangeOfDouble(bits) if self.column.is_valid(position) => {
+                let value = self.column.as_primitive::<Float64Type>().value(position);
+                let with_offset = value + f64::from(self.sign) * f64::from_bits(bits);
+                i128::from(to_ordered(with_offset + 0.0)) * i128::from(self.sign)
             }
-            _ => self.ascending[place],
+            _ => self.ascending[position],
         }
     }
 }
@@ -138,22 +139,26 @@ impl<'a> Frames<'a> {
     }
 
     /// The frame of a row, limited to the buffered rows.
-    pub(super) fn of(&self, run: &PartitionRows, place: usize) -> Range<usize> {
-        let start = self.position(self.start, run, place, false);
-        start..self.position(self.end, run, place, true).max(start)
+    pub(super) fn range(&self, run: &PartitionRows, position: usize) -> Range<usize> {
+        let start = self.position(self.start, run, position, false);
+        start..self.position(self.end, run, position, true).max(start)
     }
 
     /// The start or the exclusive end of a frame.
-    fn position(&self, bound: Bound, run: &PartitionRows, place: usize, is_end: bool) -> usize {
-        let moved = |from: usize, distance: i64| (from + usize::from(is_end)).saturating_add_signed(distance as isize);
+    fn position(&self, bound: Bound, run: &PartitionRows, position: usize, is_end: bool) -> usize {
+        let with_offset =
+            |from: usize, distance: i64| (from + usize::from(is_end)).saturating_add_signed(distance as isize);
         let position = match (bound, &self.keys) {
-            (Bound::Rows(distance), _) => moved(place, distance),
+            (Bound::Rows(distance), _) => with_offset(position, distance),
             (Bound::Groups(distance), _) => {
-                let start = self.sorted.starts.get(moved(self.sorted.groups[place], distance));
+                let start = self
+                    .sorted
+                    .starts
+                    .get(with_offset(self.sorted.groups[position], distance));
                 start.copied().unwrap_or(usize::MAX)
             }
             (Bound::Range(_) | Bound::RangeOfDouble(_), Some(keys)) => {
-                let limit = keys.moved(place, bound);
+                let limit = keys.with_offset(position, bound);
                 let is_before = |key: &i128| *key < limit || is_end && *key == limit;
                 run.all.start + keys.ascending[run.all.clone()].partition_point(is_before)
             }
@@ -164,20 +169,20 @@ impl<'a> Frames<'a> {
     }
 
     /// Returns true if no further row can enter the frame of a row. All rows up to the watermark are sorted.
-    pub(super) fn is_complete(&self, run: &PartitionRows, place: usize, watermark: EventTime) -> bool {
+    pub(super) fn is_complete(&self, run: &PartitionRows, position: usize, watermark: EventTime) -> bool {
         let groups = &self.sorted.groups;
         match self.end {
-            Bound::Rows(distance) => distance < (run.all.end - place) as i64,
-            Bound::Groups(distance) => distance <= (groups[run.all.end - 1] - groups[place]) as i64,
+            Bound::Rows(distance) => distance < (run.all.end - position) as i64,
+            Bound::Groups(distance) => distance <= (groups[run.all.end - 1] - groups[position]) as i64,
             // Only jobs stored by older releases get here with an UNBOUNDED FOLLOWING frame. They read the rows seen so
             // far.
-            _ => self.completes_at(place).is_none_or(|time| time <= watermark),
+            _ => self.completes_at(position).is_none_or(|time| time <= watermark),
         }
     }
 
     /// The watermark that completes the frame of a row, if it ends at a later event time.
-    pub(super) fn completes_at(&self, place: usize) -> Option<EventTime> {
+    pub(super) fn completes_at(&self, position: usize) -> Option<EventTime> {
         let keys = self.keys.as_ref().filter(|_| matches!(self.end, Bound::Range(1..)))?;
-        Some(EventTime::try_from(keys.moved(place, self.end)).unwrap_or(EventTime::MAX))
+        Some(EventTime::try_from(keys.with_offset(position, self.end)).unwrap_or(EventTime::MAX))
     }
 }

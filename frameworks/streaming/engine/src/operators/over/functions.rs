@@ -29,7 +29,7 @@ pub(super) struct WindowFunction {
 /// The rows to emit, each with its partition, in output order.
 fn emitted(runs: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
     runs.iter()
-        .flat_map(|run| run.emitted.clone().map(move |place| (run, place)))
+        .flat_map(|run| run.emitted.clone().map(move |position| (run, position)))
 }
 
 impl WindowFunction {
@@ -62,7 +62,7 @@ impl WindowFunction {
     }
 
     /// Returns true if the frame includes following rows, but does not reach the end of the partition.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn reads_ahead(&self) -> bool {
         self.planned
             .function
             .lookahead()
@@ -103,14 +103,14 @@ impl WindowFunction {
         match self.frame() {
             Frame::Before { .. } | Frame::All => run.emitted.end,
             // Keep the last emitted row: its frame shows how far the accumulator has read.
-            _ if self.is_running() => frames.of(run, last).end.min(last),
+            _ if self.is_running() => frames.range(run, last).end.min(last),
             frame => match frame.bounds().0 {
                 Bound::Rows(distance) => run
                     .emitted
                     .end
                     .saturating_add_signed(distance as isize)
                     .max(run.all.start),
-                _ => frames.of(run, last).start,
+                _ => frames.range(run, last).start,
             },
         }
     }
@@ -124,9 +124,9 @@ impl WindowFunction {
         running: Option<&mut Box<dyn Accumulator>>,
     ) -> Result<ArrayRef, ArrowError> {
         let argument = self.planned.argument.map(|column| &sorted.columns[column]);
-        let rank = |which: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[which])));
-        let shares = |of: &dyn Fn(&PartitionRows, Range<usize>) -> f64| {
-            let shares = emitted(runs).map(|(run, place)| of(run, sorted.peers(place)));
+        let rank = |index: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[index])));
+        let shares = |share_of: &dyn Fn(&PartitionRows, Range<usize>) -> f64| {
+            let shares = emitted(runs).map(|(run, position)| share_of(run, sorted.peers(position)));
             Arc::new(Float64Array::from_iter_values(shares))
         };
         Ok(match self.planned.function {
@@ -135,7 +135,7 @@ impl WindowFunction {
             OverFunction::DenseRank => rank(2),
             OverFunction::Tile(tiles) => {
                 let tiles =
-                    emitted(runs).map(|(run, place)| tile(place - run.all.start, run.all.len(), tiles as usize));
+                    emitted(runs).map(|(run, position)| ntile(position - run.all.start, run.all.len(), tiles as usize));
                 Arc::new(Int64Array::from_iter_values(tiles))
             }
             OverFunction::PercentRank => {
@@ -144,24 +144,26 @@ impl WindowFunction {
             OverFunction::CumulativeShare => {
                 shares(&|run, peers| (peers.end - run.all.start) as f64 / run.all.len() as f64)
             }
-            OverFunction::Shift(_) => self.shifted(sorted, frames, runs)?,
+            OverFunction::Shift(_) => self.lag_or_lead(sorted, frames, runs)?,
             OverFunction::Aggregate(function, frame) | OverFunction::Distinct(function, frame) => {
                 let only_shrinks = frame.bounds().1 == Bound::Unbounded && frame != Frame::All;
                 match (function, running, argument) {
-                    (_, Some(running), _) => growing(running.as_mut(), argument, frames, runs)?,
+                    (_, Some(running), _) => aggregate_growing(running.as_mut(), argument, frames, runs)?,
                     (Function::FirstValue | Function::LastValue | Function::NthValue(_), _, Some(argument)) => {
-                        picked(function, argument, frames, runs)?
+                        pick_values(function, argument, frames, runs)?
                     }
-                    (Function::Collect(_), ..) => self.sliding(argument, frames, runs)?,
-                    _ if only_shrinks => shrinking(self.accumulator(runs.len()).as_mut(), argument, frames, runs)?,
-                    _ => self.sliding(argument, frames, runs)?,
+                    (Function::Collect(_), ..) => self.aggregate_sliding(argument, frames, runs)?,
+                    _ if only_shrinks => {
+                        aggregate_shrinking(self.accumulator(runs.len()).as_mut(), argument, frames, runs)?
+                    }
+                    _ => self.aggregate_sliding(argument, frames, runs)?,
                 }
             }
         })
     }
 
     /// LAG and LEAD.
-    fn shifted(
+    fn lag_or_lead(
         &self,
         sorted: &SortedRows,
         frames: &Frames<'_>,
@@ -170,15 +172,15 @@ impl WindowFunction {
         let OverCall { argument, default, .. } = self.planned;
         let null = new_null_array(&self.planned.data_type, 1);
         let arrays = [argument, default].map(|column| column.map_or(&*null, |column| &*sorted.columns[column]));
-        let source = |(run, place)| match frames.of(run, place).next() {
+        let source = |(run, position)| match frames.range(run, position).next() {
             Some(other) if argument.is_some() => (0, other),
-            _ => (1, if default.is_some() { place } else { 0 }),
+            _ => (1, if default.is_some() { position } else { 0 }),
         };
         interleave(&arrays, &emitted(runs).map(source).collect::<Vec<_>>())
     }
 
     /// Aggregates each frame separately.
-    fn sliding(
+    fn aggregate_sliding(
         &self,
         argument: Option<&ArrayRef>,
         frames: &Frames<'_>,
@@ -186,12 +188,12 @@ impl WindowFunction {
     ) -> Result<ArrayRef, ArrowError> {
         let compute = |frames: Vec<Range<usize>>| {
             let parts: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
-            accumulated(self.accumulator(parts.len()).as_mut(), argument, &parts)
+            accumulate_ranges(self.accumulator(parts.len()).as_mut(), argument, &parts)
         };
         let (mut results, mut sources) = (Vec::new(), Vec::new());
         let (mut pending, mut rows) = (Vec::new(), 0);
-        for (run, place) in emitted(runs) {
-            let frame = frames.of(run, place);
+        for (run, position) in emitted(runs) {
+            let frame = frames.range(run, position);
             if pending.last() != Some(&frame) {
                 if rows > 0 && rows + frame.len() > FRAMES_ROWS_MAX {
                     results.push(compute(std::mem::take(&mut pending))?);
@@ -209,13 +211,13 @@ impl WindowFunction {
 
 /// Advances the row counters of the partitions, and returns the ranks of each emitted row.
 pub(super) fn ranks(parts: &mut [Partition], runs: &[PartitionRows], sorted: &SortedRows) -> Vec<Ranks> {
-    let rank = |(run, place): (&PartitionRows, usize)| {
+    let rank = |(run, position): (&PartitionRows, usize)| {
         let part = &mut parts[run.slot as usize];
         part.number += 1;
-        if part.number == 1 || sorted.order_of(place) != &*part.peer {
+        if part.number == 1 || sorted.order_of(position) != &*part.peer {
             part.rank = part.number;
             part.dense_rank += 1;
-            part.peer = sorted.order_of(place).into();
+            part.peer = sorted.order_of(position).into();
         }
         [part.number, part.rank, part.dense_rank]
     };
@@ -223,25 +225,25 @@ pub(super) fn ranks(parts: &mut [Partition], runs: &[PartitionRows], sorted: &So
 }
 
 /// NTILE: the 1-based bucket of a row. The first buckets have one row more than the others.
-fn tile(row: usize, rows: usize, tiles: usize) -> i64 {
+fn ntile(row: usize, rows: usize, tiles: usize) -> i64 {
     let (size, larger) = (rows / tiles.max(1), rows % tiles.max(1));
-    let tile = match row.checked_sub(larger * (size + 1)) {
-        Some(behind) => larger + behind / size,
+    let ntile = match row.checked_sub(larger * (size + 1)) {
+        Some(excess) => larger + excess / size,
         None => row / (size + 1),
     };
-    tile as i64 + 1
+    ntile as i64 + 1
 }
 
 /// The first, last or nth non-NULL value of each frame.
-fn picked(
+fn pick_values(
     function: Function,
     argument: &ArrayRef,
     frames: &Frames<'_>,
     runs: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let valid: Vec<usize> = (0..argument.len()).filter(|row| argument.is_valid(*row)).collect();
-    let pick = |(run, place)| {
-        let frame = frames.of(run, place);
+    let pick = |(run, position)| {
+        let frame = frames.range(run, position);
         let [from, to] = [frame.start, frame.end].map(|bound| valid.partition_point(|row| *row < bound));
         let row = match function {
             Function::LastValue => valid[from..to].last(),
@@ -254,7 +256,7 @@ fn picked(
 }
 
 /// Adds row ranges to groups of an accumulator, and returns the result of each group.
-fn accumulated(
+fn accumulate_ranges(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     parts: &[(u32, Range<usize>)],
@@ -297,7 +299,7 @@ impl Rounds {
         let results = self
             .rounds
             .into_iter()
-            .map(|round| accumulated(accumulator, argument, &round));
+            .map(|round| accumulate_ranges(accumulator, argument, &round));
         let results = results.collect::<Result<Vec<_>, _>>()?;
         interleave(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &self.sources)
     }
@@ -305,7 +307,7 @@ impl Rounds {
 
 /// Aggregates frames that start at the first row of the partition. `running` has read the frame of the last emitted
 /// row.
-fn growing(
+fn aggregate_growing(
     running: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
@@ -314,9 +316,9 @@ fn growing(
     let mut rounds = Rounds::default();
     for run in runs {
         let before = (run.all.start..run.emitted.start).next_back();
-        let mut read = before.map_or(run.all.start, |before| frames.of(run, before).end);
-        let step = |place| {
-            let end = frames.of(run, place).end;
+        let mut read = before.map_or(run.all.start, |before| frames.range(run, before).end);
+        let step = |position| {
+            let end = frames.range(run, position).end;
             std::mem::replace(&mut read, end)..end
         };
         rounds.add(run.slot, run.emitted.clone().map(step));
@@ -325,7 +327,7 @@ fn growing(
 }
 
 /// Aggregates frames that end at the last row of the partition, working backwards.
-fn shrinking(
+fn aggregate_shrinking(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
@@ -334,8 +336,8 @@ fn shrinking(
     let mut rounds = Rounds::default();
     for (slot, run) in (0..).zip(runs) {
         let (mut read, first) = (run.all.end, rounds.sources.len());
-        let step = |place| {
-            let start = frames.of(run, place).start;
+        let step = |position| {
+            let start = frames.range(run, position).start;
             start..std::mem::replace(&mut read, start)
         };
         rounds.add(slot, run.emitted.clone().rev().map(step));

@@ -97,7 +97,7 @@ impl Over {
     }
 
     /// Buffers rows of one pane. `times` has the watermark that releases each row.
-    fn take(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
+    fn buffer_rows(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
         key::hashes(batch, &self.partition, &mut self.hashes);
         let column = |&column: &usize| Arc::clone(batch.column(column));
         let keys: Vec<ArrayRef> = self.partition.iter().map(column).collect();
@@ -110,7 +110,7 @@ impl Over {
         for (&slot, &time) in self.slots.iter().zip(times) {
             // The input of `COUNT(*) OVER ()` has no columns, and so no encoded rows.
             let row = rows.next().map(|row| row.as_ref().into());
-            pane.wait(slot, time, row.unwrap_or_default());
+            pane.buffer_row(slot, time, row.unwrap_or_default());
         }
         self.panes.insert(key, pane);
     }
@@ -122,9 +122,9 @@ impl Over {
         column: usize,
         output: &mut Output,
     ) -> (RecordBatch, Vec<EventTime>) {
-        let of_window = matches!(self.due, Due::Window(_));
+        let is_window_end = matches!(self.due, Due::Window(_));
         let values = batch.column(column).as_primitive::<TimestampMillisecondType>();
-        let time = |row: usize| match (values.is_valid(row), of_window) {
+        let time = |row: usize| match (values.is_valid(row), is_window_end) {
             (false, _) => BEGINNING,
             (true, true) => values.value(row).saturating_sub(1),
             (true, false) => values.value(row),
@@ -162,9 +162,9 @@ impl Over {
         output: &mut Output,
     ) -> Result<(), OperatorError> {
         let (mut runs, mut count) = (Vec::new(), 0);
-        for (place, &slot) in slots.iter().enumerate() {
+        for (position, &slot) in slots.iter().enumerate() {
             let part = &mut pane.parts[slot as usize];
-            part.order(until, self.due != Due::Arrival);
+            part.sort_due(until, self.due != Due::Arrival);
             if part.open > 0 {
                 let end = count + part.rows.len();
                 runs.push(PartitionRows {
@@ -174,7 +174,7 @@ impl Over {
                 });
                 count = end;
             }
-            if count >= ROWS_MAX || count > 0 && place + 1 == slots.len() {
+            if count >= ROWS_MAX || count > 0 && position + 1 == slots.len() {
                 let emitted = self.emit(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
                 emitted.map_err(OperatorError::arrow)?;
                 count = 0;
@@ -185,8 +185,8 @@ impl Over {
 
     fn sorted(&self, pane: &Pane, runs: &[PartitionRows]) -> SortedRows {
         let rows = runs.iter().flat_map(|run| pane.parts[run.slot as usize].rows.iter());
-        let found = self.format.columns(rows.map(AsRef::as_ref));
-        let all = in_schema_order(&self.columns, found);
+        let decoded = self.format.columns(rows.map(AsRef::as_ref));
+        let all = in_schema_order(&self.columns, decoded);
         let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
         let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
         SortedRows::new(all, order, runs, self.due != Due::Arrival)
@@ -208,14 +208,17 @@ impl Over {
         let frames: Vec<Frames<'_>> = frames.collect();
         for run in &mut runs {
             let part = &mut pane.parts[run.slot as usize];
-            let is_open = |place: &usize| {
-                watermark
-                    .is_some_and(|watermark| !frames.iter().all(|frames| frames.is_complete(run, *place, watermark)))
+            let is_open = |position: &usize| {
+                watermark.is_some_and(|watermark| {
+                    !frames
+                        .iter()
+                        .all(|frames| frames.is_complete(run, *position, watermark))
+                })
             };
             if let Some(first) = run.emitted.clone().find(is_open) {
                 run.emitted.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
-                part.wake = times.max().filter(|time| Some(*time) > watermark);
+                part.wake_at = times.max().filter(|time| Some(*time) > watermark);
             }
             part.open -= run.emitted.len();
             part.changed |= !run.emitted.is_empty();
@@ -224,11 +227,11 @@ impl Over {
         if runs.is_empty() {
             return Ok(());
         }
-        let places = runs.iter().flat_map(|run| run.emitted.clone());
-        let places = UInt32Array::from_iter_values(places.map(|place| place as u32));
+        let positions = runs.iter().flat_map(|run| run.emitted.clone());
+        let positions = UInt32Array::from_iter_values(positions.map(|position| position as u32));
         let mut columns = Vec::with_capacity(self.schema.fields().len());
         for column in &sorted.columns {
-            columns.push(take(column, &places, None)?);
+            columns.push(take(column, &positions, None)?);
         }
         let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
             true => ranks(&mut pane.parts, &runs, &sorted),
@@ -238,8 +241,8 @@ impl Over {
             columns.push(call.results(&sorted, frames, &runs, &ranks, running.as_mut())?);
         }
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
-        for begin in (0..places.len()).step_by(ROWS_MAX) {
-            output.emit(batch.slice(begin, ROWS_MAX.min(places.len() - begin)));
+        for start in (0..positions.len()).step_by(ROWS_MAX) {
+            output.emit(batch.slice(start, ROWS_MAX.min(positions.len() - start)));
         }
         for run in &runs {
             let needed = self
@@ -291,7 +294,7 @@ impl Operator for Over {
             _ if rows == 0 => {}
             Due::Time(column) => {
                 let (batch, times) = self.split_off_late(batch, column, output);
-                self.take(END, &batch, &times);
+                self.buffer_rows(END, &batch, &times);
             }
             Due::Window(column) => {
                 let (batch, times) = self.split_off_late(batch, column, output);
@@ -302,13 +305,13 @@ impl Operator for Over {
                 for (last, rows) in windows {
                     let count = rows.len();
                     let part = take_record_batch(&batch, &UInt32Array::from(rows));
-                    self.take(last, &part.map_err(OperatorError::arrow)?, &vec![last; count]);
+                    self.buffer_rows(last, &part.map_err(OperatorError::arrow)?, &vec![last; count]);
                 }
             }
-            Due::End => self.take(END, &batch, &vec![END; rows]),
+            Due::End => self.buffer_rows(END, &batch, &vec![END; rows]),
             Due::Arrival => {
                 // Release the rows at once, to keep their arrival order.
-                self.take(END, &batch, &vec![BEGINNING; rows]);
+                self.buffer_rows(END, &batch, &vec![BEGINNING; rows]);
                 self.advance(BEGINNING, output)?;
             }
         }
@@ -329,7 +332,7 @@ impl Operator for Over {
     fn watermark_delay_ms(&self) -> i64 {
         match self.due {
             Due::End => i64::MAX,
-            Due::Time(_) | Due::Arrival if self.calls.iter().any(WindowFunction::waits) => i64::MAX,
+            Due::Time(_) | Due::Arrival if self.calls.iter().any(WindowFunction::reads_ahead) => i64::MAX,
             _ => 0,
         }
     }

@@ -16,7 +16,7 @@ pub(super) struct Pane {
     /// The running accumulator of each call that has one.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
     /// A min-heap of the earliest buffered time of each partition.
-    next: BinaryHeap<Reverse<(EventTime, u32)>>,
+    due_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Partition {
     /// The sort key of the last emitted row.
     pub(super) peer: Box<[u8]>,
     /// The watermark that completes the frames of the first open row, if no further row is needed.
-    pub(super) wake: Option<EventTime>,
+    pub(super) wake_at: Option<EventTime>,
     pub(super) changed: bool,
 }
 
@@ -42,7 +42,7 @@ impl Pane {
             groups: Groups::new(key_types),
             parts: Vec::new(),
             running,
-            next: BinaryHeap::new(),
+            due_queue: BinaryHeap::new(),
         }
     }
 
@@ -55,7 +55,7 @@ impl Pane {
             .for_each(|running| running.resize(count));
     }
 
-    pub(super) fn wait(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
+    pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
         let part = &mut self.parts[slot as usize];
         part.changed = true;
         let is_first = part.waiting.first().is_none_or(|(first, _)| time < *first);
@@ -64,18 +64,18 @@ impl Pane {
             // Keep the earliest row first.
             let last = part.waiting.len() - 1;
             part.waiting.swap(0, last);
-            self.next.push(Reverse((time, slot)));
+            self.due_queue.push(Reverse((time, slot)));
         }
     }
 
     /// Returns the partitions that have rows due by `until`.
     pub(super) fn due(&mut self, until: EventTime) -> Vec<u32> {
         let mut slots = Vec::new();
-        while let Some(Reverse((time, slot))) = self.next.peek()
+        while let Some(Reverse((time, slot))) = self.due_queue.peek()
             && *time <= until
         {
             slots.push(*slot);
-            self.next.pop();
+            self.due_queue.pop();
         }
         slots.sort_unstable();
         slots.dedup();
@@ -84,11 +84,11 @@ impl Pane {
 
     /// Schedules a partition for its earliest buffered row.
     pub(super) fn schedule(&mut self, slot: u32) {
-        let Partition { waiting, wake, .. } = &mut self.parts[slot as usize];
-        self.next.extend(wake.map(|time| Reverse((time, slot))));
-        if let Some(least) = (0..waiting.len()).min_by_key(|place| waiting[*place].0) {
-            waiting.swap(0, least);
-            self.next.push(Reverse((waiting[0].0, slot)));
+        let Partition { waiting, wake_at, .. } = &mut self.parts[slot as usize];
+        self.due_queue.extend(wake_at.map(|time| Reverse((time, slot))));
+        if let Some(earliest) = (0..waiting.len()).min_by_key(|index| waiting[*index].0) {
+            waiting.swap(0, earliest);
+            self.due_queue.push(Reverse((waiting[0].0, slot)));
         }
     }
 
@@ -134,7 +134,7 @@ impl Pane {
             running.get(slot, reader)?;
         }
         // The next watermark recomputes when the open rows are due.
-        part.wake = (part.open > 0).then_some(BEGINNING);
+        part.wake_at = (part.open > 0).then_some(BEGINNING);
         self.parts[slot] = part;
         self.schedule(slot as u32);
         Some(())
@@ -152,10 +152,10 @@ impl Pane {
 
 impl Partition {
     /// Appends the rows that are due by `until` to the sorted rows.
-    pub(super) fn order(&mut self, until: EventTime, sorts: bool) {
+    pub(super) fn sort_due(&mut self, until: EventTime, sorts: bool) {
         let waiting = std::mem::take(&mut self.waiting);
         let (due, rest): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(time, _)| *time <= until);
-        (self.waiting, self.wake) = (rest, None);
+        (self.waiting, self.wake_at) = (rest, None);
         let mut due: Vec<Box<[u8]>> = due.into_iter().map(|(_, row)| row).collect();
         if sorts {
             due.sort_unstable();
