@@ -12,26 +12,33 @@ use tonic_prost::ProstCodec;
 pub use crate::compiled::Compiled;
 use crate::required::{self, Required};
 
+/// Implements `Default`, `Clone` and `Debug` without the bounds that a derive would put on `T` and `U`.
+macro_rules! marker_impls {
+    ($codec:ident) => {
+        impl<T, U> Default for $codec<T, U> {
+            fn default() -> Self {
+                Self(PhantomData)
+            }
+        }
+
+        impl<T, U> Clone for $codec<T, U> {
+            fn clone(&self) -> Self {
+                Self::default()
+            }
+        }
+
+        impl<T, U> fmt::Debug for $codec<T, U> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(stringify!($codec))
+            }
+        }
+    };
+}
+
 /// The codec of [`Compiled`] messages.
 pub struct CompiledCodec<T, U>(PhantomData<(T, U)>);
 
-impl<T, U> Default for CompiledCodec<T, U> {
-    fn default() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<T, U> Clone for CompiledCodec<T, U> {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl<T, U> fmt::Debug for CompiledCodec<T, U> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CompiledCodec")
-    }
-}
+marker_impls!(CompiledCodec);
 
 impl<T, U> Codec for CompiledCodec<T, U>
 where
@@ -77,23 +84,7 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
 /// A codec that rejects messages with missing required fields.
 pub struct CheckedCodec<T, U>(PhantomData<(T, U)>);
 
-impl<T, U> Default for CheckedCodec<T, U> {
-    fn default() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<T, U> Clone for CheckedCodec<T, U> {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl<T, U> fmt::Debug for CheckedCodec<T, U> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CheckedCodec")
-    }
-}
+marker_impls!(CheckedCodec);
 
 impl<T, U> Codec for CheckedCodec<T, U>
 where

@@ -121,17 +121,17 @@ impl Caller {
     }
 
     /// Returns the role for a new workload that specifies none: the caller's only role, or else the scheduler's.
-    pub fn default_role<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
-        self.grants.only_role().unwrap_or(of_scheduler)
+    pub fn default_role<'a>(&'a self, scheduler_default: &'a str) -> &'a str {
+        self.grants.only_role().unwrap_or(scheduler_default)
     }
 
     /// Checks that the caller may run a workload in a role and as a Unix user, by the rule that the masters apply to tasks.
     ///
-    /// `of_scheduler` is the framework's user, which a workload inherits if it names none. It is `None` for a workload with
+    /// `scheduler_default` is the framework's user, which a workload inherits if it names none. It is `None` for a workload with
     /// an image, whose users are not those of the host.
-    pub fn run_as(&self, role: &str, user: Option<&str>, of_scheduler: Option<&str>) -> Result<RunAs, Forbidden> {
+    pub fn run_as(&self, role: &str, user: Option<&str>, scheduler_default: Option<&str>) -> Result<RunAs, Forbidden> {
         self.require(Right::Run, role)?;
-        let default = match of_scheduler {
+        let default = match scheduler_default {
             Some(inherited) => {
                 let checked = self.grants.check_user(self.display_name(), user, inherited);
                 checked.map_err(|rejection| Forbidden(rejection.to_string()))?

@@ -80,7 +80,7 @@ pub struct Calls {
 /// A queued call whose response can be awaited later.
 #[derive(Debug)]
 pub(crate) struct PendingCall {
-    answered: Result<ResponseFuture<()>, BatchError>,
+    response: Result<ResponseFuture<()>, BatchError>,
     /// A copy, in case the call has to be sent as a separate request.
     unbatched_copy: Option<Box<Call>>,
 }
@@ -92,7 +92,7 @@ struct Subscription {
 }
 
 impl Subscription {
-    fn sign<T>(&self, message: T) -> Wrapped<T> {
+    fn with_stream_id<T>(&self, message: T) -> Wrapped<T> {
         let mut request = Wrapped::new(message);
         let stream_id = self.stream_id.clone();
         request.metadata_mut().insert(STREAM_ID_METADATA, stream_id);
@@ -101,7 +101,7 @@ impl Subscription {
 
     /// Sends a call as a separate request.
     async fn submit(&self, call: Box<Call>) -> Result<(), CallError> {
-        let answer = self.client.clone().submit(self.sign(*call)).await;
+        let answer = self.client.clone().submit(self.with_stream_id(*call)).await;
         answer.map(drop).map_err(|status| CallError::from_status(&status))
     }
 }
@@ -109,9 +109,9 @@ impl Subscription {
 impl CallProtocol for Subscription {
     /// Boxed, because many calls may be queued.
     type Call = Box<Call>;
-    type Answer = ();
-    type Calls = wire::Calls;
-    type Answers = wire::Answers;
+    type Response = ();
+    type CallBatch = wire::Calls;
+    type ResponseBatch = wire::Answers;
 
     fn size(call: &Box<Call>) -> usize {
         call.encoded_len()
@@ -127,13 +127,13 @@ impl CallProtocol for Subscription {
         wire::Calls { calls }
     }
 
-    fn answers(message: wire::Answers) -> Vec<(u64, Result<(), Refusal>)> {
-        let accepted = |answer: wire::NumberedAnswer| (answer.number, answer.refusal.map_or(Ok(()), Err));
-        message.answers.into_iter().map(accepted).collect()
+    fn responses(message: wire::Answers) -> Vec<(u64, Result<(), Refusal>)> {
+        let to_result = |answer: wire::NumberedAnswer| (answer.number, answer.refusal.map_or(Ok(()), Err));
+        message.answers.into_iter().map(to_result).collect()
     }
 
     async fn open(&self, outgoing: Outgoing<Self>) -> Result<Streaming<wire::Answers>, Status> {
-        let opened = self.client.clone().submit_many(self.sign(outgoing)).await?;
+        let opened = self.client.clone().submit_many(self.with_stream_id(outgoing)).await?;
         Ok(opened.into_inner())
     }
 }
@@ -159,13 +159,13 @@ impl Calls {
 
     /// Sends any call except SUBSCRIBE, and fills in the framework id.
     pub async fn submit(&self, call: Call) -> Result<(), CallError> {
-        self.make(call).await
+        self.send_call(call).await
     }
 
     /// Queues the call immediately. The future does not hold the call, because calls are large and many may be pending.
-    fn make(&self, call: Call) -> impl Future<Output = Result<(), CallError>> + Send {
-        let begun = self.begin(call);
-        self.finish(begun)
+    fn send_call(&self, call: Call) -> impl Future<Output = Result<(), CallError>> + Send {
+        let pending = self.begin(call);
+        self.finish(pending)
     }
 
     /// Queues a call after the earlier ones. A call for which [`Calls::may_reorder`] is true may only be sent by
@@ -175,27 +175,27 @@ impl Calls {
         let call = Box::new(call);
         if CallStream::<Subscription>::is_unbatched(&call) {
             return PendingCall {
-                answered: Err(BatchError::Unbatched),
+                response: Err(BatchError::Unbatched),
                 unbatched_copy: Some(call),
             };
         }
-        let unbatched_copy = (!self.stream.is_answered()).then(|| call.clone());
+        let unbatched_copy = (!self.stream.has_responded()).then(|| call.clone());
         PendingCall {
-            answered: self.stream.submit(call),
+            response: self.stream.submit(call),
             unbatched_copy,
         }
     }
 
-    pub(crate) async fn finish(&self, begun: PendingCall) -> Result<(), CallError> {
-        let answered = match begun.answered {
-            Ok(answered) => answered.await,
-            Err(lost) => Err(lost),
+    pub(crate) async fn finish(&self, pending: PendingCall) -> Result<(), CallError> {
+        let response = match pending.response {
+            Ok(response) => response.await,
+            Err(error) => Err(error),
         };
-        let lost = match answered {
+        let error = match response {
             Ok(()) => return Ok(()),
-            Err(lost) => lost,
+            Err(error) => error,
         };
-        match (lost, begun.unbatched_copy) {
+        match (error, pending.unbatched_copy) {
             // Boxed, because this case is rare and its future is large.
             (BatchError::Unbatched, Some(call)) => Box::pin(self.subscription.submit(call)).await,
             (BatchError::Refused(status) | BatchError::Broken(status) | BatchError::Unsent(status), _) => {
@@ -209,7 +209,7 @@ impl Calls {
 
     /// Returns true if a call queued now could be executed out of order.
     pub(crate) fn may_reorder(&self, call: &Call) -> bool {
-        !self.stream.is_answered() || call.encoded_len() > CALL_BYTES_MAX
+        !self.stream.has_responded() || call.encoded_len() > CALL_BYTES_MAX
     }
 
     /// Accepts offers from a single agent and applies the operations in order. Unused resources are declined with the
@@ -220,7 +220,7 @@ impl Calls {
         operations: Vec<offer::Operation>,
         filters: Option<Filters>,
     ) -> Result<(), CallError> {
-        self.make(build::accept(offer_ids, operations, filters)).await
+        self.send_call(build::accept(offer_ids, operations, filters)).await
     }
 
     /// Launches a [`Gang`](crate::Gang) on the given offers and on any free resources. The offers may come from any
@@ -231,22 +231,23 @@ impl Calls {
         gang: impl Into<call::accept::Gang>,
         filters: Option<Filters>,
     ) -> Result<(), CallError> {
-        self.make(build::launch_gang(offer_ids, gang.into(), filters)).await
+        self.send_call(build::launch_gang(offer_ids, gang.into(), filters))
+            .await
     }
 
     /// Declines offers. The filters set how long the same resources are withheld.
     pub async fn decline(&self, offer_ids: Vec<OfferId>, filters: Option<Filters>) -> Result<(), CallError> {
-        self.make(build::decline(offer_ids, filters)).await
+        self.send_call(build::decline(offer_ids, filters)).await
     }
 
     /// Clears all filters and resumes offers for the given roles, or for all roles if the list is empty.
     pub async fn revive(&self, roles: Vec<String>) -> Result<(), CallError> {
-        self.make(build::revive(roles)).await
+        self.send_call(build::revive(roles)).await
     }
 
     /// Stops offers for the given roles, or for all roles if the list is empty.
     pub async fn suppress(&self, roles: Vec<String>) -> Result<(), CallError> {
-        self.make(build::suppress(roles)).await
+        self.send_call(build::suppress(roles)).await
     }
 
     /// Kills a task.
@@ -256,17 +257,17 @@ impl Calls {
         agent_id: Option<AgentId>,
         policy: Option<KillPolicy>,
     ) -> Result<(), CallError> {
-        self.make(build::kill(task_id, agent_id, policy)).await
+        self.send_call(build::kill(task_id, agent_id, policy)).await
     }
 
     /// Acknowledges a status update. Only updates with a uuid need this.
     pub async fn acknowledge(&self, agent_id: AgentId, task_id: TaskId, uuid: Vec<u8>) -> Result<(), CallError> {
-        self.make(build::acknowledge(agent_id, task_id, uuid)).await
+        self.send_call(build::acknowledge(agent_id, task_id, uuid)).await
     }
 
     /// Requests the latest state of the given tasks, or of all tasks if the list is empty.
     pub async fn reconcile(&self, tasks: Vec<(TaskId, Option<AgentId>)>) -> Result<(), CallError> {
-        self.make(build::reconcile(tasks)).await
+        self.send_call(build::reconcile(tasks)).await
     }
 
     /// Acknowledges an operation status update. Only updates with a uuid need this.
@@ -276,23 +277,23 @@ impl Calls {
         operation_id: OperationId,
         uuid: Vec<u8>,
     ) -> Result<(), CallError> {
-        self.make(build::acknowledge_operation(agent_id, operation_id, uuid))
+        self.send_call(build::acknowledge_operation(agent_id, operation_id, uuid))
             .await
     }
 
     /// Requests the latest state of the given operations, or of all operations if the list is empty.
     pub async fn reconcile_operations(&self, operations: Vec<(OperationId, Option<AgentId>)>) -> Result<(), CallError> {
-        self.make(build::reconcile_operations(operations)).await
+        self.send_call(build::reconcile_operations(operations)).await
     }
 
     /// Sends data to an executor, at most once.
     pub async fn message(&self, agent_id: AgentId, executor_id: ExecutorId, data: Vec<u8>) -> Result<(), CallError> {
-        self.make(build::message(agent_id, executor_id, data)).await
+        self.send_call(build::message(agent_id, executor_id, data)).await
     }
 
     /// Removes the framework and kills all its tasks.
     pub async fn teardown(&self) -> Result<(), CallError> {
-        self.make(build::call(call::Type::Teardown)).await
+        self.send_call(build::call(call::Type::Teardown)).await
     }
 
     /// Updates the framework's `FrameworkInfo` and suppressed roles, and clears its offer constraints.
@@ -301,7 +302,7 @@ impl Calls {
         framework_info: FrameworkInfo,
         suppressed_roles: Vec<String>,
     ) -> Result<(), CallError> {
-        self.make(build::update_framework(framework_info, suppressed_roles, None))
+        self.send_call(build::update_framework(framework_info, suppressed_roles, None))
             .await
     }
 
@@ -312,7 +313,7 @@ impl Calls {
         suppressed_roles: Vec<String>,
         constraints: OfferConstraints,
     ) -> Result<(), CallError> {
-        self.make(build::update_framework(
+        self.send_call(build::update_framework(
             framework_info,
             suppressed_roles,
             Some(constraints),
@@ -324,7 +325,7 @@ impl Calls {
     /// one of the requests, and stops once all of them are launched. An empty list withdraws the demand. A new
     /// subscription starts without demand.
     pub async fn request(&self, requests: Vec<Request>) -> Result<(), CallError> {
-        self.make(build::request(requests)).await
+        self.send_call(build::request(requests)).await
     }
 }
 
@@ -419,12 +420,12 @@ pub(crate) mod build {
 
     /// Truncates the texts to the master's limits.
     pub(crate) fn report(kind: &str, subject: &str, message: &str) -> Call {
-        let cut = |text: &str, max: usize| text[..text.floor_char_boundary(max)].to_owned();
+        let truncate = |text: &str, max: usize| text[..text.floor_char_boundary(max)].to_owned();
         Call {
             report: Some(call::Report {
                 kind: kind.to_owned(),
-                subject: cut(subject, 255),
-                message: (!message.is_empty()).then(|| cut(message, 1024)),
+                subject: truncate(subject, 255),
+                message: (!message.is_empty()).then(|| truncate(message, 1024)),
             }),
             ..call(call::Type::Report)
         }

@@ -28,13 +28,13 @@ const STATUS_HEADER: &str = "grpc-status";
 pub(crate) struct ClusterId(Arc<OnceLock<HeaderValue>>);
 
 impl ClusterId {
-    fn sign(&self, headers: &mut HeaderMap) {
+    fn attach_to(&self, headers: &mut HeaderMap) {
         if let Some(id) = self.0.get() {
             headers.insert(CLUSTER, id.clone());
         }
     }
 
-    fn learn(&self, headers: &HeaderMap) {
+    fn learn_from(&self, headers: &HeaderMap) {
         if self.0.get().is_some() || headers.contains_key(STATUS_HEADER) {
             return;
         }
@@ -67,7 +67,7 @@ impl MasterChannel {
 
     /// Starts watching for key rotation, if the credential survives one.
     pub(crate) fn with_key_watcher(self) -> Self {
-        let credential = self.credential.clone().filter(Credential::outlives_key);
+        let credential = self.credential.clone().filter(Credential::survives_key_rotation);
         let watcher =
             credential.map(|credential| Arc::new(JoinSet::from_iter([watch_key_rotation(self.clone(), credential)])));
         MasterChannel {
@@ -78,13 +78,13 @@ impl MasterChannel {
 }
 
 /// Long-polls the master for the next cluster key, and passes its pin to the credential.
-async fn watch_key_rotation(line: MasterChannel, credential: Credential) {
-    let (mut client, mut known) = (KeysClient::new(line), None);
+async fn watch_key_rotation(channel: MasterChannel, credential: Credential) {
+    let (mut client, mut known) = (KeysClient::new(channel), None);
     // Older masters lack this call. If the connection breaks, its replacement gets a new watcher.
     while let Ok(next) = client.next(AwaitKey { known }).await {
         let next = next.into_inner().pin;
         let Ok(pin) = next.parse() else { return };
-        credential.expect(pin);
+        credential.set_next_pin(pin);
         known = Some(next);
     }
 }
@@ -99,15 +99,15 @@ impl Service<Request<Body>> for MasterChannel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        self.cluster.sign(request.headers_mut());
+        self.cluster.attach_to(request.headers_mut());
         if let Some(credential) = &self.credential {
             request.headers_mut().insert(AUTHORIZATION, credential.authorization());
         }
         let cluster = self.cluster.clone();
-        let answer = self.channel.call(request);
+        let pending = self.channel.call(request);
         async move {
-            let response = answer.await?;
-            cluster.learn(response.headers());
+            let response = pending.await?;
+            cluster.learn_from(response.headers());
             Ok(response)
         }
         .boxed()
@@ -128,13 +128,13 @@ mod tests {
     fn the_cluster_is_that_of_the_first_master_that_answers_and_not_of_one_that_refuses() {
         let cluster = ClusterId::default();
         let mut signed = HeaderMap::new();
-        cluster.sign(&mut signed);
+        cluster.attach_to(&mut signed);
         assert!(signed.is_empty());
-        cluster.learn(&headers(&[(CLUSTER, "red"), (STATUS_HEADER, "14")]));
-        cluster.learn(&headers(&[]));
-        cluster.learn(&headers(&[(CLUSTER, "blue")]));
-        cluster.clone().learn(&headers(&[(CLUSTER, "green")]));
-        cluster.sign(&mut signed);
+        cluster.learn_from(&headers(&[(CLUSTER, "red"), (STATUS_HEADER, "14")]));
+        cluster.learn_from(&headers(&[]));
+        cluster.learn_from(&headers(&[(CLUSTER, "blue")]));
+        cluster.clone().learn_from(&headers(&[(CLUSTER, "green")]));
+        cluster.attach_to(&mut signed);
         assert_eq!(signed[CLUSTER], "blue");
     }
 }

@@ -20,13 +20,13 @@ use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 
 /// The default, if the master specifies no interval.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const HEARTBEATS_MISSED_MAX: u32 = 5;
 /// An OFFERS event for 10,000 agents is about 5 MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The text that masters send to a removed framework. As in Mesos, there is no error code for this.
-pub(crate) const REMOVED: &str = "Framework has been removed";
+pub(crate) const REMOVED_MESSAGE: &str = "Framework has been removed";
 
 /// The master rejected the subscription, and retrying will not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +36,7 @@ pub struct SubscribeRejected(pub String);
 impl SubscribeRejected {
     /// Returns true if the framework was removed. Its id can never be used again.
     pub fn is_removed(&self) -> bool {
-        self.0.contains(REMOVED)
+        self.0.contains(REMOVED_MESSAGE)
     }
 }
 
@@ -115,8 +115,13 @@ impl Connector {
                         return Ok(subscription);
                     }
                     Err(Failure::Rejected(text)) => return Err(SubscribeRejected(text)),
-                    Err(Failure::TryNext(failed, why)) => {
-                        tracing::debug!(master = address, ?failed, why, "failed to subscribe at this master");
+                    Err(Failure::TryNext(failed, reason)) => {
+                        tracing::debug!(
+                            master = address,
+                            ?failed,
+                            why = reason,
+                            "failed to subscribe at this master"
+                        );
                         failed
                     }
                 };
@@ -126,16 +131,16 @@ impl Connector {
     }
 
     async fn subscribe_at(&self, address: &str, call: Call) -> Result<(Events, Calls), Failure> {
-        let line = self
+        let channel = self
             .masters
-            .line(address, self.search.connect_timeout())
+            .open_channel(address, self.search.connect_timeout())
             .await
-            .map_err(|error| Failure::TryNext(MasterFailure::Unreachable, error.why))?;
+            .map_err(|error| Failure::TryNext(MasterFailure::Unreachable, error.reason))?;
         // The response waits for one registry commit.
-        let subscribed = tokio::time::timeout(self.search.response_timeout(), subscribe(line, call)).await;
+        let subscribed = tokio::time::timeout(self.search.response_timeout(), subscribe(channel, call)).await;
         subscribed.unwrap_or_else(|_| {
-            let why = "SUBSCRIBE timed out".to_owned();
-            Err(Failure::TryNext(MasterFailure::TimedOut, why))
+            let reason = "SUBSCRIBE timed out".to_owned();
+            Err(Failure::TryNext(MasterFailure::TimedOut, reason))
         })
     }
 }
@@ -155,13 +160,13 @@ impl Failure {
         }
     }
 
-    fn broken(why: impl Into<String>) -> Self {
-        Failure::TryNext(MasterFailure::NotLeader(None), why.into())
+    fn broken(reason: impl Into<String>) -> Self {
+        Failure::TryNext(MasterFailure::NotLeader(None), reason.into())
     }
 }
 
-async fn subscribe(line: MasterChannel, call: Call) -> Result<(Events, Calls), Failure> {
-    let mut client = SchedulerClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
+async fn subscribe(channel: MasterChannel, call: Call) -> Result<(Events, Calls), Failure> {
+    let mut client = SchedulerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let opened = client.subscribe(call).await;
     let response = opened.map_err(|status| Failure::from_status(&status))?;
     let stream_id = response.metadata().get(STREAM_ID_METADATA).cloned();
@@ -196,7 +201,7 @@ impl Events {
             .heartbeat_interval_seconds
             .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
             .filter(|interval| !interval.is_zero())
-            .unwrap_or(HEARTBEAT);
+            .unwrap_or(DEFAULT_HEARTBEAT_INTERVAL);
         let heartbeat_timeout = interval * HEARTBEATS_MISSED_MAX;
         Events {
             stream,

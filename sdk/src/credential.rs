@@ -37,17 +37,17 @@ struct ActiveToken {
     token: Token,
     header: HeaderValue,
     /// When the token was loaded.
-    read: Instant,
+    loaded_at: Instant,
     masters: Connector,
     /// The pin of the next cluster key, as announced by the masters.
     next: Option<Pin>,
 }
 
 impl ActiveToken {
-    fn of(token: Token) -> Self {
+    fn new(token: Token) -> Self {
         Self {
             header: header(&token),
-            read: Instant::now(),
+            loaded_at: Instant::now(),
             masters: connector(token.pin),
             next: None,
             token,
@@ -89,13 +89,13 @@ impl Credential {
             )));
         }
         Ok(Self(Arc::new(Shared {
-            active: Mutex::new(ActiveToken::of(token)),
+            active: Mutex::new(ActiveToken::new(token)),
             file: text.trim().strip_prefix('@').map(PathBuf::from),
         })))
     }
 
     /// Returns the administrator's credential, if one of these masters runs on this host and its files are readable.
-    pub(crate) fn of_administrator(addresses: &[String]) -> Option<Self> {
+    pub(crate) fn local_administrator(addresses: &[String]) -> Option<Self> {
         let file = administrators::find(addresses)?;
         Self::read(&format!("@{}", file.display())).ok()
     }
@@ -105,8 +105,8 @@ impl Credential {
     /// # Errors
     /// See [`Credential::read`].
     pub fn of_environment() -> Result<Option<Self>, InvalidCredential> {
-        static FOUND: OnceLock<Result<Option<Credential>, InvalidCredential>> = OnceLock::new();
-        let found = FOUND.get_or_init(|| {
+        static CACHED: OnceLock<Result<Option<Credential>, InvalidCredential>> = OnceLock::new();
+        let found = CACHED.get_or_init(|| {
             let text = env::var(CREDENTIAL_VARIABLE).unwrap_or_default();
             if text.trim().is_empty() {
                 return Ok(None);
@@ -128,23 +128,23 @@ impl Credential {
     /// Returns the `Authorization` header value, for programs with their own HTTP client.
     pub fn authorization(&self) -> HeaderValue {
         let mut active = self.active();
-        if self.0.file.is_some() && active.read.elapsed() > RELOAD_INTERVAL {
+        if self.0.file.is_some() && active.loaded_at.elapsed() > RELOAD_INTERVAL {
             // Never send another cluster's token to this cluster.
-            if let Some(token) = self.in_file().filter(|token| token.pin == active.token.pin) {
+            if let Some(token) = self.read_token_file().filter(|token| token.pin == active.token.pin) {
                 (active.header, active.token) = (header(&token), token);
             }
-            active.read = Instant::now();
+            active.loaded_at = Instant::now();
         }
         active.header.clone()
     }
 
     /// Returns true if the credential survives a key rotation. Task tokens are derived from the key and do not.
-    pub(crate) fn outlives_key(&self) -> bool {
+    pub(crate) fn survives_key_rotation(&self) -> bool {
         self.active().token.kind != Kind::Task
     }
 
     /// Records the next pin, as announced by masters that were verified with the current one.
-    pub(crate) fn expect(&self, next: Pin) {
+    pub(crate) fn set_next_pin(&self, next: Pin) {
         let mut active = self.active();
         active.next = Some(next).filter(|next| *next != active.token.pin);
     }
@@ -154,10 +154,10 @@ impl Credential {
     pub(crate) fn rotated_token(&self) -> Option<(Token, Connector)> {
         let active = self.active();
         let next = active.next?;
-        let mut same = active.token.clone();
-        same.pin = next;
-        let new = self.in_file().filter(|token| token.pin == next);
-        let token = new.or((same.kind != Kind::Administrator).then_some(same))?;
+        let mut repinned = active.token.clone();
+        repinned.pin = next;
+        let new = self.read_token_file().filter(|token| token.pin == next);
+        let token = new.or((repinned.kind != Kind::Administrator).then_some(repinned))?;
         Some((token, connector(next)))
     }
 
@@ -168,22 +168,22 @@ impl Credential {
         if active.token.pin == token.pin {
             return;
         }
-        let is_kept = match (&self.0.file, self.in_file()) {
-            (Some(_), Some(there)) if there.pin == token.pin => true,
-            (Some(file), Some(there)) if there.id == token.id => rewrite(file, &token).is_ok(),
+        let is_stored = match (&self.0.file, self.read_token_file()) {
+            (Some(_), Some(stored)) if stored.pin == token.pin => true,
+            (Some(file), Some(stored)) if stored.id == token.id => rewrite(file, &token).is_ok(),
             _ => false,
         };
-        match is_kept {
+        match is_stored {
             true => tracing::info!("the cluster key was rotated"),
             false => tracing::warn!(
                 "the cluster key was rotated, but the stored token could not be updated; run `proffer access \
                  renew` for it before restarting this program"
             ),
         }
-        *active = ActiveToken::of(token);
+        *active = ActiveToken::new(token);
     }
 
-    fn in_file(&self) -> Option<Token> {
+    fn read_token_file(&self) -> Option<Token> {
         fs::read_to_string(self.0.file.as_ref()?).ok()?.parse().ok()
     }
 
@@ -198,16 +198,16 @@ impl Credential {
     }
 
     /// Fetches the cluster's CA certificate from the master at an address.
-    pub(crate) async fn authority_at(&self, address: &str) -> Result<String, String> {
-        let who = format!("the master at {address}");
+    pub(crate) async fn fetch_ca_certificate(&self, address: &str) -> Result<String, String> {
+        let server = format!("the master at {address}");
         let uri: Uri = address.parse().map_err(|error| format!("{address}: {error}"))?;
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.to_masters().open(&uri)).await;
-        let stream = opened.map_err(|_| format!("connection to {who} timed out"))?;
-        let stream = stream.map_err(|error| tls::reason(&who, &error))?;
+        let stream = opened.map_err(|_| format!("connection to {server} timed out"))?;
+        let stream = stream.map_err(|error| tls::reason(&server, &error))?;
         let active = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
         active
             .map(certificate_pem)
-            .ok_or_else(|| format!("{who} presented no certificate"))
+            .ok_or_else(|| format!("{server} presented no certificate"))
     }
 
     /// Returns a connector that only trusts the agent with this certificate.

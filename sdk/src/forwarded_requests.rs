@@ -23,9 +23,9 @@ const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 /// right. It replaces all text inside fields with the given names, at any depth.
 #[deprecated = "ignores the role of a workload; check `Caller::reads_in` in the handler, and replace contents with `HIDDEN`"]
 pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) -> Response {
-    let hides = request.extensions().get::<Caller>().is_some_and(|caller| !caller.reads);
+    let must_redact = request.extensions().get::<Caller>().is_some_and(|caller| !caller.reads);
     let answer = next.run(request).await;
-    if !hides {
+    if !must_redact {
         return answer;
     }
     let (mut head, body) = answer.into_parts();
@@ -45,7 +45,7 @@ fn hide(fields: &[&str], value: &mut Value) {
         Value::Object(object) => {
             for (name, value) in object {
                 match fields.contains(&name.as_str()) {
-                    true => blank(value),
+                    true => redact(value),
                     false => hide(fields, value),
                 }
             }
@@ -55,11 +55,11 @@ fn hide(fields: &[&str], value: &mut Value) {
     }
 }
 
-fn blank(value: &mut Value) {
+fn redact(value: &mut Value) {
     match value {
         Value::String(text) => HIDDEN.clone_into(text),
-        Value::Object(object) => object.values_mut().for_each(blank),
-        Value::Array(values) => values.iter_mut().for_each(blank),
+        Value::Object(object) => object.values_mut().for_each(redact),
+        Value::Array(values) => values.iter_mut().for_each(redact),
         _ => {}
     }
 }
@@ -68,18 +68,18 @@ fn blank(value: &mut Value) {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     router: Option<Router>,
-    answering: JoinSet<()>,
+    in_flight: JoinSet<()>,
 }
 
 impl Requests {
-    pub(crate) fn answer_with(&mut self, router: Router) {
+    pub(crate) fn set_router(&mut self, router: Router) {
         self.router = Some(router);
     }
 
     pub(crate) fn begin(&mut self, ask: event::Ask, outbox: Outbox) {
-        while self.answering.try_join_next().is_some() {}
+        while self.in_flight.try_join_next().is_some() {}
         let router = self.router.clone().unwrap_or_default();
-        self.answering.spawn(async move {
+        self.in_flight.spawn(async move {
             let answer = answer(router, ask).await;
             outbox.push(build::answer(answer));
         });
@@ -87,17 +87,17 @@ impl Requests {
 
     /// Cancels all requests. After a resubscription the master could match a late response to an unrelated request.
     pub(crate) async fn forget(&mut self) {
-        self.answering.shutdown().await;
+        self.in_flight.shutdown().await;
     }
 }
 
 async fn answer(router: Router, ask: event::Ask) -> call::Answer {
     let id = ask.id;
-    let is_packed = ask.accept_encoding.as_deref() == Some(GZIP);
-    let refused = |status: StatusCode, why: String| call::Answer {
+    let accepts_gzip = ask.accept_encoding.as_deref() == Some(GZIP);
+    let error_response = |status: StatusCode, reason: String| call::Answer {
         id,
         status: status.as_u16().into(),
-        body: Some(json!({ "error": why }).to_string().into_bytes()),
+        body: Some(json!({ "error": reason }).to_string().into_bytes()),
         content_type: Some("application/json".to_owned()),
         content_encoding: None,
     };
@@ -111,27 +111,27 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         .body(Body::from(ask.body.unwrap_or_default()));
     let request = match request {
         Ok(request) => request,
-        Err(error) => return refused(StatusCode::BAD_REQUEST, error.to_string()),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
     };
     let Ok(response) = router.oneshot(request).await;
     let (head, body) = response.into_parts();
-    let whole_max = if is_packed {
+    let body_bytes_max = if accepts_gzip {
         UNCOMPRESSED_BYTES_MAX
     } else {
         RESPONSE_BYTES_MAX
     };
-    let whole = to_bytes(body, whole_max).await.ok();
-    let body = match whole {
-        Some(whole) if is_packed && whole.len() >= COMPRESSED_BYTES_MIN => {
-            let packed = tokio::task::spawn_blocking(move || compress(&whole)).await;
-            let packed = packed.ok().and_then(Result::ok);
-            packed.map(|packed| (packed, Some(GZIP.to_owned())))
+    let buffered = to_bytes(body, body_bytes_max).await.ok();
+    let body = match buffered {
+        Some(buffered) if accepts_gzip && buffered.len() >= COMPRESSED_BYTES_MIN => {
+            let compressed = tokio::task::spawn_blocking(move || compress(&buffered)).await;
+            let compressed = compressed.ok().and_then(Result::ok);
+            compressed.map(|compressed| (compressed, Some(GZIP.to_owned())))
         }
-        whole => whole.map(|whole| (whole.into(), None)),
+        buffered => buffered.map(|buffered| (buffered.into(), None)),
     };
     let Some((body, content_encoding)) = body.filter(|(body, _)| body.len() <= RESPONSE_BYTES_MAX) else {
-        let why = format!("the response is larger than {RESPONSE_BYTES_MAX} bytes; request less data");
-        return refused(StatusCode::INSUFFICIENT_STORAGE, why);
+        let reason = format!("the response is larger than {RESPONSE_BYTES_MAX} bytes; request less data");
+        return error_response(StatusCode::INSUFFICIENT_STORAGE, reason);
     };
     let kind = head.headers.get(header::CONTENT_TYPE);
     call::Answer {
@@ -188,8 +188,8 @@ mod tests {
             ..event::Ask::default()
         };
         assert!(list.len() > RESPONSE_BYTES_MAX);
-        let refused = answer(router.clone(), ask(None)).await;
-        assert_eq!(refused.status, 507);
+        let error_response = answer(router.clone(), ask(None)).await;
+        assert_eq!(error_response.status, 507);
         let answered = answer(router, ask(Some(GZIP))).await;
         assert_eq!((answered.status, answered.content_encoding()), (200, GZIP));
         let body = answered.body.unwrap();

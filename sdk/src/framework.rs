@@ -133,7 +133,7 @@ impl Framework {
 
     /// Adds a capability.
     pub fn capability(mut self, kind: capability::Type) -> Self {
-        if !self.info.capabilities.iter().any(|known| known.r#type() == kind) {
+        if !self.info.capabilities.iter().any(|existing| existing.r#type() == kind) {
             self.info.capabilities.push(capability(kind));
         }
         self

@@ -28,13 +28,13 @@ impl FrameworkIdStore {
         Ok(id.filter(|id| !id.is_empty()).map(|value| FrameworkId { value }))
     }
 
-    pub(crate) async fn keep(&self, id: &FrameworkId) -> Result<(), StateError> {
-        let kept = self.retry(|| self.state.put(KEY, id.value.clone())).await;
-        kept.map(drop)
+    pub(crate) async fn store(&self, id: &FrameworkId) -> Result<(), StateError> {
+        let stored = self.retry(|| self.state.put(KEY, id.value.clone())).await;
+        stored.map(drop)
     }
 
     /// Deletes the id of a removed framework. If this fails, the id is rejected at the next start and deleted then.
-    pub(crate) async fn forget(&self) {
+    pub(crate) async fn delete(&self) {
         if let Err(error) = self.state.delete(KEY).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
@@ -55,7 +55,7 @@ impl FrameworkIdStore {
                     tracing::debug!(reason, "the framework state is unavailable; retrying");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
-                answered => return answered,
+                result => return result,
             }
         }
     }

@@ -10,14 +10,14 @@ pub(crate) const GZIP: &str = "gzip";
 pub(crate) const UNCOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 8), Compression::fast());
-    packer.write_all(bytes)?;
-    packer.finish()
+    let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 8), Compression::fast());
+    encoder.write_all(bytes)?;
+    encoder.finish()
 }
 
-pub(crate) fn decompress(packed: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let mut rest = GzDecoder::new(packed).take(UNCOMPRESSED_BYTES_MAX as u64 + 1);
+    let mut rest = GzDecoder::new(compressed).take(UNCOMPRESSED_BYTES_MAX as u64 + 1);
     rest.read_to_end(&mut bytes)?;
     match bytes.len() > UNCOMPRESSED_BYTES_MAX {
         true => Err(io::ErrorKind::FileTooLarge.into()),

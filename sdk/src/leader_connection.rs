@@ -27,17 +27,17 @@ pub(crate) struct Leader(Arc<Mutex<Inner>>);
 struct Inner {
     masters: Masters,
     search: LeaderSearch,
-    present: Option<Connection>,
+    current: Option<Connection>,
     /// The number of connections opened so far.
     opened: u64,
     /// The end of the current backoff.
-    not_before: Instant,
+    next_attempt_at: Instant,
     /// The last error for each address, since a leader last responded.
-    why: BTreeMap<String, String>,
+    last_errors: BTreeMap<String, String>,
     /// The masters that rejected the credential since one last accepted it.
-    denying: BTreeSet<String>,
+    denied_by: BTreeSet<String>,
     /// The masters whose last attempt failed because their cluster key does not match the credential.
-    other_key: BTreeSet<String>,
+    key_mismatches: BTreeSet<String>,
 }
 
 /// A connection to the presumed leader.
@@ -45,7 +45,7 @@ struct Inner {
 pub(crate) struct Connection {
     number: u64,
     pub(crate) address: String,
-    pub(crate) line: MasterChannel,
+    pub(crate) channel: MasterChannel,
     /// The stream for framework state calls.
     pub(crate) calls: Arc<CallStream<StateCalls>>,
     /// True once the master has responded as the leader.
@@ -79,14 +79,14 @@ impl Leader {
     /// Connects lazily.
     pub(crate) fn new(masters: Masters) -> Self {
         Leader(Arc::new(Mutex::new(Inner {
-            other_key: BTreeSet::new(),
-            denying: BTreeSet::new(),
+            key_mismatches: BTreeSet::new(),
+            denied_by: BTreeSet::new(),
             search: LeaderSearch::new(masters.addresses().to_vec(), SearchPolicy::LOW_LATENCY),
             masters,
-            present: None,
+            current: None,
             opened: 0,
-            not_before: Instant::now(),
-            why: BTreeMap::new(),
+            next_attempt_at: Instant::now(),
+            last_errors: BTreeMap::new(),
         })))
     }
 
@@ -95,30 +95,34 @@ impl Leader {
     pub(crate) fn connection(&self) -> BoxFuture<'_, Connection> {
         Box::pin(async move {
             let mut inner = self.0.lock().await;
-            if let Some(present) = &inner.present {
-                return present.clone();
+            if let Some(current) = &inner.current {
+                return current.clone();
             }
             loop {
-                tokio::time::sleep_until(inner.not_before).await;
+                tokio::time::sleep_until(inner.next_attempt_at).await;
                 let address = inner.search.next_candidate();
-                match inner.masters.line(&address, inner.search.connect_timeout()).await {
-                    Ok(line) => {
+                match inner
+                    .masters
+                    .open_channel(&address, inner.search.connect_timeout())
+                    .await
+                {
+                    Ok(channel) => {
                         inner.opened += 1;
                         let connection = Connection {
                             number: inner.opened,
                             address,
-                            calls: Arc::new(CallStream::new(StateCalls(line.clone()))),
-                            line,
+                            calls: Arc::new(CallStream::new(StateCalls(channel.clone()))),
+                            channel,
                             confirmed: false,
                             response_timeout: inner.search.response_timeout(),
                         };
-                        inner.present = Some(connection.clone());
+                        inner.current = Some(connection.clone());
                         return connection;
                     }
                     Err(error) => {
-                        inner.failed(&address, MasterFailure::Unreachable, &error.why);
+                        inner.failed(&address, MasterFailure::Unreachable, &error.reason);
                         if error.has_other_key {
-                            inner.other_key.insert(address);
+                            inner.key_mismatches.insert(address);
                         }
                     }
                 }
@@ -153,7 +157,7 @@ impl Leader {
             }
         };
         let Ok(result) = proffer_http::timeout(timeout, attempts).await else {
-            return Err(CallError::Disconnected(self.why().await));
+            return Err(CallError::Disconnected(self.failure_summary().await));
         };
         result
     }
@@ -165,63 +169,71 @@ impl Leader {
         }
         let mut inner = self.0.lock().await;
         inner.search.found(&connection.address);
-        inner.why.clear();
-        inner.denying.clear();
-        inner.other_key.clear();
-        if let Some(present) = &mut inner.present
-            && present.number == connection.number
+        inner.last_errors.clear();
+        inner.denied_by.clear();
+        inner.key_mismatches.clear();
+        if let Some(current) = &mut inner.current
+            && current.number == connection.number
         {
-            present.confirmed = true;
-            present.response_timeout = LEADER_RESPONSE_TIMEOUT;
+            current.confirmed = true;
+            current.response_timeout = LEADER_RESPONSE_TIMEOUT;
         }
     }
 
     /// Discards a failed connection. Only the first report for a connection counts.
-    pub(crate) async fn failed(&self, connection: &Connection, failed: MasterFailure, why: String) {
+    pub(crate) async fn failed(&self, connection: &Connection, failed: MasterFailure, reason: String) {
         let mut inner = self.0.lock().await;
         if inner
-            .present
-            .take_if(|present| present.number == connection.number)
+            .current
+            .take_if(|current| current.number == connection.number)
             .is_some()
         {
-            tracing::debug!(master = connection.address, ?failed, why, "giving up on a master");
-            inner.failed(&connection.address, failed, &why);
+            tracing::debug!(
+                master = connection.address,
+                ?failed,
+                why = reason,
+                "giving up on a master"
+            );
+            inner.failed(&connection.address, failed, &reason);
         }
     }
 
     /// Discards a connection whose master rejected the credential. Returns true once half of the masters have, since a
     /// single one may be lagging.
-    pub(crate) async fn denied(&self, connection: &Connection, why: String) -> bool {
-        self.failed(connection, MasterFailure::NotLeader(None), why).await;
+    pub(crate) async fn denied(&self, connection: &Connection, reason: String) -> bool {
+        self.failed(connection, MasterFailure::NotLeader(None), reason).await;
         let mut inner = self.0.lock().await;
-        inner.denying.insert(connection.address.clone());
-        inner.denying.len() * 2 >= inner.masters.addresses().len()
+        inner.denied_by.insert(connection.address.clone());
+        inner.denied_by.len() * 2 >= inner.masters.addresses().len()
     }
 
     /// Returns true if the last attempt at some master found another cluster key, and no leader has responded since.
     pub(crate) async fn saw_other_key(&self) -> bool {
-        !self.0.lock().await.other_key.is_empty()
+        !self.0.lock().await.key_mismatches.is_empty()
     }
 
     /// Describes the last failure at each master.
-    pub(crate) async fn why(&self) -> String {
+    pub(crate) async fn failure_summary(&self) -> String {
         let inner = self.0.lock().await;
-        let all = inner.why.iter().map(|(address, why)| format!("{address}: {why}"));
-        match inner.why.is_empty() {
+        let errors = inner
+            .last_errors
+            .iter()
+            .map(|(address, reason)| format!("{address}: {reason}"));
+        match inner.last_errors.is_empty() {
             true => "no master responded in time".to_owned(),
-            false => all.collect::<Vec<_>>().join("; "),
+            false => errors.collect::<Vec<_>>().join("; "),
         }
     }
 }
 
 impl Inner {
-    fn failed(&mut self, address: &str, failed: MasterFailure, why: &str) {
-        self.not_before = Instant::now() + self.search.failed(failed);
-        self.other_key.remove(address);
+    fn failed(&mut self, address: &str, failed: MasterFailure, reason: &str) {
+        self.next_attempt_at = Instant::now() + self.search.failed(failed);
+        self.key_mismatches.remove(address);
         // Some errors already start with the address.
-        let why = why
+        let reason = reason
             .strip_prefix(address)
-            .map_or(why, |rest| rest.trim_start_matches([':', ' ']));
-        self.why.insert(address.to_owned(), why.to_owned());
+            .map_or(reason, |rest| rest.trim_start_matches([':', ' ']));
+        self.last_errors.insert(address.to_owned(), reason.to_owned());
     }
 }

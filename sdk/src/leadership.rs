@@ -89,7 +89,7 @@ impl Leader {
         Self {
             id: uuid::Uuid::new_v4().simple().to_string(),
             control: reachable(control),
-            network: control.ip().is_loopback().then(own_network),
+            network: control.ip().is_loopback().then(network_id),
             beat: 0,
         }
     }
@@ -103,13 +103,13 @@ impl Leader {
         serde_json::from_slice(value).ok()
     }
 
-    fn written(&self) -> Vec<u8> {
+    fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("the leader record serializes to JSON")
     }
 
     /// Returns true if the address refers to the same socket from this process.
     fn is_same_network(&self) -> bool {
-        self.network.as_ref().is_none_or(|network| *network == own_network())
+        self.network.as_ref().is_none_or(|network| *network == network_id())
     }
 }
 
@@ -124,7 +124,7 @@ pub struct Candidate {
 struct LeaseObservation {
     version: u64,
     since: Instant,
-    looked: Instant,
+    polled_at: Instant,
 }
 
 impl Candidate {
@@ -136,12 +136,12 @@ impl Candidate {
         }
     }
 
-    /// Waits until this scheduler is elected. Meanwhile `seen` is called with the current leader.
+    /// Waits until this scheduler is elected. Meanwhile `on_leader` is called with the current leader.
     ///
     /// # Errors
     /// Fails if the masters do not support framework state or reject the namespace.
-    pub async fn lead(self, mut seen: impl FnMut(Option<&Leader>)) -> Result<Lease, LeadershipError> {
-        let mut watched: Option<LeaseObservation> = None;
+    pub async fn lead(self, mut on_leader: impl FnMut(Option<&Leader>)) -> Result<Lease, LeadershipError> {
+        let mut observation: Option<LeaseObservation> = None;
         loop {
             let entry = match self.state.get(LEADER).await {
                 Ok(entry) => entry,
@@ -154,20 +154,20 @@ impl Candidate {
             let version = entry.as_ref().map_or(0, |entry| entry.version);
             // An unreadable record cannot belong to a participant in this election.
             let leader = entry.as_ref().and_then(|entry| Leader::read(&entry.value));
-            let gone = match &leader {
+            let is_vacant = match &leader {
                 None => true,
-                Some(leader) => watch(&mut watched, version) || self.is_dead(leader).await,
+                Some(leader) => is_lease_expired(&mut observation, version) || self.is_dead(leader).await,
             };
-            seen(leader.as_ref().filter(|_| !gone));
-            if gone && let Some(lease) = self.take(version).await? {
+            on_leader(leader.as_ref().filter(|_| !is_vacant));
+            if is_vacant && let Some(lease) = self.try_acquire(version).await? {
                 return Ok(lease);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn take(&self, version: u64) -> Result<Option<Lease>, LeadershipError> {
-        let value = self.me.written();
+    async fn try_acquire(&self, version: u64) -> Result<Option<Lease>, LeadershipError> {
+        let value = self.me.to_json();
         let outcome = self.state.compare_and_set(LEADER, version, value.clone()).await;
         match outcome.map_err(failed("set"))?.settle(&value) {
             Outcome::Done { version } => Ok(Some(Lease {
@@ -193,17 +193,17 @@ impl Candidate {
 }
 
 /// Returns true if the version has stayed the same for a whole lease, with no gap in polling.
-fn watch(watched: &mut Option<LeaseObservation>, version: u64) -> bool {
+fn is_lease_expired(observation: &mut Option<LeaseObservation>, version: u64) -> bool {
     let now = Instant::now();
-    let known = watched.take().filter(|known| {
-        let unbroken = now.duration_since(known.looked) < POLL_GAP_MAX + POLL_INTERVAL + CONNECT_TIMEOUT;
-        known.version == version && unbroken
+    let previous = observation.take().filter(|previous| {
+        let is_continuous = now.duration_since(previous.polled_at) < POLL_GAP_MAX + POLL_INTERVAL + CONNECT_TIMEOUT;
+        previous.version == version && is_continuous
     });
-    let since = known.map_or(now, |known| known.since);
-    *watched = Some(LeaseObservation {
+    let since = previous.map_or(now, |previous| previous.since);
+    *observation = Some(LeaseObservation {
         version,
         since,
-        looked: now,
+        polled_at: now,
     });
     now.duration_since(since) >= LEASE
 }
@@ -230,7 +230,7 @@ impl Lease {
         loop {
             tokio::time::sleep(RENEW_INTERVAL).await;
             self.me.beat += 1;
-            let value = self.me.written();
+            let value = self.me.to_json();
             let outcome = self.state.compare_and_set(LEADER, self.version, value.clone()).await;
             match outcome.map(|outcome| outcome.settle(&value)) {
                 Ok(Outcome::Done { version }) => self.version = version,
@@ -274,7 +274,7 @@ pub struct Fence {
 impl Fence {
     /// Creates a fence that always passes, for a scheduler without standbys.
     #[cfg(feature = "program")]
-    pub(crate) fn alone(state: State) -> Self {
+    pub(crate) fn unfenced(state: State) -> Self {
         Self { state, id: None }
     }
 
@@ -329,7 +329,7 @@ pub fn reachable(address: SocketAddr) -> String {
 }
 
 /// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.
-fn own_network() -> String {
+fn network_id() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
     format!("{} {}", boot.trim(), namespace.display())

@@ -44,10 +44,10 @@ pub struct GroupClient {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// The call is invalid or not permitted. The text says what is accepted.
-    #[error("rejected: {0}")]
+    #[error("the masters rejected the membership request: {0}")]
     Rejected(String),
     /// The call is valid, but the group's current state does not allow it.
-    #[error("refused: {0}")]
+    #[error("the master group cannot serve the request in its current state: {0}")]
     Refused(String),
     /// The change may have been applied, or may still be. Check with [`GroupClient::list`].
     #[error("the outcome of the membership change is unknown: {0}")]
@@ -106,10 +106,10 @@ impl GroupClient {
     pub async fn list(&mut self) -> Result<MastersList, GroupError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let (best, why) = ask_all(&self.masters, self.masters.addresses()).await;
+            let (best, failure) = query_all(&self.masters, self.masters.addresses()).await;
             let Some(mut best) = best else {
-                if matches!(why, GroupError::Rejected(_)) || Instant::now() >= deadline {
-                    return Err(why);
+                if matches!(failure, GroupError::Rejected(_)) || Instant::now() >= deadline {
+                    return Err(failure);
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -122,11 +122,11 @@ impl GroupClient {
                 && best.masters.iter().all(|master| master.reachable.is_none())
             {
                 let addresses = [leader.address.clone()];
-                let told = ask_all(&self.masters, &addresses)
+                let leader_view = query_all(&self.masters, &addresses)
                     .await
                     .0
-                    .filter(|told| told.term >= best.term);
-                best = told.unwrap_or(best);
+                    .filter(|leader_view| leader_view.term >= best.term);
+                best = leader_view.unwrap_or(best);
             }
             return Ok(best);
         }
@@ -183,7 +183,7 @@ impl GroupClient {
         let deadline = Instant::now() + self.timeout;
         loop {
             let Ok(connection) = timeout_at(deadline, self.leader.connection()).await else {
-                return Err(GroupError::Unavailable(self.leader.why().await));
+                return Err(GroupError::Unavailable(self.leader.failure_summary().await));
             };
             let status = match timeout(self.change_timeout, take_backup(&connection)).await {
                 Ok(Ok(file)) => {
@@ -215,21 +215,21 @@ impl GroupClient {
         let deadline = Instant::now() + self.timeout;
         loop {
             let Ok(connection) = timeout_at(deadline, self.leader.connection()).await else {
-                return Err(GroupError::Unavailable(self.leader.why().await));
+                return Err(GroupError::Unavailable(self.leader.failure_summary().await));
             };
             // A master that is shutting down accepts connections but does not respond. Probe it first, to avoid an
             // uncertain outcome.
-            if let Err(GroupError::Unavailable(why)) = list(&connection.address, connection.line.clone()).await {
+            if let Err(GroupError::Unavailable(failure)) = list(&connection.address, connection.channel.clone()).await {
                 self.leader
-                    .failed(&connection, MasterFailure::NotLeader(None), why)
+                    .failed(&connection, MasterFailure::NotLeader(None), failure)
                     .await;
                 continue;
             }
-            let Ok(answered) = timeout(self.change_timeout, submit(&connection, change.clone())).await else {
+            let Ok(result) = timeout(self.change_timeout, submit(&connection, change.clone())).await else {
                 let text = format!("no response within {} s", self.change_timeout.as_secs());
                 return Err(GroupError::Uncertain(text));
             };
-            let status = match answered {
+            let status = match result {
                 Ok(changed) => {
                     self.leader.confirm(&connection).await;
                     return Ok(changed.into_inner().masters);
@@ -258,17 +258,17 @@ impl GroupClient {
 }
 
 async fn take_backup(connection: &Connection) -> Result<Vec<u8>, Status> {
-    let mut client = BackupsClient::new(connection.line.clone());
-    let mut pieces = client.take(TakeBackup {}).await?.into_inner();
+    let mut client = BackupsClient::new(connection.channel.clone());
+    let mut chunks = client.take(TakeBackup {}).await?.into_inner();
     let mut file = Vec::new();
-    while let Some(piece) = pieces.message().await? {
-        file.extend_from_slice(&piece.data);
+    while let Some(chunk) = chunks.message().await? {
+        file.extend_from_slice(&chunk.data);
     }
     Ok(file)
 }
 
 async fn submit(connection: &Connection, change: Change) -> Result<Response<GroupChanged>, Status> {
-    let mut client = MastersClient::new(connection.line.clone());
+    let mut client = MastersClient::new(connection.channel.clone());
     match change {
         Change::Add(add) => client.add(add).await,
         Change::Remove(remove) => client.remove(remove).await,
@@ -278,29 +278,33 @@ async fn submit(connection: &Connection, change: Change) -> Result<Response<Grou
 
 /// Queries all addresses. Returns the newest list, and the error to report if there is none. A rejection takes
 /// precedence over a timeout.
-async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList>, GroupError) {
-    let mut asked: JoinSet<_> = addresses
+async fn query_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList>, GroupError) {
+    let mut queries: JoinSet<_> = addresses
         .iter()
-        .map(|address| ask(masters.clone(), address.clone()))
+        .map(|address| query(masters.clone(), address.clone()))
         .collect();
-    let (mut best, mut why) = (None, GroupError::Unavailable("no master responded in time".to_owned()));
-    while let Some(answer) = asked.join_next().await {
-        match answer {
+    let (mut best, mut failure) = (None, GroupError::Unavailable("no master responded in time".to_owned()));
+    while let Some(result) = queries.join_next().await {
+        match result {
             Ok(Ok(list)) => best = Some(newer(best, list)),
-            Ok(Err(error)) if !matches!(why, GroupError::Rejected(_)) => why = error,
+            Ok(Err(error)) if !matches!(failure, GroupError::Rejected(_)) => failure = error,
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    (best, why)
+    (best, failure)
 }
 
-async fn ask(masters: Masters, address: String) -> Result<MastersList, GroupError> {
-    let line = masters.line(&address, LIST_TIMEOUT).await;
-    list(&address, line.map_err(|error| GroupError::Unavailable(error.why))?).await
+async fn query(masters: Masters, address: String) -> Result<MastersList, GroupError> {
+    let channel = masters.open_channel(&address, LIST_TIMEOUT).await;
+    list(
+        &address,
+        channel.map_err(|error| GroupError::Unavailable(error.reason))?,
+    )
+    .await
 }
 
-async fn list(address: &str, line: MasterChannel) -> Result<MastersList, GroupError> {
-    let mut client = MastersClient::new(line);
+async fn list(address: &str, channel: MasterChannel) -> Result<MastersList, GroupError> {
+    let mut client = MastersClient::new(channel);
     match timeout(LIST_TIMEOUT, client.list(ListMasters {})).await {
         Ok(Ok(listed)) => Ok(listed.into_inner()),
         Ok(Err(status)) if is_denial(&status) => Err(GroupError::Rejected(status.message().to_owned())),
@@ -311,12 +315,12 @@ async fn list(address: &str, line: MasterChannel) -> Result<MastersList, GroupEr
 
 /// Prefers the later term, and within a term the leader's view.
 fn newer(best: Option<MastersList>, other: MastersList) -> MastersList {
-    let knows = |list: &MastersList| {
+    let freshness = |list: &MastersList| {
         let leads = list.masters.iter().any(|master| master.reachable.is_some());
         (list.term, leads, list.leader.is_some())
     };
     match best {
-        Some(best) if knows(&best) >= knows(&other) => best,
+        Some(best) if freshness(&best) >= freshness(&other) => best,
         _ => other,
     }
 }

@@ -44,7 +44,7 @@ pub struct Masters {
     /// True once a master has been verified against the credential.
     was_trusted: Arc<AtomicBool>,
     /// The addresses whose master presented a key that does not match the credential.
-    foreign: Arc<Mutex<BTreeSet<String>>>,
+    key_mismatches: Arc<Mutex<BTreeSet<String>>>,
 }
 
 #[derive(Debug, Clone)]
@@ -71,6 +71,16 @@ impl PartialEq for Masters {
 impl Eq for Masters {}
 
 impl Masters {
+    fn new(addresses: Vec<String>) -> Self {
+        Masters {
+            addresses,
+            cluster: ClusterId::default(),
+            source: CredentialSource::default(),
+            was_trusted: Arc::default(),
+            key_mismatches: Arc::default(),
+        }
+    }
+
     /// Returns the addresses in their original order.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
@@ -90,11 +100,11 @@ impl Masters {
     pub fn credential(&self) -> Result<Option<Credential>, InvalidCredential> {
         match &self.source {
             CredentialSource::Environment(last) => {
-                if let Some(said) = Credential::of_environment()? {
-                    return Ok(Some(said));
+                if let Some(configured) = Credential::of_environment()? {
+                    return Ok(Some(configured));
                 }
                 let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(found) = Credential::of_administrator(&self.addresses) {
+                if let Some(found) = Credential::local_administrator(&self.addresses) {
                     *last = Some(found);
                 }
                 Ok(last.clone())
@@ -120,9 +130,9 @@ impl Masters {
     /// # Errors
     /// Fails if the master is unreachable.
     pub async fn connect(&self, address: &str) -> Result<MasterChannel, Unreachable> {
-        self.line(address, CONNECT_TIMEOUT)
+        self.open_channel(address, CONNECT_TIMEOUT)
             .await
-            .map_err(|error| Unreachable(error.why))
+            .map_err(|error| Unreachable(error.reason))
     }
 
     /// Fetches the cluster's CA certificate as PEM, for programs such as `curl` that need a CA file. The certificate is
@@ -135,7 +145,7 @@ impl Masters {
         let credential = credential.ok_or("a credential is required to verify the cluster's CA certificate")?;
         let mut problem = String::new();
         for address in &self.addresses {
-            let opened = credential.authority_at(address).await;
+            let opened = credential.fetch_ca_certificate(address).await;
             match opened {
                 Ok(certificate) => return Ok(certificate),
                 Err(error) => problem = error,
@@ -145,16 +155,14 @@ impl Masters {
     }
 
     /// Connects to a configured master, or to a leader named by a redirect.
-    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<MasterChannel, ConnectError> {
-        let credential = self.credential().map_err(|error| ConnectError {
-            is_foreign: false,
-            has_other_key: false,
-            why: error.to_string(),
-        })?;
+    pub(crate) async fn open_channel(&self, address: &str, timeout: Duration) -> Result<MasterChannel, ConnectError> {
+        let credential = self
+            .credential()
+            .map_err(|error| ConnectError::new(error.to_string()))?;
         let connector = credential.as_ref().map(Credential::to_masters);
         let error = match open(address, "master", timeout, connector).await {
-            Ok(channel) => return Ok(self.line_of(channel, credential)),
-            Err(error) if error.is_foreign => error,
+            Ok(channel) => return Ok(self.wrap_channel(channel, credential)),
+            Err(error) if error.is_wrong_server => error,
             Err(error) => return Err(error),
         };
         if let Some(credential) = credential
@@ -162,18 +170,18 @@ impl Masters {
         {
             let channel = open(address, "master", timeout, Some(connector)).await?;
             credential.adopt_rotated_token(token);
-            return Ok(self.line_of(channel, Some(credential)));
+            return Ok(self.wrap_channel(channel, Some(credential)));
         }
         // The token file may be left over from an earlier master at this address, so fall back to plaintext. If the
         // token has worked before, a different key means that a rotation is in progress.
-        let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
-        if self.uses_discovered_credential() && !is_replaced {
+        let is_rotating = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
+        if self.uses_discovered_credential() && !is_rotating {
             let channel = open(address, "master", timeout, None).await?;
             return Ok(MasterChannel::new(channel, self.cluster.clone(), None));
         }
         if error.has_other_key {
-            let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
-            foreign.insert(address.to_owned());
+            let mut key_mismatches = self.key_mismatches.lock().unwrap_or_else(PoisonError::into_inner);
+            key_mismatches.insert(address.to_owned());
         }
         Err(error)
     }
@@ -181,18 +189,18 @@ impl Masters {
     /// Returns true if the credential belongs to another cluster or to an earlier key: no master has matched it, and at
     /// least half have presented a different key.
     pub fn have_other_key(&self) -> bool {
-        let foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
-        !self.was_trusted.load(Ordering::Relaxed) && foreign.len() * 2 >= self.addresses.len()
+        let key_mismatches = self.key_mismatches.lock().unwrap_or_else(PoisonError::into_inner);
+        !self.was_trusted.load(Ordering::Relaxed) && key_mismatches.len() * 2 >= self.addresses.len()
     }
 
-    fn line_of(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
+    fn wrap_channel(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
-        let line = MasterChannel::new(channel, self.cluster.clone(), credential);
+        let channel = MasterChannel::new(channel, self.cluster.clone(), credential);
         // A discovered token is reloaded for each connection, so it needs no watcher.
         if self.uses_discovered_credential() {
-            line
+            channel
         } else {
-            line.with_key_watcher()
+            channel.with_key_watcher()
         }
     }
 
@@ -208,13 +216,23 @@ impl Masters {
 pub struct Unreachable(String);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{why}")]
+#[error("{reason}")]
 pub(crate) struct ConnectError {
     /// The server is not the one that the credential identifies.
-    pub(crate) is_foreign: bool,
+    pub(crate) is_wrong_server: bool,
     /// The server uses TLS with a different key.
     pub(crate) has_other_key: bool,
-    pub(crate) why: String,
+    pub(crate) reason: String,
+}
+
+impl ConnectError {
+    fn new(reason: String) -> Self {
+        ConnectError {
+            is_wrong_server: false,
+            has_other_key: false,
+            reason,
+        }
+    }
 }
 
 /// An invalid list of masters.
@@ -230,25 +248,13 @@ impl FromStr for Masters {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let addresses = text.split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?;
-        Ok(Masters {
-            addresses,
-            cluster: ClusterId::default(),
-            source: CredentialSource::default(),
-            was_trusted: Arc::default(),
-            foreign: Arc::default(),
-        })
+        Ok(Masters::new(addresses))
     }
 }
 
 impl From<SocketAddr> for Masters {
     fn from(address: SocketAddr) -> Self {
-        Masters {
-            addresses: vec![address.to_string()],
-            cluster: ClusterId::default(),
-            source: CredentialSource::default(),
-            was_trusted: Arc::default(),
-            foreign: Arc::default(),
-        }
+        Masters::new(vec![address.to_string()])
     }
 }
 
@@ -293,14 +299,14 @@ pub(crate) fn leader_of(status: &tonic::Status) -> Option<String> {
 /// Opens a channel to a master or an agent, over TLS if a connector is given.
 pub(crate) async fn open(
     address: &str,
-    who: &str,
+    server_kind: &str,
     timeout: Duration,
     connector: Option<Connector>,
 ) -> Result<Channel, ConnectError> {
     let failed = |error: tonic::transport::Error| ConnectError {
-        is_foreign: speaks_no_tls(&error),
+        is_wrong_server: speaks_no_tls(&error),
         has_other_key: false,
-        why: format!("{address}: {}", cause_of(&error)),
+        reason: format!("{address}: {}", root_cause(&error)),
     };
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(failed)?;
     let endpoint = endpoint
@@ -313,25 +319,26 @@ pub(crate) async fn open(
         let connected = proffer_http::channel::open(endpoint, connector).await;
         connected.map_err(|error| match is_other_cluster(&error) {
             true => ConnectError {
-                is_foreign: true,
+                is_wrong_server: true,
                 has_other_key: true,
-                why: tls::reason(&format!("the {who} at {address}"), &error),
+                reason: tls::reason(&format!("the {server_kind} at {address}"), &error),
             },
             false => failed(error),
         })
     };
-    let late = || ConnectError {
-        is_foreign: false,
-        has_other_key: false,
-        why: format!("{address}: connection timed out after {} ms", timeout.as_millis()),
+    let timed_out = || {
+        ConnectError::new(format!(
+            "{address}: connection timed out after {} ms",
+            timeout.as_millis()
+        ))
     };
     let connected = tokio::time::timeout(timeout, connecting).await;
-    connected.unwrap_or_else(|_| Err(late()))
+    connected.unwrap_or_else(|_| Err(timed_out()))
 }
 
 /// Returns the root cause. The outer errors only say "transport error".
-pub(crate) fn cause_of(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), cause_of)
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 #[cfg(test)]

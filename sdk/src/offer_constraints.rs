@@ -43,41 +43,41 @@ impl Attribute {
 
     /// Requires the attribute to exist.
     pub fn exists(self) -> AttributeConstraint {
-        self.holds(predicate::Predicate::Exists(predicate::Exists {}))
+        self.with_predicate(predicate::Predicate::Exists(predicate::Exists {}))
     }
 
     /// Requires the attribute to be absent.
     pub fn is_missing(self) -> AttributeConstraint {
-        self.holds(predicate::Predicate::NotExists(predicate::NotExists {}))
+        self.with_predicate(predicate::Predicate::NotExists(predicate::NotExists {}))
     }
 
     /// Requires the attribute to equal the value.
     pub fn equals(self, value: impl Into<String>) -> AttributeConstraint {
         let value = value.into();
-        self.holds(predicate::Predicate::TextEquals(predicate::TextEquals { value }))
+        self.with_predicate(predicate::Predicate::TextEquals(predicate::TextEquals { value }))
     }
 
     /// Requires the attribute to be absent or to differ from the value.
     pub fn differs(self, value: impl Into<String>) -> AttributeConstraint {
         let value = value.into();
-        self.holds(predicate::Predicate::TextNotEquals(predicate::TextNotEquals { value }))
+        self.with_predicate(predicate::Predicate::TextNotEquals(predicate::TextNotEquals { value }))
     }
 
     /// Requires the whole attribute to match the regular expression.
     pub fn matches(self, regex: impl Into<String>) -> AttributeConstraint {
         let regex = regex.into();
-        self.holds(predicate::Predicate::TextMatches(predicate::TextMatches { regex }))
+        self.with_predicate(predicate::Predicate::TextMatches(predicate::TextMatches { regex }))
     }
 
     /// Requires the attribute to be absent or not to match the regular expression.
     pub fn differs_from(self, regex: impl Into<String>) -> AttributeConstraint {
         let regex = regex.into();
-        self.holds(predicate::Predicate::TextNotMatches(predicate::TextNotMatches {
+        self.with_predicate(predicate::Predicate::TextNotMatches(predicate::TextNotMatches {
             regex,
         }))
     }
 
-    fn holds(self, predicate: predicate::Predicate) -> AttributeConstraint {
+    fn with_predicate(self, predicate: predicate::Predicate) -> AttributeConstraint {
         AttributeConstraint {
             selector: Selector { selector: Some(self.0) },
             predicate: Predicate {
@@ -95,12 +95,12 @@ where
     G: IntoIterator<Item = Vec<AttributeConstraint>>,
 {
     let group = |attribute_constraints| Group { attribute_constraints };
-    let of = |(role, any_of): (R, G)| {
+    let role_constraints_of = |(role, any_of): (R, G)| {
         let groups = any_of.into_iter().map(group).collect();
         (role.into(), RoleConstraints { groups })
     };
     OfferConstraints {
-        role_constraints: roles.into_iter().map(of).collect(),
+        role_constraints: roles.into_iter().map(role_constraints_of).collect(),
     }
 }
 

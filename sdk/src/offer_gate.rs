@@ -117,8 +117,8 @@ impl OfferGate {
 
     /// Returns the held offers if the gate is open.
     pub(crate) fn release(&mut self, now: Instant) -> Vec<Offer> {
-        let holds = self.probing.as_ref().is_some_and(|probing| now < probing.deadline);
-        if holds {
+        let is_closed = self.probing.as_ref().is_some_and(|probing| now < probing.deadline);
+        if is_closed {
             Vec::new()
         } else {
             std::mem::take(&mut self.held)

@@ -65,7 +65,7 @@ impl Constraint {
         Constraint::NotEquals(attribute.into(), value.into())
     }
 
-    fn holds(&self, hostname: &str, attributes: &[Attribute]) -> bool {
+    fn is_satisfied(&self, hostname: &str, attributes: &[Attribute]) -> bool {
         let value_of = |name: &str| match name {
             "hostname" => Some(hostname.to_owned()),
             _ => attributes
@@ -86,7 +86,7 @@ fn text_of(attribute: &Attribute) -> Option<String> {
     attribute.text.as_ref().map(|text| text.value.clone()).or_else(number)
 }
 
-/// How the tasks of a group are placed relative to each other.
+/// The placement of a group's tasks relative to each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Strategy {
     /// Use as few agents as possible.
@@ -225,7 +225,7 @@ struct Agent {
     role: Option<String>,
     attributes: Vec<Attribute>,
     offer_ids: Vec<OfferId>,
-    pieces: Vec<OfferedResource>,
+    offered: Vec<OfferedResource>,
     placed: usize,
 }
 
@@ -233,7 +233,7 @@ struct Agent {
 struct OfferedResource {
     offer: usize,
     resource: Resource,
-    left: Remaining,
+    remaining: Remaining,
 }
 
 #[derive(Debug, Clone)]
@@ -255,17 +255,17 @@ impl Matcher {
         let mut agents: Vec<Agent> = Vec::new();
         for offer in offers {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.clone());
-            let known = agents
+            let existing = agents
                 .iter()
                 .position(|agent| agent.agent_id == offer.agent_id && agent.role == role);
-            let index = known.unwrap_or_else(|| {
+            let index = existing.unwrap_or_else(|| {
                 agents.push(Agent {
                     agent_id: offer.agent_id.clone(),
                     hostname: offer.hostname.clone(),
                     role,
                     attributes: offer.attributes.clone(),
                     offer_ids: Vec::new(),
-                    pieces: Vec::new(),
+                    offered: Vec::new(),
                     placed: 0,
                 });
                 agents.len() - 1
@@ -292,16 +292,16 @@ impl Matcher {
             .filter_map(|(index, agent)| {
                 let count = self.count(&shape.group, &agent.agent_id);
                 let allowed = shape.strategy != Strategy::Unique || count == 0;
-                let parts = allowed.then(|| agent.parts(shape)).flatten()?;
+                let portions = allowed.then(|| agent.try_fit(shape)).flatten()?;
                 let rank = match shape.strategy {
-                    Strategy::Pack => (usize::MAX - agent.placed, agent.cpus_left()),
-                    Strategy::Spread | Strategy::Unique => (count, u64::MAX - agent.cpus_left()),
+                    Strategy::Pack => (usize::MAX - agent.placed, agent.remaining_cpus()),
+                    Strategy::Spread | Strategy::Unique => (count, u64::MAX - agent.remaining_cpus()),
                 };
-                Some((rank, index, parts))
+                Some((rank, index, portions))
             })
             .min_by_key(|(rank, index, _)| (*rank, *index));
-        let (_, index, parts) = chosen?;
-        let placement = self.agents[index].take(parts, shape);
+        let (_, index, portions) = chosen?;
+        let placement = self.agents[index].take(portions, shape);
         self.running(shape.group.clone(), &placement.agent_id);
         Some(placement)
     }
@@ -322,79 +322,100 @@ impl Agent {
             if resource.shared.is_some() || !resource.disk.as_deref().is_none_or(is_plain_disk) {
                 continue;
             }
-            let left = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
+            let remaining = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
                 ("ports", _, Some(ranges)) => Remaining::Ports(ports_of(ranges)),
                 // An invalid amount counts as zero.
                 (_, Some(scalar), _) => Remaining::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
                 _ => continue,
             };
-            self.pieces.push(OfferedResource {
+            self.offered.push(OfferedResource {
                 offer: index,
                 resource: resource.clone(),
-                left,
+                remaining,
             });
         }
-        self.pieces.sort_by_key(|piece| !is_reserved(&piece.resource));
+        self.offered
+            .sort_by_key(|offered_resource| !is_reserved(&offered_resource.resource));
     }
 
     /// In thousandths.
-    fn cpus_left(&self) -> u64 {
-        let cpus = self.pieces.iter().filter(|piece| piece.resource.name == "cpus");
-        let left = cpus.filter_map(|piece| match piece.left {
-            Remaining::Scalar(left) => Some(left),
+    fn remaining_cpus(&self) -> u64 {
+        let cpus = self
+            .offered
+            .iter()
+            .filter(|offered_resource| offered_resource.resource.name == "cpus");
+        let remaining = cpus.filter_map(|offered_resource| match offered_resource.remaining {
+            Remaining::Scalar(remaining) => Some(remaining),
             Remaining::Ports(_) => None,
         });
-        left.sum::<Scalar>().thousandths()
+        remaining.sum::<Scalar>().thousandths()
     }
 
     /// Returns what the task would take from each resource, or `None` if it does not fit.
-    fn parts(&self, shape: &TaskShape) -> Option<Vec<(usize, Portion)>> {
+    fn try_fit(&self, shape: &TaskShape) -> Option<Vec<(usize, Portion)>> {
         if shape.role.is_some() && shape.role != self.role {
             return None;
         }
         if !shape
             .constraints
             .iter()
-            .all(|constraint| constraint.holds(&self.hostname, &self.attributes))
+            .all(|constraint| constraint.is_satisfied(&self.hostname, &self.attributes))
         {
             return None;
         }
-        let mut parts = Vec::new();
+        let mut portions = Vec::new();
         for (name, amount) in &shape.scalars {
             let wanted = rounded_up(*amount)?;
-            let revocable = || shape.revocable.then(|| self.scalar_parts(name, wanted, true)).flatten();
-            parts.extend(revocable().or_else(|| self.scalar_parts(name, wanted, false))?);
+            let revocable = || {
+                shape
+                    .revocable
+                    .then(|| self.scalar_portions(name, wanted, true))
+                    .flatten()
+            };
+            portions.extend(revocable().or_else(|| self.scalar_portions(name, wanted, false))?);
         }
-        let revocable = || shape.revocable.then(|| self.port_parts(&shape.ports, true)).flatten();
-        parts.extend(revocable().or_else(|| self.port_parts(&shape.ports, false))?);
-        Some(parts)
+        let revocable = || {
+            shape
+                .revocable
+                .then(|| self.port_portions(&shape.ports, true))
+                .flatten()
+        };
+        portions.extend(revocable().or_else(|| self.port_portions(&shape.ports, false))?);
+        Some(portions)
     }
 
-    fn scalar_parts(&self, name: &str, wanted: Scalar, revocable: bool) -> Option<Vec<(usize, Portion)>> {
+    fn scalar_portions(&self, name: &str, wanted: Scalar, revocable: bool) -> Option<Vec<(usize, Portion)>> {
         let mut missing = wanted;
-        let mut parts = Vec::new();
-        for (index, piece) in self.pieces.iter().enumerate() {
+        let mut portions = Vec::new();
+        for (index, offered_resource) in self.offered.iter().enumerate() {
             if missing.is_zero() {
                 break;
             }
-            let Remaining::Scalar(left) = piece.left else { continue };
-            if piece.resource.name == name && piece.resource.revocable.is_some() == revocable && !left.is_zero() {
-                let part = left.min(missing);
-                missing = missing.saturating_sub(part);
-                parts.push((index, Portion::Scalar(part)));
+            let Remaining::Scalar(remaining) = offered_resource.remaining else {
+                continue;
+            };
+            if offered_resource.resource.name == name
+                && offered_resource.resource.revocable.is_some() == revocable
+                && !remaining.is_zero()
+            {
+                let portion = remaining.min(missing);
+                missing = missing.saturating_sub(portion);
+                portions.push((index, Portion::Scalar(portion)));
             }
         }
-        missing.is_zero().then_some(parts)
+        missing.is_zero().then_some(portions)
     }
 
-    fn port_parts(&self, wanted: &[WantedPort], revocable: bool) -> Option<Vec<(usize, Portion)>> {
+    fn port_portions(&self, wanted: &[WantedPort], revocable: bool) -> Option<Vec<(usize, Portion)>> {
         let fixed = fixed_ports(wanted)?;
         let mut any_missing = wanted.len() - fixed.len();
         let mut fixed_missing = fixed.clone();
-        let mut parts = Vec::new();
-        for (index, piece) in self.pieces.iter().enumerate() {
-            let Remaining::Ports(free) = &piece.left else { continue };
-            if piece.resource.revocable.is_some() != revocable {
+        let mut portions = Vec::new();
+        for (index, offered_resource) in self.offered.iter().enumerate() {
+            let Remaining::Ports(free) = &offered_resource.remaining else {
+                continue;
+            };
+            if offered_resource.resource.revocable.is_some() != revocable {
                 continue;
             }
             // Do not assign one of the fixed ports as a dynamic port.
@@ -404,23 +425,23 @@ impl Agent {
             taken.extend(fixed_missing.extract_if(.., |port| free.contains_value(*port)));
             if !taken.is_empty() {
                 let taken = Ranges::from_intervals(taken.into_iter().map(|port| (port, port)));
-                parts.push((index, Portion::Ports(taken.unwrap_or_default())));
+                portions.push((index, Portion::Ports(taken.unwrap_or_default())));
             }
         }
-        (any_missing == 0 && fixed_missing.is_empty()).then_some(parts)
+        (any_missing == 0 && fixed_missing.is_empty()).then_some(portions)
     }
 
-    fn take(&mut self, parts: Vec<(usize, Portion)>, shape: &TaskShape) -> Placement {
+    fn take(&mut self, portions: Vec<(usize, Portion)>, shape: &TaskShape) -> Placement {
         self.placed += 1;
         let mut offers = Vec::new();
         let mut resources = Vec::new();
         let mut ports = Ranges::new();
-        for (index, part) in parts {
-            let piece = &mut self.pieces[index];
-            offers.push(piece.offer);
-            resources.push(piece.resource_of(&part));
-            piece.subtract(&part);
-            if let Portion::Ports(taken) = part {
+        for (index, portion) in portions {
+            let offered_resource = &mut self.offered[index];
+            offers.push(offered_resource.offer);
+            resources.push(offered_resource.resource_of(&portion));
+            offered_resource.subtract(&portion);
+            if let Portion::Ports(taken) = portion {
                 ports = ports.union(&taken);
             }
         }
@@ -441,18 +462,18 @@ impl Agent {
 
 impl OfferedResource {
     /// Returns the portion as a resource with the same reservations and role.
-    fn resource_of(&self, part: &Portion) -> Resource {
+    fn resource_of(&self, portion: &Portion) -> Resource {
         let mut resource = self.resource.clone();
-        match part {
+        match portion {
             Portion::Scalar(amount) => resource.scalar = Some((*amount).into()),
             Portion::Ports(ports) => resource.ranges = Some(ports.into()),
         }
         resource
     }
 
-    fn subtract(&mut self, part: &Portion) {
-        match (&mut self.left, part) {
-            (Remaining::Scalar(left), Portion::Scalar(amount)) => *left = left.saturating_sub(*amount),
+    fn subtract(&mut self, portion: &Portion) {
+        match (&mut self.remaining, portion) {
+            (Remaining::Scalar(remaining), Portion::Scalar(amount)) => *remaining = remaining.saturating_sub(*amount),
             (Remaining::Ports(free), Portion::Ports(ports)) => *free = free.difference(ports),
             _ => unreachable!("a portion has the same type as its offered resource"),
         }
@@ -531,8 +552,8 @@ fn is_reserved(resource: &Resource) -> bool {
 pub(crate) fn rounded_up(amount: f64) -> Option<Scalar> {
     let nearest = Scalar::from_f64(amount).ok()?;
     // Well above the floating-point error.
-    let is_more = amount * 1000.0 - nearest.thousandths() as f64 > 1e-6;
-    Some(nearest + Scalar::from_thousandths(u64::from(is_more)))
+    let was_rounded_down = amount * 1000.0 - nearest.thousandths() as f64 > 1e-6;
+    Some(nearest + Scalar::from_thousandths(u64::from(was_rounded_down)))
 }
 
 /// Returns the offered ports, clamped to valid port numbers.

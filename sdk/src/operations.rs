@@ -99,8 +99,8 @@ pub fn carve(resources: &mut Vec<Resource>, name: &str, amount: f64) -> Option<V
     let thousandths = |amount: f64| (amount * 1_000.0).round() as u64;
     let mut wanted = thousandths(amount);
     let mut pieces = Vec::new();
-    let plain = |resource: &&mut Resource| resource.name == name && volume_id(resource).is_none();
-    for resource in resources.iter_mut().filter(plain) {
+    let is_matching = |resource: &&mut Resource| resource.name == name && volume_id(resource).is_none();
+    for resource in resources.iter_mut().filter(is_matching) {
         let Some(scalar) = resource.scalar.as_mut() else {
             continue;
         };
@@ -134,7 +134,7 @@ pub fn reserve(resources: Vec<Resource>) -> Operation {
     let source = Vec::new();
     Operation {
         reserve: Some(operation::Reserve { resources, source }),
-        ..of(operation::Type::Reserve)
+        ..empty_operation(operation::Type::Reserve)
     }
 }
 
@@ -142,7 +142,7 @@ pub fn reserve(resources: Vec<Resource>) -> Operation {
 pub fn unreserve(resources: Vec<Resource>) -> Operation {
     Operation {
         unreserve: Some(operation::Unreserve { resources }),
-        ..of(operation::Type::Unreserve)
+        ..empty_operation(operation::Type::Unreserve)
     }
 }
 
@@ -150,7 +150,7 @@ pub fn unreserve(resources: Vec<Resource>) -> Operation {
 pub fn create(volumes: Vec<Resource>) -> Operation {
     Operation {
         create: Some(operation::Create { volumes }),
-        ..of(operation::Type::Create)
+        ..empty_operation(operation::Type::Create)
     }
 }
 
@@ -158,7 +158,7 @@ pub fn create(volumes: Vec<Resource>) -> Operation {
 pub fn destroy(volumes: Vec<Resource>) -> Operation {
     Operation {
         destroy: Some(operation::Destroy { volumes }),
-        ..of(operation::Type::Destroy)
+        ..empty_operation(operation::Type::Destroy)
     }
 }
 
@@ -166,7 +166,7 @@ pub fn destroy(volumes: Vec<Resource>) -> Operation {
 pub fn grow(volume: Resource, addition: Resource) -> Operation {
     Operation {
         grow_volume: Some(Box::new(operation::GrowVolume { volume, addition })),
-        ..of(operation::Type::GrowVolume)
+        ..empty_operation(operation::Type::GrowVolume)
     }
 }
 
@@ -175,7 +175,7 @@ pub fn shrink(volume: Resource, megabytes: f64) -> Operation {
     let subtract = value::Scalar { value: megabytes };
     Operation {
         shrink_volume: Some(Box::new(operation::ShrinkVolume { volume, subtract })),
-        ..of(operation::Type::ShrinkVolume)
+        ..empty_operation(operation::Type::ShrinkVolume)
     }
 }
 
@@ -183,11 +183,11 @@ pub fn shrink(volume: Resource, megabytes: f64) -> Operation {
 pub fn launch(task_infos: Vec<TaskInfo>) -> Operation {
     Operation {
         launch: Some(operation::Launch { task_infos }),
-        ..of(operation::Type::Launch)
+        ..empty_operation(operation::Type::Launch)
     }
 }
 
-fn of(kind: operation::Type) -> Operation {
+fn empty_operation(kind: operation::Type) -> Operation {
     Operation {
         r#type: Some(kind.into()),
         ..Operation::default()

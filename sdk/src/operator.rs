@@ -17,6 +17,17 @@ use crate::calls::CallError;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, open};
 
+/// Builds a call of the `master` or `agent` API from its type, its payload field and the payload.
+macro_rules! api_call {
+    ($api:ident, $kind:ident, $field:ident, $payload:expr) => {
+        $api::Call {
+            r#type: Some($api::call::Type::$kind.into()),
+            $field: Some($payload),
+            ..Default::default()
+        }
+    };
+}
+
 mod access;
 mod agent_tokens;
 mod events;
@@ -97,7 +108,7 @@ impl OperatorClient {
         // Agents that have not reregistered with a new leader yet.
         let recovered = known.recovered_agents.into_iter().map(|info| (None, info));
         let mut all = attached.chain(recovered);
-        let found = all.find(|(pid, info)| serves_at(info, pid.as_deref(), address));
+        let found = all.find(|(pid, info)| has_address(info, pid.as_deref(), address));
         match found.and_then(|(_, info)| info.id) {
             Some(id) => AgentClient::connect_with(address, AgentTokens::new(&self.masters, id)).await,
             // The masters do not know an agent at this address. In an open cluster it still responds.
@@ -110,7 +121,7 @@ impl OperatorClient {
     pub async fn submit(&mut self, call: master::Call) -> Result<master::Response, CallError> {
         let attempt = |connection: Connection| {
             let call = call.clone();
-            async move { attempt_within(&connection, call, connection.response_timeout).await }
+            async move { submit_with_timeout(&connection, call, connection.response_timeout).await }
         };
         let (response, address) = self.leader.call(self.timeout, attempt).await?;
         self.address = Some(address);
@@ -158,37 +169,34 @@ impl OperatorClient {
 
     /// Removes a framework and kills all its tasks.
     pub async fn teardown(&mut self, framework_id: FrameworkId) -> Result<(), CallError> {
-        let call = master::Call {
-            r#type: Some(master::call::Type::Teardown.into()),
-            teardown: Some(master::call::Teardown { framework_id }),
-            ..Default::default()
-        };
+        let call = api_call!(master, Teardown, teardown, master::call::Teardown { framework_id });
         self.submit(call).await.map(drop)
     }
 
     /// Kills one task of a framework.
     pub async fn kill_task(&mut self, framework_id: FrameworkId, task_id: TaskId) -> Result<(), CallError> {
-        let call = master::Call {
-            r#type: Some(master::call::Type::KillTask.into()),
-            kill_task: Some(master::call::KillTask {
+        let call = api_call!(
+            master,
+            KillTask,
+            kill_task,
+            master::call::KillTask {
                 framework_id,
                 task_id,
                 ..Default::default()
-            }),
-            ..Default::default()
-        };
+            }
+        );
         self.submit(call).await.map(drop)
     }
 }
 
 // Boxed, so that it is compiled once here instead of in every crate that awaits it.
-fn attempt_within(
+fn submit_with_timeout(
     connection: &Connection,
     call: master::Call,
     timeout: Duration,
 ) -> BoxFuture<'_, Result<master::Response, (CallError, MasterFailure)>> {
     Box::pin(async move {
-        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let mut client = GrpcClient::new(connection.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         connection.attempt(timeout, client.submit(call)).await
     })
 }
@@ -209,7 +217,7 @@ pub struct AgentClient {
     /// `Bearer` followed by the agent's own token.
     authorization: Option<MetadataValue<Ascii>>,
     /// Used if `authorization` is unset.
-    passes: Option<AgentTokens>,
+    tokens: Option<AgentTokens>,
 }
 
 impl AgentClient {
@@ -217,24 +225,24 @@ impl AgentClient {
     pub async fn connect(address: &str) -> Result<Self, CallError> {
         let channel = open(address, "agent", CONNECT_TIMEOUT, None).await;
         channel
-            .map(|channel| Self::on(channel, None))
-            .map_err(|error| CallError::Disconnected(error.why))
+            .map(|channel| Self::from_channel(channel, None))
+            .map_err(|error| CallError::Disconnected(error.reason))
     }
 
     /// Connects to the agent at `host:port`, and authenticates with scoped tokens from the masters if required.
-    pub async fn connect_with(address: &str, passes: AgentTokens) -> Result<Self, CallError> {
-        let connector = passes.connector().await?;
+    pub async fn connect_with(address: &str, tokens: AgentTokens) -> Result<Self, CallError> {
+        let connector = tokens.connector().await?;
         let channel = open(address, "agent", CONNECT_TIMEOUT, connector).await;
         channel
-            .map(|channel| Self::on(channel, Some(passes)))
-            .map_err(|error| CallError::Disconnected(error.why))
+            .map(|channel| Self::from_channel(channel, Some(tokens)))
+            .map_err(|error| CallError::Disconnected(error.reason))
     }
 
-    fn on(channel: Channel, passes: Option<AgentTokens>) -> Self {
+    fn from_channel(channel: Channel, tokens: Option<AgentTokens>) -> Self {
         AgentClient {
             client: AgentOperatorClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX),
             authorization: None,
-            passes,
+            tokens,
         }
     }
 
@@ -250,8 +258,8 @@ impl AgentClient {
     /// Sends any call.
     pub async fn submit(&mut self, call: agent::Call) -> Result<agent::Response, CallError> {
         let request = self.request(call.r#type(), call).await?;
-        let answer = self.client.submit(request).await;
-        answer
+        let result = self.client.submit(request).await;
+        result
             .map(tonic::Response::into_inner)
             .map_err(|status| CallError::from_status(&status))
     }
@@ -260,8 +268,8 @@ impl AgentClient {
     /// applies backpressure, and dropping it ends a session.
     pub async fn output(&mut self, call: agent::Call) -> Result<Streaming<agent::ProcessIo>, CallError> {
         let request = self.request(call.r#type(), call).await?;
-        let answer = self.client.output(request).await;
-        answer
+        let result = self.client.output(request).await;
+        result
             .map(tonic::Response::into_inner)
             .map_err(|status| CallError::from_status(&status))
     }
@@ -273,23 +281,23 @@ impl AgentClient {
         calls: impl tokio_stream::Stream<Item = agent::Call> + Send + 'static,
     ) -> Result<(), CallError> {
         let request = self.request(agent::call::Type::AttachContainerInput, calls).await?;
-        let answer = self.client.input(request).await;
-        answer.map(drop).map_err(|status| CallError::from_status(&status))
+        let result = self.client.input(request).await;
+        result.map(drop).map_err(|status| CallError::from_status(&status))
     }
 
     async fn request<T>(&self, kind: agent::call::Type, message: T) -> Result<tonic::Request<T>, CallError> {
         let mut request = tonic::Request::new(message);
-        let shown = match (&self.authorization, &self.passes) {
-            (Some(own), _) => Some(own.clone()),
-            (None, Some(passes)) if kind != agent::call::Type::GetHealth => {
+        let credential = match (&self.authorization, &self.tokens) {
+            (Some(agent_token), _) => Some(agent_token.clone()),
+            (None, Some(tokens)) if kind != agent::call::Type::GetHealth => {
                 // A call that requires no right still needs a token.
-                let token = passes.token(right_for(kind).unwrap_or(Right::List)).await?;
+                let token = tokens.token(right_for(kind).unwrap_or(Right::List)).await?;
                 token.as_deref().map(bearer).transpose()?
             }
             _ => None,
         };
-        if let Some(shown) = shown {
-            request.metadata_mut().insert("authorization", shown);
+        if let Some(credential) = credential {
+            request.metadata_mut().insert("authorization", credential);
         }
         Ok(request)
     }
@@ -316,22 +324,19 @@ impl AgentClient {
         length: Option<u64>,
     ) -> Result<agent::response::ReadFile, CallError> {
         let path = path.to_owned();
-        let call = agent::Call {
-            r#type: Some(agent::call::Type::ReadFile.into()),
-            read_file: Some(agent::call::ReadFile { path, offset, length }),
-            ..Default::default()
-        };
+        let call = api_call!(
+            agent,
+            ReadFile,
+            read_file,
+            agent::call::ReadFile { path, offset, length }
+        );
         self.submit(call).await?.read_file.ok_or_else(|| missing("read_file"))
     }
 
     /// Lists a directory.
     pub async fn list_files(&mut self, path: &str) -> Result<Vec<FileInfo>, CallError> {
         let path = path.to_owned();
-        let call = agent::Call {
-            r#type: Some(agent::call::Type::ListFiles.into()),
-            list_files: Some(agent::call::ListFiles { path }),
-            ..Default::default()
-        };
+        let call = api_call!(agent, ListFiles, list_files, agent::call::ListFiles { path });
         let response = self.submit(call).await?;
         response
             .list_files
@@ -364,12 +369,12 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, CallError> {
 }
 
 /// Returns true if the address matches the agent's port, and its host name or the IP that it registered from.
-fn serves_at(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
+fn has_address(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else {
         return false;
     };
-    let came_from = pid.and_then(|pid| pid.rsplit_once(':')).map(|(host, _)| host);
-    port.parse() == Ok(info.port()) && (host == info.hostname || Some(host) == came_from)
+    let registered_ip = pid.and_then(|pid| pid.rsplit_once(':')).map(|(host, _)| host);
+    port.parse() == Ok(info.port()) && (host == info.hostname || Some(host) == registered_ip)
 }
 
 fn missing(field: &str) -> CallError {

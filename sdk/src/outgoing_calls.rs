@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use crate::calls::{CallError, Calls, PendingCall};
 
 /// The pipeline depth of each queue.
-const UNANSWERED_MAX: usize = 4096;
+const IN_FLIGHT_MAX: usize = 4096;
 
-pub(crate) type Outcome = (Call, CallError);
+pub(crate) type FailedCall = (Call, CallError);
 
 /// Dropped with its subscription.
 pub(crate) struct CallQueues {
@@ -25,23 +25,23 @@ pub(crate) struct CallQueues {
 }
 
 impl CallQueues {
-    pub(crate) fn start(calls: Calls) -> (Self, mpsc::UnboundedReceiver<Outcome>) {
-        let (outcomes, failed) = mpsc::unbounded_channel();
+    pub(crate) fn start(calls: Calls) -> (Self, mpsc::UnboundedReceiver<FailedCall>) {
+        let (failures, failed) = mpsc::unbounded_channel();
         let mut senders = JoinSet::new();
-        let mut lane = || {
+        let mut queue_sender = || {
             let (sender, queue) = mpsc::unbounded_channel::<Call>();
-            let lane = CallSender {
+            let queue_sender = CallSender {
                 calls: calls.clone(),
-                outcomes: outcomes.clone(),
-                unanswered: VecDeque::new(),
+                failures: failures.clone(),
+                in_flight: VecDeque::new(),
             };
             senders.spawn(async move {
                 // The error was already reported.
-                let _ = lane.run(queue).await;
+                let _ = queue_sender.run(queue).await;
             });
             sender
         };
-        let (ordered, acknowledgements) = (lane(), lane());
+        let (ordered, acknowledgements) = (queue_sender(), queue_sender());
         let queues = CallQueues {
             ordered,
             acknowledgements,
@@ -51,12 +51,12 @@ impl CallQueues {
     }
 
     pub(crate) fn send(&self, call: Call) {
-        let lane = match call.r#type() {
+        let queue_sender = match call.r#type() {
             call::Type::Acknowledge | call::Type::AcknowledgeOperationStatus => &self.acknowledgements,
             _ => &self.ordered,
         };
         // If the sender has exited, it has reported why and the subscription is about to end.
-        let _ = lane.send(call);
+        let _ = queue_sender.send(call);
     }
 
     /// Flushes the queues, up to the timeout.
@@ -76,9 +76,9 @@ impl CallQueues {
 
 struct CallSender {
     calls: Calls,
-    outcomes: mpsc::UnboundedSender<Outcome>,
+    failures: mpsc::UnboundedSender<FailedCall>,
     /// Oldest first.
-    unanswered: VecDeque<(Call, PendingCall)>,
+    in_flight: VecDeque<(Call, PendingCall)>,
 }
 
 struct SubscriptionEnded;
@@ -91,33 +91,33 @@ impl CallSender {
                 // An update only takes effect once it is committed, and later calls may depend on its roles or
                 // suppression.
                 if self.calls.may_reorder(&call) || call.update_framework.is_some() {
-                    self.settle(0).await?;
+                    self.drain_to(0).await?;
                     self.begin(call);
-                    self.settle(0).await?;
+                    self.drain_to(0).await?;
                 } else {
                     self.begin(call);
-                    self.settle(UNANSWERED_MAX).await?;
+                    self.drain_to(IN_FLIGHT_MAX).await?;
                 }
                 next = queue.try_recv().ok();
             }
-            self.settle(0).await?;
+            self.drain_to(0).await?;
         }
         Ok(())
     }
 
     fn begin(&mut self, call: Call) {
-        let begun = self.calls.begin(call.clone());
-        self.unanswered.push_back((call, begun));
+        let pending = self.calls.begin(call.clone());
+        self.in_flight.push_back((call, pending));
     }
 
-    /// Waits until at most `left` calls are unanswered.
-    async fn settle(&mut self, left: usize) -> Result<(), SubscriptionEnded> {
-        while self.unanswered.len() > left
-            && let Some((call, begun)) = self.unanswered.pop_front()
+    /// Waits until at most `limit` calls are unanswered.
+    async fn drain_to(&mut self, limit: usize) -> Result<(), SubscriptionEnded> {
+        while self.in_flight.len() > limit
+            && let Some((call, pending)) = self.in_flight.pop_front()
         {
-            if let Err(error) = self.calls.finish(begun).await {
-                let over = !error.is_rejection();
-                if self.outcomes.send((call, error)).is_err() || over {
+            if let Err(error) = self.calls.finish(pending).await {
+                let is_fatal = !error.is_rejection();
+                if self.failures.send((call, error)).is_err() || is_fatal {
                     return Err(SubscriptionEnded);
                 }
             }

@@ -37,7 +37,7 @@ pub struct Pod {
     shared_disk_mib: Option<f64>,
     networks: Vec<NetworkInfo>,
     main: Task,
-    others: Vec<Sidecar>,
+    sidecars: Vec<Sidecar>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -55,7 +55,7 @@ impl Pod {
             shared_disk_mib: None,
             networks: Vec::new(),
             main: main.into(),
-            others: Vec::new(),
+            sidecars: Vec::new(),
         }
     }
 
@@ -85,27 +85,27 @@ impl Pod {
 
     /// Returns the task ids, starting with the main task's.
     pub fn task_ids(&self) -> impl Iterator<Item = &TaskId> {
-        let others = self.others.iter().map(|other| other.task.id());
-        std::iter::once(self.main.id()).chain(others)
+        let sidecars = self.sidecars.iter().map(|sidecar| sidecar.task.id());
+        std::iter::once(self.main.id()).chain(sidecars)
     }
 
     /// Returns the requirements of the whole pod. Constraints, role and strategy come from the main task.
     pub fn shape(&self) -> TaskShape {
         let mut shape = self.main.shape().clone();
-        let others = self.others.iter().flat_map(|other| &other.task.shape().scalars);
+        let sidecars = self.sidecars.iter().flat_map(|sidecar| &sidecar.task.shape().scalars);
         let shared = self.shared_disk_mib.map(|disk| ("disk", disk));
-        let more = others.map(|(name, amount)| (name.as_str(), *amount)).chain(shared);
-        for (name, amount) in more {
+        let additional = sidecars.map(|(name, amount)| (name.as_str(), *amount)).chain(shared);
+        for (name, amount) in additional {
             let sum = shape.scalars.entry(name.to_owned()).or_default();
-            *sum = exact(*sum) + exact(amount);
+            *sum = round_like_matcher(*sum) + round_like_matcher(amount);
         }
         shape
     }
 
     /// Returns the operations that launch the pod on a placement of its [`shape`](Self::shape).
     pub fn at(self, placement: &Placement) -> Vec<Operation> {
-        let mut left = placement.resources.clone();
-        let mut take = |name: &str, amount: f64| operations::carve(&mut left, name, amount).unwrap_or_default();
+        let mut remaining = placement.resources.clone();
+        let mut take = |name: &str, amount: f64| operations::carve(&mut remaining, name, amount).unwrap_or_default();
         let executor = ExecutorInfo {
             r#type: Some(executor_info::Type::Default.into()),
             executor_id: self.id.into(),
@@ -120,23 +120,23 @@ impl Pod {
             ..ExecutorInfo::default()
         };
         let (mut together, mut apart) = (Vec::new(), Vec::new());
-        for other in self.others {
-            let scalars = &other.task.shape().scalars;
+        for sidecar in self.sidecars {
+            let scalars = &sidecar.task.shape().scalars;
             let resources: Vec<Resource> = scalars.iter().flat_map(|(name, amount)| take(name, *amount)).collect();
-            let info = other.task.beside(&self.main, placement, resources);
-            if other.apart {
+            let info = sidecar.task.beside(&self.main, placement, resources);
+            if sidecar.apart {
                 apart.push(vec![info]);
             } else {
                 together.push(info);
             }
         }
-        together.insert(0, self.main.with_resources(left).at(placement));
+        together.insert(0, self.main.with_resources(remaining).at(placement));
         let groups = std::iter::once(together).chain(apart);
         groups.map(|tasks| launch_group(&executor, tasks)).collect()
     }
 
     fn with(mut self, task: Task, apart: bool) -> Self {
-        self.others.push(Sidecar { task, apart });
+        self.sidecars.push(Sidecar { task, apart });
         self
     }
 }
@@ -175,7 +175,7 @@ fn launch_group(executor: &ExecutorInfo, tasks: Vec<TaskInfo>) -> Operation {
 }
 
 /// Rounds like the matcher. An invalid amount is left for the matcher to reject.
-fn exact(amount: f64) -> f64 {
+fn round_like_matcher(amount: f64) -> f64 {
     rounded_up(amount).map_or(amount, |amount| amount.thousandths() as f64 / 1_000.0)
 }
 

@@ -48,7 +48,7 @@ pub struct Publisher(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    news: Notify,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -57,9 +57,9 @@ struct State {
     removed: Vec<Name>,
     takes_requests: bool,
     /// True once the initial call, which announces `takes_requests`, was sent.
-    has_begun: bool,
+    is_announced: bool,
     /// True if the master does not support publishing.
-    is_refused: bool,
+    is_unsupported: bool,
 }
 
 #[derive(Debug)]
@@ -80,14 +80,14 @@ impl Publisher {
     /// first published.
     pub fn publish(&self, subject: Subject) {
         if self.lock().put(truncate_to_limit(subject)) {
-            self.0.news.notify_one();
+            self.0.changed.notify_one();
         }
     }
 
     /// Removes a subject.
     pub fn withdraw(&self, kind: &str, name: &str) {
         if self.lock().remove(kind, name) {
-            self.0.news.notify_one();
+            self.0.changed.notify_one();
         }
     }
 
@@ -95,18 +95,18 @@ impl Publisher {
     pub fn publish_all(&self, kind: &str, subjects: impl IntoIterator<Item = Subject>) {
         let mut state = self.lock();
         let known = state.subjects.keys().filter(|(known, _)| known == kind);
-        let mut gone: std::collections::BTreeSet<String> = known.map(|(_, name)| name.clone()).collect();
-        let mut changes = false;
+        let mut stale: std::collections::BTreeSet<String> = known.map(|(_, name)| name.clone()).collect();
+        let mut has_changed = false;
         for subject in subjects {
-            gone.remove(&subject.name);
-            changes |= state.put(truncate_to_limit(subject));
+            stale.remove(&subject.name);
+            has_changed |= state.put(truncate_to_limit(subject));
         }
-        for name in gone {
-            changes |= state.remove(kind, &name);
+        for name in stale {
+            has_changed |= state.remove(kind, &name);
         }
         drop(state);
-        if changes {
-            self.0.news.notify_one();
+        if has_changed {
+            self.0.changed.notify_one();
         }
     }
 
@@ -119,7 +119,7 @@ impl Publisher {
     }
 
     /// Announces that the scheduler serves requests.
-    pub(crate) fn take_requests(&self) {
+    pub(crate) fn enable_requests(&self) {
         self.lock().takes_requests = true;
     }
 
@@ -127,19 +127,19 @@ impl Publisher {
     pub(crate) fn subscribed(&self) {
         let mut state = self.lock();
         state.removed.clear();
-        (state.has_begun, state.is_refused) = (false, false);
+        (state.is_announced, state.is_unsupported) = (false, false);
         for entry in state.subjects.values_mut() {
             (entry.is_new, entry.sent) = (true, None);
         }
         drop(state);
-        self.0.news.notify_one();
+        self.0.changed.notify_one();
     }
 
     /// Handles a rejected call. An older master rejects the initial call, which has no subjects.
     pub(crate) fn refused(&self, call: &call::Publish, reason: &str) {
         if call.subjects.is_empty() {
             tracing::debug!(reason, "the master does not support published workloads");
-            self.lock().is_refused = true;
+            self.lock().is_unsupported = true;
             return;
         }
         let names: Vec<&str> = call.subjects.iter().map(|subject| subject.name.as_str()).collect();
@@ -149,15 +149,15 @@ impl Publisher {
     /// Waits until the next call is due. Cancel safe.
     pub(crate) async fn next(&self) -> Call {
         loop {
-            let news = self.0.news.notified();
+            let changed = self.0.changed.notified();
             let due = self.lock().due(Instant::now());
             match due {
                 Due::Now(call) => return *call,
                 Due::At(Some(at)) => tokio::select! {
-                    () = news => {}
+                    () = changed => {}
                     () = sleep_until(at) => {}
                 },
-                Due::At(None) => news.await,
+                Due::At(None) => changed.await,
             }
         }
     }
@@ -172,7 +172,7 @@ impl State {
         let key = (subject.kind.clone(), subject.name.clone());
         if subject.since.is_none() {
             let before = self.subjects.get(&key).map(|entry| &entry.subject);
-            let before = before.filter(|before| is_same(before, &subject));
+            let before = before.filter(|before| keeps_since(before, &subject));
             subject.since = before.map_or_else(|| Some(now()), |before| before.since);
         }
         self.removed
@@ -196,22 +196,22 @@ impl State {
     }
 
     fn remove(&mut self, kind: &str, name: &str) -> bool {
-        let was_there = self.subjects.remove(&(kind.to_owned(), name.to_owned())).is_some();
-        if was_there {
+        let was_present = self.subjects.remove(&(kind.to_owned(), name.to_owned())).is_some();
+        if was_present {
             self.removed.push(Name {
                 kind: kind.to_owned(),
                 name: name.to_owned(),
             });
         }
-        was_there
+        was_present
     }
 
     fn due(&mut self, now: Instant) -> Due {
-        if self.is_refused {
+        if self.is_unsupported {
             return Due::At(None);
         }
-        if !self.has_begun && (self.takes_requests || !self.subjects.is_empty()) {
-            self.has_begun = true;
+        if !self.is_announced && (self.takes_requests || !self.subjects.is_empty()) {
+            self.is_announced = true;
             let takes_requests = Some(self.takes_requests);
             return Due::Now(Box::new(build::publish(call::Publish {
                 takes_requests,
@@ -220,12 +220,12 @@ impl State {
         }
         let (mut subjects, mut bytes, mut next) = (Vec::new(), 0, None::<Instant>);
         for entry in self.subjects.values_mut() {
-            let pause = if entry.is_new {
+            let interval = if entry.is_new {
                 PUBLISH_INTERVAL
             } else {
                 REFRESH_INTERVAL
             };
-            let at = entry.sent.map_or(now, |sent| sent + pause);
+            let at = entry.sent.map_or(now, |sent| sent + interval);
             if at > now {
                 next = Some(next.map_or(at, |next| next.min(at)));
             } else if bytes < CALL_BYTES {
@@ -246,7 +246,7 @@ impl State {
 }
 
 /// Returns true if `since` should be kept. A finding keeps its time when the condition changes.
-fn is_same(before: &Subject, subject: &Subject) -> bool {
+fn keeps_since(before: &Subject, subject: &Subject) -> bool {
     before.finding == subject.finding && (subject.finding.is_some() || before.condition == subject.condition)
 }
 
@@ -315,7 +315,7 @@ mod tests {
         let sent = next(&publisher).await;
         assert_eq!((sent.subjects.len(), &*sent.removed[0].name), (0, "db"));
         publisher.subscribed();
-        publisher.take_requests();
+        publisher.enable_requests();
         assert!(next(&publisher).await.takes_requests());
         assert_eq!(next(&publisher).await.subjects, [subject("web", "3")]);
         assert_eq!(next(&publisher).await.subjects.len(), 1, "masters forget");

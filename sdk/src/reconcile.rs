@@ -39,7 +39,7 @@ impl Reconciler {
 
     /// Schedules an immediate reconciliation of all known tasks. With `all`, also schedules an implicit one.
     pub(crate) fn subscribed(&mut self, now: Instant, tasks: &TaskTable, all: bool) {
-        self.unanswered = tasks.iter().map(|known| known.task_id.value.clone()).collect();
+        self.unanswered = tasks.iter().map(|task| task.task_id.value.clone()).collect();
         self.backoff.reset();
         self.next = now;
         if all {
@@ -68,16 +68,14 @@ impl Reconciler {
         }
         if now >= self.next && !self.unanswered.is_empty() {
             self.next = now + self.backoff.next_delay();
-            let known = tasks
+            let task = tasks
                 .iter()
-                .filter(|known| self.unanswered.contains(&known.task_id.value));
-            let asked: Vec<_> = known
-                .map(|known| (known.task_id.clone(), known.agent_id.clone()))
-                .collect();
+                .filter(|task| self.unanswered.contains(&task.task_id.value));
+            let pending: Vec<_> = task.map(|task| (task.task_id.clone(), task.agent_id.clone())).collect();
             // Drop tasks that have terminated or were forgotten.
-            self.unanswered = asked.iter().map(|(task_id, _)| task_id.value.clone()).collect();
+            self.unanswered = pending.iter().map(|(task_id, _)| task_id.value.clone()).collect();
             calls.extend(
-                asked
+                pending
                     .chunks(TASKS_PER_CALL_MAX)
                     .map(|chunk| build::reconcile(chunk.to_vec())),
             );

@@ -151,21 +151,23 @@ impl WriteCache {
         }
         let mut repaired = Vec::new();
         for (key, write) in writes {
-            let present = state.get(&key).await?;
-            let is_lost = match (&write.value, &present) {
-                (None, present) => present.as_ref().is_some_and(|entry| entry.version <= write.version),
+            let stored_entry = state.get(&key).await?;
+            let is_lost = match (&write.value, &stored_entry) {
+                (None, stored_entry) => stored_entry
+                    .as_ref()
+                    .is_some_and(|entry| entry.version <= write.version),
                 (Some(_), None) => true,
                 (Some(value), Some(entry)) => is_stale(&key, &entry.value, value),
             };
             if !is_lost {
                 // The stored version may be lower than the cached one.
-                match present {
+                match stored_entry {
                     Some(Entry { value, version, .. }) => self.record_write(&key, value, version),
                     None => self.forget(&key),
                 }
                 continue;
             }
-            let expected = present.map_or(0, |entry| entry.version);
+            let expected = stored_entry.map_or(0, |entry| entry.version);
             let outcome = match &write.value {
                 Some(value) => state.compare_and_set(&key, expected, value.clone()).await?,
                 None => state.compare_and_delete(&key, expected).await?,

@@ -17,7 +17,7 @@ use crate::{CallError, Caller, Context, Forbidden, Framework, Masters};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between checks for a missing grant, and between retries of a rejected update.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The roles and the Unix user of a [shared](Framework::shared) framework, and the permissions of its scheduler's credential.
 ///
@@ -42,7 +42,7 @@ pub struct Roles {
     /// The framework's Unix user. The masters fill it in and never change it.
     user: Option<String>,
     refreshed_at: Option<Instant>,
-    is_update_refused: bool,
+    is_update_rejected: bool,
 }
 
 impl Roles {
@@ -56,7 +56,7 @@ impl Roles {
             permissions: Caller::unrestricted(),
             user: None,
             refreshed_at: None,
-            is_update_refused: false,
+            is_update_rejected: false,
         }
     }
 
@@ -109,9 +109,9 @@ impl Roles {
 
     /// Returns the framework for the next SUBSCRIBE. Call this at start-up and after a disconnection.
     pub fn reset<'a>(&mut self, in_use: impl IntoIterator<Item = &'a str>) -> Framework {
-        let is_alone = in_use.into_iter().all(|role| role == self.own);
+        let only_default = in_use.into_iter().all(|role| role == self.own);
         self.refreshed_at = None;
-        self.describe(is_alone.then(|| self.own.clone()).into_iter().collect())
+        self.build_framework(only_default.then(|| self.own.clone()).into_iter().collect())
     }
 
     /// Returns the framework for an UPDATE_FRAMEWORK, if the granted roles in use differ from the subscribed ones or
@@ -122,8 +122,8 @@ impl Roles {
             return None;
         }
         in_use.insert(self.own.clone());
-        let is_due = self.refreshed_at.is_none_or(|at| at.elapsed() >= RETRY);
-        let is_retry = is_due && std::mem::take(&mut self.is_update_refused);
+        let is_due = self.refreshed_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL);
+        let is_retry = is_due && std::mem::take(&mut self.is_update_rejected);
         if is_retry || is_due && !in_use.is_subset(&self.subscribed) {
             self.refresh().await;
         }
@@ -138,12 +138,12 @@ impl Roles {
         if let Err(error) = self.user(context).await {
             tracing::debug!(%error, "failed to read the framework's user");
         }
-        Some(self.describe(granted))
+        Some(self.build_framework(granted))
     }
 
     /// Records that the masters rejected an UPDATE_FRAMEWORK and still have the previous roles.
     pub fn update_refused(&mut self) {
-        self.is_update_refused = true;
+        self.is_update_rejected = true;
     }
 
     /// Fetches the credential's permissions, and keeps the old ones on failure.
@@ -162,7 +162,7 @@ impl Roles {
         }
     }
 
-    fn describe(&mut self, roles: BTreeSet<String>) -> Framework {
+    fn build_framework(&mut self, roles: BTreeSet<String>) -> Framework {
         self.subscribed = roles;
         let framework = self.framework.clone().roles(self.subscribed.iter().cloned());
         match &self.user {

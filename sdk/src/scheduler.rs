@@ -193,7 +193,7 @@ pub struct Options {
     pub reconcile_backoff: (Duration, Duration),
     /// The interval between implicit reconciliations.
     pub reconcile_interval: Duration,
-    /// How long to hold offers back after a failover, while waiting for reconciliation. Zero disables this.
+    /// The timeout for reconciliation after a failover: offers are held back for at most this long. Zero disables this.
     pub reconcile_patience: Duration,
     /// The state namespace in which the framework id is stored.
     pub id_kept_as: Option<String>,
@@ -312,12 +312,12 @@ pub(crate) enum ExitMode {
 /// Stops a run from another task, like [`Context::stop`] and [`Context::teardown`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Stopper {
-    endings: mpsc::UnboundedSender<ExitMode>,
+    exit_requests: mpsc::UnboundedSender<ExitMode>,
 }
 
 impl Stopper {
-    pub(crate) fn new(endings: mpsc::UnboundedSender<ExitMode>) -> Self {
-        Stopper { endings }
+    pub(crate) fn new(exit_requests: mpsc::UnboundedSender<ExitMode>) -> Self {
+        Stopper { exit_requests }
     }
 
     /// Stops the run after the queued calls are sent. Tasks keep running until the failover timeout, and another
@@ -331,9 +331,9 @@ impl Stopper {
         self.end(ExitMode::Teardown);
     }
 
-    fn end(&self, ending: ExitMode) {
+    fn end(&self, exit_mode: ExitMode) {
         // Fails only if the run has already ended.
-        let _ = self.endings.send(ending);
+        let _ = self.exit_requests.send(exit_mode);
     }
 }
 
@@ -350,7 +350,7 @@ pub struct Context<M> {
     pub(crate) constraints: Option<OfferConstraints>,
     pub(crate) launches: Vec<(Placement, Launch)>,
     pub(crate) outbox: Outbox,
-    pub(crate) ending: Option<ExitMode>,
+    pub(crate) exit_mode: Option<ExitMode>,
     publisher: Publisher,
     sender: Sender<M>,
 }
@@ -372,7 +372,7 @@ impl<M> Context<M> {
             constraints: options.offer_constraints.clone(),
             launches: Vec::new(),
             outbox,
-            ending: None,
+            exit_mode: None,
             publisher: Publisher::default(),
             sender,
         }
@@ -413,7 +413,7 @@ impl<M> Context<M> {
     pub fn launch(&mut self, placement: Placement, task: impl Into<Task>) -> TaskId {
         let info = task.into().at(&placement);
         let task_id = info.task_id.clone();
-        self.outbox.use_up(&placement.offer_ids);
+        self.outbox.mark_used(&placement.offer_ids);
         self.launches.push((placement, Launch::Task(Box::new(info))));
         task_id
     }
@@ -421,7 +421,7 @@ impl<M> Context<M> {
     /// Launches a [`Pod`] on a placement of its shape. It is combined with the handler's other launches on that agent.
     pub fn launch_pod(&mut self, placement: Placement, pod: Pod) {
         let operations = pod.at(&placement);
-        self.outbox.use_up(&placement.offer_ids);
+        self.outbox.mark_used(&placement.offer_ids);
         self.launches.push((placement, Launch::Pod(operations)));
     }
 
@@ -586,19 +586,19 @@ impl<M> Context<M> {
         self.step_down();
     }
 
-    pub(crate) fn end(&mut self, ending: ExitMode) {
-        match ending {
+    pub(crate) fn end(&mut self, exit_mode: ExitMode) {
+        match exit_mode {
             ExitMode::Stop => {
-                self.ending.get_or_insert(ending);
+                self.exit_mode.get_or_insert(exit_mode);
             }
-            ExitMode::Teardown | ExitMode::StepDown => self.ending = Some(ending),
+            ExitMode::Teardown | ExitMode::StepDown => self.exit_mode = Some(exit_mode),
         }
     }
 
     fn queue(&mut self, call: Call) {
         let used = call.accept.iter().map(|accept| &accept.offer_ids);
         let declined = call.decline.iter().map(|decline| &decline.offer_ids);
-        used.chain(declined).for_each(|ids| self.outbox.use_up(ids));
+        used.chain(declined).for_each(|ids| self.outbox.mark_used(ids));
         self.tasks.observe_call(&call);
         self.operations.observe_call(&call);
         self.outbox.push(call);
@@ -628,7 +628,7 @@ impl Outbox {
         self.unused.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    pub(crate) fn use_up(&self, offer_ids: &[OfferId]) {
+    pub(crate) fn mark_used(&self, offer_ids: &[OfferId]) {
         let mut unused = self.unused();
         for offer_id in offer_ids {
             unused.remove(&offer_id.value);
@@ -661,7 +661,7 @@ impl Offers {
     /// Removes an offer from the batch. The scheduler must then use or decline it.
     pub fn take(&mut self, offer_id: &OfferId) -> Option<Offer> {
         let position = self.offers.iter().position(|offer| offer.id == *offer_id)?;
-        self.outbox.use_up(std::slice::from_ref(offer_id));
+        self.outbox.mark_used(std::slice::from_ref(offer_id));
         Some(self.offers.remove(position))
     }
 
@@ -669,7 +669,7 @@ impl Offers {
     pub fn take_all(mut self) -> Vec<Offer> {
         let offers = std::mem::take(&mut self.offers);
         let ids: Vec<_> = offers.iter().map(|offer| offer.id.clone()).collect();
-        self.outbox.use_up(&ids);
+        self.outbox.mark_used(&ids);
         offers
     }
 

@@ -14,9 +14,9 @@ pub(crate) struct StateCalls(pub(crate) MasterChannel);
 impl CallProtocol for StateCalls {
     type Call = Call;
     /// `None` for a response type that this version does not know.
-    type Answer = Option<answer::Body>;
-    type Calls = Calls;
-    type Answers = Answers;
+    type Response = Option<answer::Body>;
+    type CallBatch = Calls;
+    type ResponseBatch = Answers;
 
     fn size(call: &Call) -> usize {
         let body = match &call.body {
@@ -37,7 +37,7 @@ impl CallProtocol for StateCalls {
         Calls { calls: calls.collect() }
     }
 
-    fn answers(message: Answers) -> Vec<(u64, Result<Self::Answer, Refusal>)> {
+    fn responses(message: Answers) -> Vec<(u64, Result<Self::Response, Refusal>)> {
         let answers = message.answers.into_iter().map(|answer| {
             let body = match answer.body {
                 Some(numbered_answer::Body::Answer(answer)) => Ok(answer.body),

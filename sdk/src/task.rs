@@ -94,7 +94,7 @@ impl Task {
     pub fn on_executor(name: impl Into<String>, executor: ExecutorInfo, data: impl Into<Vec<u8>>) -> Self {
         let name = name.into();
         Task::from(TaskInfo {
-            task_id: fresh_id(&name),
+            task_id: unique_id(&name),
             name,
             executor: Some(Box::new(executor)),
             data: Some(data.into()),
@@ -104,7 +104,7 @@ impl Task {
 
     fn new(name: String, command: CommandInfo) -> Self {
         let info = TaskInfo {
-            task_id: fresh_id(&name),
+            task_id: unique_id(&name),
             name,
             command: Some(command),
             ..Default::default()
@@ -125,7 +125,7 @@ impl Task {
 
     /// Generates a new unique id, so that a clone can be launched.
     pub fn with_fresh_id(mut self) -> Self {
-        self.info.task_id = fresh_id(&self.info.name);
+        self.info.task_id = unique_id(&self.info.name);
         self
     }
 
@@ -324,7 +324,7 @@ impl Task {
             self.info.resources = placement.resources.clone();
         }
         if !placement.ports.is_empty() && self.info.command.is_some() {
-            self.announce_ports(&placement.ports);
+            self.publish_ports(&placement.ports);
         }
         if self.info.command.is_some() {
             self.set_env("HOST".into(), placement.hostname.clone());
@@ -376,7 +376,7 @@ impl Task {
         self.info
     }
 
-    fn announce_ports(&mut self, ports: &[u16]) {
+    fn publish_ports(&mut self, ports: &[u16]) {
         let names = std::mem::take(&mut self.port_names);
         self.export_ports(ports, &names);
         let numbered = ports.iter().enumerate();
@@ -449,7 +449,7 @@ fn duration(duration: Duration) -> DurationInfo {
 const ID_BYTES_MAX: usize = 255;
 
 /// Generates a unique id that is within the length limit and has only valid characters.
-fn fresh_id(name: &str) -> TaskId {
+fn unique_id(name: &str) -> TaskId {
     let unique = uuid::Uuid::new_v4().simple().to_string();
     let unique = &unique[..12];
     let name = &name[..name.floor_char_boundary(ID_BYTES_MAX - unique.len() - 1)];

@@ -8,7 +8,7 @@ use proffer_proto::v1::{AgentId, TaskId, TaskState, TaskStatus, task_status};
 use crate::calls::build;
 
 /// The number of update uuids and terminated task ids remembered for deduplication.
-const REMEMBERED_MAX: usize = 16_384;
+const DEDUP_ENTRIES_MAX: usize = 16_384;
 
 /// Returns true if the state is terminal.
 ///
@@ -68,7 +68,7 @@ impl KnownTask {
 pub struct TaskTable {
     tasks: HashMap<String, Entry>,
     uuids: BoundedSet<Vec<u8>>,
-    ended: BoundedSet<String>,
+    terminated: BoundedSet<String>,
     /// Tasks launched as gang members.
     members: BoundedSet<String>,
 }
@@ -122,7 +122,7 @@ impl TaskTable {
         for member in gang.flat_map(|gang| &gang.members) {
             self.members.insert(member.task_id.value.clone());
         }
-        for (task_id, agent_id) in launched(call) {
+        for (task_id, agent_id) in launched_tasks(call) {
             // A gang member may have no agent yet.
             let agent_id = Some(agent_id.clone()).filter(|id| !id.value.is_empty());
             self.insert(KnownTask::new(task_id.clone(), agent_id));
@@ -148,7 +148,7 @@ impl TaskTable {
         if status.uuid.as_ref().is_some_and(|uuid| self.uuids.contains(uuid)) {
             return false;
         }
-        if self.ended.contains(&status.task_id.value) {
+        if self.terminated.contains(&status.task_id.value) {
             return false;
         }
         let reconciled = status.reason() == task_status::Reason::Reconciliation;
@@ -158,7 +158,7 @@ impl TaskTable {
 
     /// Returns true if the update is `TASK_UNKNOWN` for a gang member that was never placed. Its gang was cancelled
     /// with an earlier subscription.
-    pub(crate) fn is_lost_member(&self, status: &TaskStatus) -> bool {
+    pub(crate) fn is_cancelled_gang_member(&self, status: &TaskStatus) -> bool {
         let reconciled = status.reason() == task_status::Reason::Reconciliation;
         let known = self.get(&status.task_id);
         reconciled
@@ -169,7 +169,7 @@ impl TaskTable {
 
     /// Adds a task before its update is delivered, so that calls made by the handler, such as a kill, are tracked.
     pub(crate) fn track(&mut self, status: &TaskStatus) {
-        if is_over(status.state()) || self.ended.contains(&status.task_id.value) {
+        if is_over(status.state()) || self.terminated.contains(&status.task_id.value) {
             return;
         }
         self.insert(KnownTask::new(status.task_id.clone(), None));
@@ -190,11 +190,11 @@ impl TaskTable {
             self.tasks.remove(&status.task_id.value);
             // A lost task can reappear when a partition heals, and an unknown one when its agent returns.
             if !matches!(state, TaskState::TaskLost | TaskState::TaskUnknown) {
-                self.ended.insert(status.task_id.value.clone());
+                self.terminated.insert(status.task_id.value.clone());
             }
             return;
         }
-        if self.ended.contains(&status.task_id.value) {
+        if self.terminated.contains(&status.task_id.value) {
             return;
         }
         self.track(status);
@@ -206,7 +206,7 @@ impl TaskTable {
 }
 
 /// Returns the tasks that a call launches.
-pub(crate) fn launched(call: &Call) -> impl Iterator<Item = (&TaskId, &AgentId)> {
+pub(crate) fn launched_tasks(call: &Call) -> impl Iterator<Item = (&TaskId, &AgentId)> {
     let gangs = call.accept.iter().flat_map(|accept| &accept.gang);
     let members = gangs.flat_map(|gang| &gang.members);
     let operations = call.accept.iter().flat_map(|accept| &accept.operations);
@@ -243,7 +243,7 @@ impl<T: Clone + Eq + std::hash::Hash> BoundedSet<T> {
         if self.members.insert(member.clone()) {
             self.order.push_back(member);
         }
-        while self.order.len() > REMEMBERED_MAX {
+        while self.order.len() > DEDUP_ENTRIES_MAX {
             if let Some(oldest) = self.order.pop_front() {
                 self.members.remove(&oldest);
             }

@@ -82,10 +82,10 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
 /// Fails if the text exceeds [`NODES_MAX`], [`BYTES_MAX`] or [`DEPTH_MAX`], or if its aliases would be resolved
 /// incorrectly.
 pub fn check_limits(text: &str) -> Result<(), Rejection> {
-    let over =
-        |what: &str, limit: usize| Rejection::new("", format!("has too many {what}"), format!("at most {limit}"));
+    let too_many =
+        |items: &str, limit: usize| Rejection::new("", format!("has too many {items}"), format!("at most {limit}"));
     if text.matches("%TAG").count() > TAG_DIRECTIVES_MAX {
-        return Err(over("%TAG directives", TAG_DIRECTIVES_MAX));
+        return Err(too_many("%TAG directives", TAG_DIRECTIVES_MAX));
     }
     let text = NUL_ESCAPES
         .iter()
@@ -157,13 +157,13 @@ pub fn check_limits(text: &str) -> Result<(), Rejection> {
         total.nodes += size.nodes;
         total.bytes += size.bytes;
         if open.len() > DEPTH_MAX {
-            return Err(over("levels of lists and maps", DEPTH_MAX));
+            return Err(too_many("levels of lists and maps", DEPTH_MAX));
         }
         if total.nodes > NODES_MAX {
-            return Err(over("keys and values, with aliases expanded", NODES_MAX));
+            return Err(too_many("keys and values, with aliases expanded", NODES_MAX));
         }
         if total.bytes > BYTES_MAX {
-            return Err(over("bytes, with aliases expanded", BYTES_MAX));
+            return Err(too_many("bytes, with aliases expanded", BYTES_MAX));
         }
     }
     Ok(())

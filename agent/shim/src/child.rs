@@ -263,7 +263,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
         }
         Step::ChangeRoot(path) => change_root(path),
         Step::HoldUsers(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| state.users = Some(users)),
-        Step::JoinUsers => syscalls::join_users(state.users.unwrap_or(task.inherited.container)),
+        Step::JoinUsers => syscalls::join_user_namespace(state.users.unwrap_or(task.inherited.container)),
         Step::BoundCapabilities(mask) => sandboxing::bound_capabilities(mask),
         Step::Capabilities(mask) => sandboxing::keep_capabilities(mask),
         // SAFETY: a plain system call with numbers.

@@ -11,7 +11,7 @@ use proffer_shim::plan::Plan;
 use proffer_shim::record::{Process, Report, Stage, Text, number};
 
 use crate::child::{self, InheritedDescriptors, Task};
-use crate::starter::{failure, read_plan};
+use crate::startup::{failure, read_plan};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 

@@ -6,6 +6,9 @@
 pub mod bpf;
 pub mod btrfs;
 pub mod cgroup;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 pub mod landlock;
 pub mod loopback;
 pub mod namespace;

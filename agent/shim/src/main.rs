@@ -26,6 +26,7 @@ mod enter;
 mod log_rotation;
 mod sandboxing;
 mod starter;
+mod startup;
 mod supervise;
 mod syscalls;
 mod user_namespace;

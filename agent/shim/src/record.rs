@@ -103,18 +103,20 @@ impl Report {
     }
 
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
-        let short = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        let long = |at: usize| u64::from(short(at)) | u64::from(short(at + 4)) << 32;
+        let read_u32 = |offset: usize| {
+            u32::from_le_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
+        };
+        let read_u64 = |offset: usize| u64::from(read_u32(offset)) | u64::from(read_u32(offset + 4)) << 32;
         Report {
-            errno: short(0) as i32,
-            stage: Stage::from_u32(short(4)),
+            errno: read_u32(0) as i32,
+            stage: Stage::from_u32(read_u32(4)),
             shim: Process {
-                pid: short(8),
-                start_time: long(16),
+                pid: read_u32(8),
+                start_time: read_u64(16),
             },
             task: Process {
-                pid: short(12),
-                start_time: long(24),
+                pid: read_u32(12),
+                start_time: read_u64(24),
             },
         }
     }
@@ -246,8 +248,8 @@ impl Exit {
 struct Lines<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Lines<'a> {
-    fn new(text: &'a str, head: &str) -> Option<Self> {
-        let body = text.strip_prefix(head)?.strip_prefix('\n')?.strip_suffix("end\n")?;
+    fn new(text: &'a str, header: &str) -> Option<Self> {
+        let body = text.strip_prefix(header)?.strip_prefix('\n')?.strip_suffix("end\n")?;
         Some(Lines(
             body.lines()
                 .map(|line| line.split_once(' ').unwrap_or((line, "")))
@@ -304,7 +306,7 @@ pub fn keyed(text: &[u8], key: &[u8]) -> Option<u64> {
 pub struct Text<const N: usize> {
     bytes: [u8; N],
     length: usize,
-    full: bool,
+    has_overflowed: bool,
 }
 
 impl<const N: usize> Default for Text<N> {
@@ -312,7 +314,7 @@ impl<const N: usize> Default for Text<N> {
         Text {
             bytes: [0; N],
             length: 0,
-            full: false,
+            has_overflowed: false,
         }
     }
 }
@@ -324,11 +326,11 @@ impl<const N: usize> Text<N> {
 
     pub fn push(&mut self, bytes: &[u8]) -> &mut Self {
         match self.bytes.get_mut(self.length..self.length + bytes.len()) {
-            Some(room) if !self.full => {
-                room.copy_from_slice(bytes);
+            Some(target) if !self.has_overflowed => {
+                target.copy_from_slice(bytes);
                 self.length += bytes.len();
             }
-            _ => self.full = true,
+            _ => self.has_overflowed = true,
         }
         self
     }
@@ -336,16 +338,16 @@ impl<const N: usize> Text<N> {
     /// Appends a number, in decimal.
     pub fn number(&mut self, mut value: u64) -> &mut Self {
         let mut digits = [0; 20];
-        let mut at = digits.len();
+        let mut offset = digits.len();
         loop {
-            at -= 1;
-            digits[at] = b'0' + (value % 10) as u8;
+            offset -= 1;
+            digits[offset] = b'0' + (value % 10) as u8;
             value /= 10;
             if value == 0 {
                 break;
             }
         }
-        self.push(&digits[at..])
+        self.push(&digits[offset..])
     }
 
     /// Appends the line `key value`, if there is a value.

@@ -21,8 +21,8 @@ struct CapabilityData {
 /// `_LINUX_CAPABILITY_VERSION_3`
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 
-pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
-    syscalls::bound_capabilities(kept)?;
+pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
+    syscalls::bound_capabilities(mask)?;
     let mut header = CapabilityHeader {
         version: CAPABILITY_VERSION,
         pid: 0,
@@ -36,7 +36,7 @@ pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
         check(libc::syscall(libc::SYS_capset, &mut header, data.as_ptr()))?;
         let clear = libc::PR_CAP_AMBIENT_CLEAR_ALL;
         check(libc::prctl(libc::PR_CAP_AMBIENT, clear, 0, 0, 0))?;
-        if kept != 0 {
+        if mask != 0 {
             check(libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0))?;
         }
     }
@@ -44,12 +44,12 @@ pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
 }
 
 /// Sets the capabilities, including the ambient set. Without that, a non-root user would lose them at `execve`.
-pub(crate) fn keep_capabilities(kept: u64) -> Result<(), Errno> {
+pub(crate) fn keep_capabilities(mask: u64) -> Result<(), Errno> {
     let mut header = CapabilityHeader {
         version: CAPABILITY_VERSION,
         pid: 0,
     };
-    let data = [kept as u32, (kept >> 32) as u32].map(|half| CapabilityData {
+    let data = [mask as u32, (mask >> 32) as u32].map(|half| CapabilityData {
         effective: half,
         permitted: half,
         inheritable: half,
@@ -57,7 +57,7 @@ pub(crate) fn keep_capabilities(kept: u64) -> Result<(), Errno> {
     // SAFETY: as above.
     unsafe {
         check(libc::syscall(libc::SYS_capset, &mut header, data.as_ptr()))?;
-        for capability in (0..64).filter(|capability| kept >> capability & 1 == 1) {
+        for capability in (0..64).filter(|capability| mask >> capability & 1 == 1) {
             let raise = libc::PR_CAP_AMBIENT_RAISE;
             check(libc::prctl(libc::PR_CAP_AMBIENT, raise, capability, 0, 0))?;
         }
@@ -81,7 +81,7 @@ struct PathBeneath {
 
 const RULE_PATH_BENEATH: libc::c_int = 1;
 /// `EXECUTE`, `WRITE_FILE`, `READ_FILE`, `TRUNCATE` and `IOCTL_DEV`: the access rights that apply to non-directories.
-const RIGHTS_OF_FILES: u64 = 0b111 | 1 << 14 | 1 << 15;
+const FILE_ACCESS_RIGHTS: u64 = 0b111 | 1 << 14 | 1 << 15;
 
 pub(crate) fn rules(files: u64, scoped: u64) -> Result<Descriptor, Errno> {
     let attributes = RulesetAttributes {
@@ -106,7 +106,7 @@ pub(crate) fn allow(rules: Descriptor, path: &CStr, files: u64) -> Result<(), Er
         check(unsafe { libc::syscall(libc::SYS_landlock_add_rule, rules.0, RULE_PATH_BENEATH, &rule, 0) }).map(drop)
     };
     let added = match add(files) {
-        Err(libc::EINVAL) => add(files & RIGHTS_OF_FILES),
+        Err(libc::EINVAL) => add(files & FILE_ACCESS_RIGHTS),
         result => result,
     };
     syscalls::close(parent);

@@ -1,19 +1,17 @@
 //! The starter: the shim's resident process, which forks a supervisor for each order from the agent.
 //!
-//! An order is one message: a byte for its kind, and descriptors. A launch order carries the plan and the report pipe.
-//! Another kind enters a running container, whose pid namespace the starter joins for the fork ([`crate::enter`]). A
-//! last kind pre-forks a supervisor before there is a plan. Orders that are in flight when the agent dies are still
-//! executed; the `state` record decides whether their programs run.
+//! An order is the agent's request: one message with a byte for its kind, and descriptors. A launch order carries the
+//! plan and the report pipe. Another kind enters a running container, whose pid namespace the starter joins for the
+//! fork ([`crate::enter`]). A last kind pre-forks a supervisor before there is a plan. Orders that are in flight when
+//! the agent dies are still executed; the `state` record decides whether their programs run.
 
-use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, PLAN_BYTES_MAX, Plan};
-use proffer_shim::record::{Process, Report, Stage};
+use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, Plan};
+use proffer_shim::record::{Process, Stage};
 
 use crate::child::InheritedDescriptors;
+use crate::startup::{INPUT, failure, install_descriptors, map_plan};
 use crate::syscalls::{self, Descriptor, Errno};
 use crate::{REPORT, enter, supervise};
-
-/// The order socket. In a supervisor this becomes the plan, or the socket over which the plan arrives.
-const INPUT: Descriptor = Descriptor(0);
 
 /// Serves orders until the agent closes the socket. If `capabilities` is given, the bounding set is reduced to it once,
 /// instead of in every child. The bounding set limits executed programs, not the starter itself.
@@ -23,11 +21,11 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
     syscalls::close_from(3);
     // Do not keep any mount busy.
     let _ = syscalls::change_directory(c"/");
-    if let Some(kept) = capabilities {
+    if let Some(mask) = capabilities {
         // On failure each child tries again, and reports the error.
-        let _ = syscalls::bound_capabilities(kept);
+        let _ = syscalls::bound_capabilities(mask);
     }
-    let own_pids = syscalls::open(c"/proc/self/ns/pid", libc::O_RDONLY, 0);
+    let own_pid_namespace = syscalls::open(c"/proc/self/ns/pid", libc::O_RDONLY, 0);
     let mut kind = [0];
     while let Ok(Some(files)) = syscalls::receive(INPUT, &mut kind) {
         match (kind[0], files.as_slice()) {
@@ -37,7 +35,9 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
                     streams: [input, output, errors],
                     ..InheritedDescriptors::NONE
                 };
-                match own_pids.and_then(|own_pids| enter::fork(container, own_pids, report_pipe)) {
+                match own_pid_namespace
+                    .and_then(|own_pid_namespace| enter::fork(container, own_pid_namespace, report_pipe))
+                {
                     Ok(0) => enter::run(plan, report_pipe, inherited),
                     forked => report_fork_failure(report_pipe, forked),
                 }
@@ -64,9 +64,9 @@ fn report_fork_failure(report_pipe: Descriptor, forked: Result<i64, Errno>) {
 }
 
 /// Runs a supervisor. `input` is the plan, or the socket over which it arrives.
-fn supervisor(input: Descriptor, report_pipe: Descriptor, waits: bool) -> ! {
+fn supervisor(input: Descriptor, report_pipe: Descriptor, is_preforked: bool) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
-    match start(input, report_pipe, waits, shim) {
+    match start(input, report_pipe, is_preforked, shim) {
         Ok((plan, state_dir, signals)) => supervise::run(&plan, state_dir, signals, shim),
         Err((stage, errno)) => {
             let _ = syscalls::write(REPORT, &failure(shim, stage, errno).to_bytes());
@@ -79,13 +79,13 @@ fn supervisor(input: Descriptor, report_pipe: Descriptor, waits: bool) -> ! {
 fn start(
     input: Descriptor,
     report_pipe: Descriptor,
-    waits: bool,
+    is_preforked: bool,
     shim: Process,
 ) -> Result<(Plan<'static>, Descriptor, Descriptor), (Stage, Errno)> {
     install_descriptors(input, report_pipe).map_err(|errno| (Stage::Plan, errno))?;
     syscalls::close_from(3);
     let signals = supervise::detach().map_err(|errno| (Stage::Watch, errno))?;
-    if waits {
+    if is_preforked {
         let _ = syscalls::write(REPORT, &failure(shim, Stage::Supervisor, 0).to_bytes());
         match syscalls::receive(INPUT, &mut [0]) {
             Ok(Some(files)) => {
@@ -101,29 +101,4 @@ fn start(
     let state_dir =
         syscalls::open(plan.state_dir(), libc::O_DIRECTORY, 0).map_err(|errno| (Stage::StateDirectory, errno))?;
     Ok((plan, state_dir, signals))
-}
-
-/// Installs the plan and the report pipe, and parses the plan.
-pub(crate) fn read_plan(plan: Descriptor, report_pipe: Descriptor) -> Result<Plan<'static>, Errno> {
-    install_descriptors(plan, report_pipe)?;
-    map_plan()
-}
-
-/// Installs the report pipe first, so that later failures can be reported.
-fn install_descriptors(input: Descriptor, report_pipe: Descriptor) -> Result<(), Errno> {
-    syscalls::duplicate(report_pipe, REPORT)?;
-    syscalls::duplicate(input, INPUT)
-}
-
-fn map_plan() -> Result<Plan<'static>, Errno> {
-    Plan::parse(syscalls::map(INPUT, PLAN_BYTES_MAX)?).ok_or(libc::EINVAL)
-}
-
-pub(crate) fn failure(shim: Process, stage: Stage, errno: Errno) -> Report {
-    Report {
-        errno,
-        stage,
-        shim,
-        task: Process::default(),
-    }
 }

@@ -67,7 +67,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     if let Some(logs) = &logs {
         logs.started();
     }
-    let _mounts = keep_mounts(report.task);
+    let _mounts = open_mount_namespace(report.task);
     let (status, oom_seen) = supervise(plan, &watch, main, (console, &mut logs), &kill_all);
     if let Some(console) = console {
         console.pump();
@@ -101,7 +101,7 @@ fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
 
 /// Holds the task's mount namespace open. It is then torn down when the supervisor exits, instead of delaying the
 /// task's exit.
-fn keep_mounts(task: Process) -> Option<Descriptor> {
+fn open_mount_namespace(task: Process) -> Option<Descriptor> {
     let mut path = Text::<64>::default();
     path.push(b"/proc/").number(task.pid.into()).push(b"/ns/mnt\0");
     let path = CStr::from_bytes_with_nul(path.as_bytes()).ok()?;
@@ -163,9 +163,9 @@ pub(crate) fn supervise(
     let mut status = None;
     let mut oom_seen = false;
     let mut agent = watch.agent;
-    let (mut is_stopping, mut has_ended) = (false, false);
+    let (mut is_stopping, mut main_has_exited) = (false, false);
     loop {
-        if agent.is_some_and(is_gone) {
+        if agent.is_some_and(is_pipe_closed) {
             (agent, is_stopping) = (None, false);
             kill_all(plan);
         }
@@ -196,8 +196,8 @@ pub(crate) fn supervise(
         match status {
             Some(status) if !children_left => return (status, oom_seen),
             // Read pending signals once more, so that an announced graceful stop is seen before the rest are killed.
-            Some(_) if !has_ended => {
-                has_ended = true;
+            Some(_) if !main_has_exited => {
+                main_has_exited = true;
                 continue;
             }
             // Poll, because members of the group that are not our children send no SIGCHLD.
@@ -243,24 +243,24 @@ fn wait(
     [output, errors, acknowledgements]: [Option<Descriptor>; 3],
     milliseconds: libc::c_int,
 ) {
-    let watched = |descriptor: Option<Descriptor>, events| libc::pollfd {
+    let poll_entry = |descriptor: Option<Descriptor>, events| libc::pollfd {
         // `poll` ignores a negative descriptor.
         fd: descriptor.map_or(-1, |descriptor| descriptor.0),
         events,
         revents: 0,
     };
     // `poll` reports a closed pipe to the agent without any requested event.
-    let mut all = [
-        watched(Some(watch.signals), libc::POLLIN),
-        watched(watch.oom, libc::POLLIN),
-        watched(agent, 0),
-        watched(console.map(|console| console.terminal), libc::POLLIN),
-        watched(output, libc::POLLIN),
-        watched(errors, libc::POLLIN),
-        watched(acknowledgements, libc::POLLIN),
+    let mut entries = [
+        poll_entry(Some(watch.signals), libc::POLLIN),
+        poll_entry(watch.oom, libc::POLLIN),
+        poll_entry(agent, 0),
+        poll_entry(console.map(|console| console.terminal), libc::POLLIN),
+        poll_entry(output, libc::POLLIN),
+        poll_entry(errors, libc::POLLIN),
+        poll_entry(acknowledgements, libc::POLLIN),
     ];
     // SAFETY: the pointer and the count are an array's.
-    unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, milliseconds) };
+    unsafe { libc::poll(entries.as_mut_ptr(), entries.len() as libc::nfds_t, milliseconds) };
 }
 
 pub(crate) fn kill_all(plan: &Plan<'_>) {
@@ -273,13 +273,13 @@ pub(crate) fn kill_all(plan: &Plan<'_>) {
     }
     let killed = !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok();
     if !killed && !plan.cgroup_procs().is_empty() {
-        kill_listed(plan.cgroup_procs());
+        kill_cgroup_members(plan.cgroup_procs());
     }
 }
 
 /// The fallback for kernels before 5.14, which lack `cgroup.kill`. Processes forked in the meantime are killed after
 /// the next child exits.
-fn kill_listed(procs: &CStr) {
+fn kill_cgroup_members(procs: &CStr) {
     let mut buffer = [0; 4096];
     let Ok(text) = syscalls::read_file(procs, &mut buffer) else {
         return;
@@ -340,11 +340,11 @@ fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>
 }
 
 fn agent_is_gone() -> bool {
-    is_gone(crate::REPORT)
+    is_pipe_closed(crate::REPORT)
 }
 
 /// Returns true if the agent has closed its end of the pipe, which it holds as long as it lives.
-fn is_gone(pipe: Descriptor) -> bool {
+fn is_pipe_closed(pipe: Descriptor) -> bool {
     let mut pipe = [libc::pollfd {
         fd: pipe.0,
         events: 0,

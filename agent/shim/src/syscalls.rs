@@ -87,9 +87,9 @@ fn length(file: Descriptor) -> Result<usize, Errno> {
 }
 
 /// Limits the capability bounding set. Each capability costs a system call, so those already dropped are skipped.
-pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
-    let present = BOUNDING_SET.load(Relaxed);
-    for capability in (0..64).filter(|capability| (present & !kept) >> capability & 1 == 1) {
+pub(crate) fn bound_capabilities(mask: u64) -> Result<(), Errno> {
+    let current = BOUNDING_SET.load(Relaxed);
+    for capability in (0..64).filter(|capability| (current & !mask) >> capability & 1 == 1) {
         // SAFETY: a plain system call with numbers.
         match check(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) }) {
             Ok(_) => {}
@@ -98,7 +98,7 @@ pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
             Err(errno) => return Err(errno),
         }
     }
-    BOUNDING_SET.store(present & kept, Relaxed);
+    BOUNDING_SET.store(current & mask, Relaxed);
     Ok(())
 }
 
@@ -154,9 +154,9 @@ pub(crate) fn shared<T>(value: T) -> Result<&'static T, Errno> {
     // SAFETY: a fresh anonymous mapping of at least a page is large enough and aligned for what fits a page, exclusively ours
     // before it is lent out, and never unmapped.
     unsafe {
-        let place = address.cast::<T>();
-        place.write(value);
-        Ok(&*place)
+        let pointer = address.cast::<T>();
+        pointer.write(value);
+        Ok(&*pointer)
     }
 }
 
@@ -182,9 +182,7 @@ pub(crate) fn close(file: Descriptor) {
 
 /// Writes all bytes in one call. A short write is an error.
 pub(crate) fn write(file: Descriptor, bytes: &[u8]) -> Result<(), Errno> {
-    // SAFETY: the pointer and the length are a slice's.
-    let written = check(unsafe { libc::write(file.0, bytes.as_ptr().cast(), bytes.len()) })?;
-    if written as usize == bytes.len() {
+    if write_some(file, bytes)? == bytes.len() {
         Ok(())
     } else {
         Err(libc::EIO)
@@ -253,12 +251,12 @@ pub(crate) fn receive(socket: Descriptor, buffer: &mut [u8]) -> Result<Option<De
         // call; the header of a control message is read only where the kernel says that a whole one is, and its data have
         // `cmsg_len` bytes less the header's, of which whole numbers are read.
         unsafe {
-            let mut part = libc::iovec {
+            let mut iovec = libc::iovec {
                 iov_base: buffer.as_mut_ptr().cast(),
                 iov_len: buffer.len(),
             };
             let mut message: libc::msghdr = std::mem::zeroed();
-            (message.msg_iov, message.msg_iovlen) = (&mut part, 1);
+            (message.msg_iov, message.msg_iovlen) = (&mut iovec, 1);
             message.msg_control = control.as_mut_ptr().cast();
             message.msg_controllen = size_of_val(&control) as _;
             if check(libc::recvmsg(socket.0, &mut message, libc::MSG_CMSG_CLOEXEC))? == 0 {
@@ -274,8 +272,8 @@ pub(crate) fn receive(socket: Descriptor, buffer: &mut [u8]) -> Result<Option<De
                 count: (bytes / size_of::<libc::c_int>()).min(DESCRIPTORS_MAX),
             };
             let data = libc::CMSG_DATA(header).cast::<libc::c_int>();
-            for at in 0..files.count {
-                files.list[at] = Descriptor(data.add(at).read_unaligned());
+            for index in 0..files.count {
+                files.list[index] = Descriptor(data.add(index).read_unaligned());
             }
             return Ok(Some(files));
         }
@@ -291,12 +289,12 @@ pub(crate) fn send(socket: Descriptor, files: [Descriptor; 2]) -> Result<(), Err
     // SAFETY: all zeroes is valid for a message header. The pointers and lengths are those of the buffers, which outlive the call;
     // the buffer has room for a control message of two numbers, which is where the header's macros say.
     unsafe {
-        let mut part = libc::iovec {
+        let mut iovec = libc::iovec {
             iov_base: ptr::from_mut(&mut byte).cast(),
             iov_len: 1,
         };
         let mut message: libc::msghdr = std::mem::zeroed();
-        (message.msg_iov, message.msg_iovlen) = (&mut part, 1);
+        (message.msg_iov, message.msg_iovlen) = (&mut iovec, 1);
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = libc::CMSG_SPACE(BYTES) as _;
         let header = libc::CMSG_FIRSTHDR(&message);
@@ -343,14 +341,14 @@ pub(crate) fn join(namespaces: Descriptor, kinds: libc::c_int) -> Result<(), Err
 }
 
 /// Joins a user namespace, which resets the bounding set to all capabilities.
-pub(crate) fn join_users(namespace: Descriptor) -> Result<(), Errno> {
+pub(crate) fn join_user_namespace(namespace: Descriptor) -> Result<(), Errno> {
     join(namespace, libc::CLONE_NEWUSER)?;
     BOUNDING_SET.store(u64::MAX, Relaxed);
     Ok(())
 }
 
 /// Moves the process into a new user namespace.
-pub(crate) fn unshare_users() -> Result<(), Errno> {
+pub(crate) fn unshare_user_namespace() -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::unshare(libc::CLONE_NEWUSER) }).map(drop)
 }

@@ -14,14 +14,14 @@ pub(crate) type MountSlots = [Option<Descriptor>; COUNT_MAX];
 pub(crate) const NONE: MountSlots = [const { None }; COUNT_MAX];
 
 /// Clones the mount at a path recursively into a slot.
-pub(crate) fn hold(held: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
-    let slot = held.get_mut(slot as usize).ok_or(libc::EBADF)?;
-    let place = open(root, path, resolve)?;
+pub(crate) fn hold(slots: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
+    let slot = slots.get_mut(slot as usize).ok_or(libc::EBADF)?;
+    let path_fd = open(root, path, resolve)?;
     let flags =
         libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as libc::c_uint;
     // SAFETY: the path is a C string.
-    let tree = check(unsafe { libc::syscall(libc::SYS_open_tree, place.0, c"".as_ptr(), flags) })?;
-    syscalls::close(place);
+    let tree = check(unsafe { libc::syscall(libc::SYS_open_tree, path_fd.0, c"".as_ptr(), flags) })?;
+    syscalls::close(path_fd);
     *slot = Some(Descriptor(tree as libc::c_int));
     Ok(())
 }
@@ -29,13 +29,13 @@ pub(crate) fn hold(held: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, r
 /// Attaches the mount in a slot with `nodev` and `nosuid`, and optionally read-only. With `users` it becomes an
 /// ID-mapped mount of that namespace (mount_setattr(2)).
 pub(crate) fn attach(
-    held: &mut MountSlots,
+    slots: &mut MountSlots,
     slot: u32,
     (root, path, resolve): (&CStr, &CStr, u64),
     read_only: bool,
     users: Option<Descriptor>,
 ) -> Result<(), Errno> {
-    let slot = held.get_mut(slot as usize).ok_or(libc::EBADF)?;
+    let slot = slots.get_mut(slot as usize).ok_or(libc::EBADF)?;
     let tree = slot.take().ok_or(libc::EBADF)?;
     let set = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
     let attributes = libc::mount_attr {
@@ -45,7 +45,7 @@ pub(crate) fn attach(
         propagation: libc::MS_SLAVE,
         userns_fd: users.map_or(0, |users| users.0 as u64),
     };
-    let place = open(root, path, resolve)?;
+    let path_fd = open(root, path, resolve)?;
     // SAFETY: the paths are C strings; the attributes and their size belong together and outlive the call.
     unsafe {
         check(libc::syscall(
@@ -62,13 +62,13 @@ pub(crate) fn attach(
             libc::SYS_move_mount,
             tree.0,
             empty,
-            place.0,
+            path_fd.0,
             empty,
             flags,
         ))?;
     }
     syscalls::close(tree);
-    syscalls::close(place);
+    syscalls::close(path_fd);
     Ok(())
 }
 

@@ -67,8 +67,8 @@ pub(super) async fn subscribe(
         let subscribed = subscribed.ok_or_else(|| Failure::Unavailable("the first event is not SUBSCRIBED".into()))?;
         Ok((subscribed, events, calls))
     };
-    let timed = tokio::time::timeout(TIMEOUT, attempt).await;
-    timed.unwrap_or_else(|_| Err(Failure::Unavailable("SUBSCRIBE timed out".into())))
+    let result = tokio::time::timeout(TIMEOUT, attempt).await;
+    result.unwrap_or_else(|_| Err(Failure::Unavailable("SUBSCRIBE timed out".into())))
 }
 
 async fn channel(options: &Options) -> Result<Channel, Failure> {
@@ -76,16 +76,16 @@ async fn channel(options: &Options) -> Result<Channel, Failure> {
         Some(path) => unix_channel(path).await,
         None => masters::open(&options.agent, "agent", TIMEOUT, None)
             .await
-            .map_err(|error| error.why),
+            .map_err(|error| error.reason),
     }
     .map_err(Failure::Unavailable)
 }
 
 async fn unix_channel(path: &Path) -> Result<Channel, String> {
-    let failed = |error: tonic::transport::Error| format!("{}: {}", path.display(), masters::cause_of(&error));
-    let own = path.to_owned();
+    let failed = |error: tonic::transport::Error| format!("{}: {}", path.display(), masters::root_cause(&error));
+    let socket_path = path.to_owned();
     let dial = move |_| {
-        let path = own.clone();
+        let path = socket_path.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     };
     // The URI is a placeholder.

@@ -55,7 +55,7 @@ pub async fn run<E: Executor>(executor: E, options: Options) -> Result<E, RunErr
         executor,
         options,
         messages,
-        stop_by: None,
+        stop_deadline: None,
         is_shut_down: false,
     };
     driver.run().await
@@ -67,7 +67,7 @@ struct Driver<E: Executor> {
     options: Options,
     messages: mpsc::UnboundedReceiver<E::Message>,
     /// The deadline for ending the run, even with unacknowledged updates.
-    stop_by: Option<Instant>,
+    stop_deadline: Option<Instant>,
     is_shut_down: bool,
 }
 
@@ -91,24 +91,24 @@ impl<E: Executor> Driver<E> {
     /// Retries until subscribed, and delivers the executor's own messages meanwhile. Returns `None` if the executor
     /// stops.
     async fn subscribe(&mut self, was_registered: &mut bool) -> Result<Option<(Events, Calls)>, RunError> {
-        let lost_at = Instant::now() + self.options.recovery_timeout;
+        let recovery_deadline = Instant::now() + self.options.recovery_timeout;
         let mut backoff = Backoff::doubling(BACKOFF_MIN, self.options.subscription_backoff_max);
-        let mut why = String::from("no connection");
+        let mut last_error = String::from("no connection");
         loop {
-            let said = self.context.outbound.subscribe();
+            let payload = self.context.outbound.subscribe();
             let options = self.options.clone();
-            let attempt = subscribe(&options, said);
+            let attempt = subscribe(&options, payload);
             tokio::pin!(attempt);
             let outcome = loop {
-                if self.is_over() {
+                if self.should_exit() {
                     return Ok(None);
                 }
-                let stop_by = self.stop_by.unwrap_or(lost_at);
+                let stop_deadline = self.stop_deadline.unwrap_or(recovery_deadline);
                 tokio::select! {
                     outcome = &mut attempt => break outcome,
                     Some(message) = self.messages.recv() => self.message(message).await,
-                    () = tokio::time::sleep_until(stop_by) => {}
-                    () = tokio::time::sleep_until(lost_at) => return Err(self.lost(why).await),
+                    () = tokio::time::sleep_until(stop_deadline) => {}
+                    () = tokio::time::sleep_until(recovery_deadline) => return Err(self.on_agent_lost(last_error).await),
                 }
             };
             match outcome {
@@ -123,44 +123,49 @@ impl<E: Executor> Driver<E> {
                     return Ok(Some((events, calls)));
                 }
                 Err(Failure::Refused(reason)) => return Err(RunError::Refused(reason)),
-                Err(Failure::Unavailable(reason)) => why = reason,
+                Err(Failure::Unavailable(reason)) => last_error = reason,
             }
-            tracing::debug!(why, "failed to subscribe");
-            let again_at = (Instant::now() + backoff.next_delay()).min(lost_at);
-            while Instant::now() < again_at && !self.is_over() {
-                let wake_at = self.stop_by.map_or(again_at, |stop_by| stop_by.min(again_at));
+            tracing::debug!(why = last_error, "failed to subscribe");
+            let retry_at = (Instant::now() + backoff.next_delay()).min(recovery_deadline);
+            while Instant::now() < retry_at && !self.should_exit() {
+                let wake_at = self
+                    .stop_deadline
+                    .map_or(retry_at, |stop_deadline| stop_deadline.min(retry_at));
                 tokio::select! {
                     Some(message) = self.messages.recv() => self.message(message).await,
                     () = tokio::time::sleep_until(wake_at) => {}
                 }
             }
-            if Instant::now() >= lost_at {
-                return Err(self.lost(why).await);
+            if Instant::now() >= recovery_deadline {
+                return Err(self.on_agent_lost(last_error).await);
             }
         }
     }
 
     /// Shuts the executor down, since the agent would now kill it.
-    async fn lost(&mut self, why: String) -> RunError {
-        tracing::error!(why, "the agent did not recover within the recovery timeout");
+    async fn on_agent_lost(&mut self, last_error: String) -> RunError {
+        tracing::error!(
+            why = last_error,
+            "the agent did not recover within the recovery timeout"
+        );
         self.executor.shutdown(&mut self.context).await;
-        RunError::AgentLost(why)
+        RunError::AgentLost(last_error)
     }
 
     /// Serves one subscription until the run ends. If the subscription breaks first, returns the reason.
     async fn serve(&mut self, events: &mut Events, calls: &Calls) -> Result<ControlFlow<(), String>, RunError> {
-        let (lane, mut failures, mut sending) = lane(calls.clone());
+        let (queue, mut failures, mut sending) = spawn_sender(calls.clone());
         loop {
-            self.send_queued(calls, &lane);
-            if self.is_over() {
-                drop(lane);
+            self.send_queued(calls, &queue);
+            if self.should_exit() {
+                drop(queue);
                 let sent = async { while sending.join_next().await.is_some() {} };
                 let _ = tokio::time::timeout(FLUSH_TIMEOUT, sent).await;
                 return Ok(ControlFlow::Break(()));
             }
             // Without a deadline, wake up hourly.
-            let stop_by = self
-                .stop_by
+            let stop_deadline = self
+                .stop_deadline
                 .unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
             tokio::select! {
                 event = events.next() => match event {
@@ -168,11 +173,11 @@ impl<E: Executor> Driver<E> {
                     Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => return Ok(ControlFlow::Continue(reason)),
                 },
                 Some((call, failure)) = failures.recv() => match failure {
-                    Failure::Refused(reason) => self.refused(&call, &reason),
+                    Failure::Refused(reason) => self.on_rejected(&call, &reason),
                     Failure::Unavailable(reason) => return Ok(ControlFlow::Continue(reason)),
                 },
                 Some(message) = self.messages.recv() => self.message(message).await,
-                () = tokio::time::sleep_until(stop_by) => {}
+                () = tokio::time::sleep_until(stop_deadline) => {}
             }
         }
     }
@@ -205,17 +210,17 @@ impl<E: Executor> Driver<E> {
             self.stop_within(self.options.shutdown_grace);
             self.executor.shutdown(&mut self.context).await;
         }
-        self.note_stop();
+        self.apply_stop_request();
         Ok(())
     }
 
     async fn message(&mut self, message: E::Message) {
         self.executor.message(&mut self.context, message).await;
-        self.note_stop();
+        self.apply_stop_request();
     }
 
     /// Drops a rejected update, so that it is not resent.
-    fn refused(&mut self, call: &Call, reason: &str) {
+    fn on_rejected(&mut self, call: &Call, reason: &str) {
         tracing::error!(kind = ?call.r#type(), reason, "the agent rejected a call");
         if let Some(update) = &call.update {
             let uuid = update.status.uuid.as_deref().unwrap_or_default();
@@ -223,43 +228,43 @@ impl<E: Executor> Driver<E> {
         }
     }
 
-    fn send_queued(&mut self, calls: &Calls, lane: &mpsc::UnboundedSender<Call>) {
+    fn send_queued(&mut self, calls: &Calls, queue: &mpsc::UnboundedSender<Call>) {
         for status in self.context.outbound.unsent_updates() {
             let update = Some(call::Update { status });
             // If the sending task has exited, it has already reported why.
-            let _ = lane.send(Call {
+            let _ = queue.send(Call {
                 update,
                 ..calls.call(call::Type::Update)
             });
         }
         for data in self.context.outbound.unsent_messages() {
             let message = Some(call::Message { data });
-            let _ = lane.send(Call {
+            let _ = queue.send(Call {
                 message,
                 ..calls.call(call::Type::Message)
             });
         }
     }
 
-    fn note_stop(&mut self) {
+    fn apply_stop_request(&mut self) {
         if self.context.stopping {
             self.stop_within(self.options.recovery_timeout);
         }
     }
 
-    fn stop_within(&mut self, span: Duration) {
-        let at = Instant::now() + span;
-        self.stop_by = Some(self.stop_by.map_or(at, |earlier| earlier.min(at)));
+    fn stop_within(&mut self, timeout: Duration) {
+        let at = Instant::now() + timeout;
+        self.stop_deadline = Some(self.stop_deadline.map_or(at, |earlier| earlier.min(at)));
     }
 
-    fn is_over(&self) -> bool {
+    fn should_exit(&self) -> bool {
         let settled = self.context.stopping && self.context.outbound.is_settled();
-        settled || self.stop_by.is_some_and(|at| at <= Instant::now())
+        settled || self.stop_deadline.is_some_and(|at| at <= Instant::now())
     }
 }
 
 /// Spawns a task that sends calls in order until the agent is unavailable. Dropping the `JoinSet` aborts it.
-fn lane(
+fn spawn_sender(
     calls: Calls,
 ) -> (
     mpsc::UnboundedSender<Call>,
@@ -272,8 +277,8 @@ fn lane(
     task.spawn(async move {
         while let Some(call) = queue.recv().await {
             if let Err(failure) = calls.submit(call.clone()).await {
-                let is_away = matches!(failure, Failure::Unavailable(_));
-                if failed.send((call, failure)).is_err() || is_away {
+                let is_unavailable = matches!(failure, Failure::Unavailable(_));
+                if failed.send((call, failure)).is_err() || is_unavailable {
                     return;
                 }
             }

@@ -18,7 +18,7 @@ pub(super) struct Outbound {
 #[derive(Debug)]
 struct TaskEntry {
     info: TaskInfo,
-    ended: bool,
+    is_terminated: bool,
     /// True once the agent has acknowledged any of the task's updates.
     acknowledged: bool,
 }
@@ -37,7 +37,7 @@ impl Outbound {
         if is_new {
             let entry = TaskEntry {
                 info: info.clone(),
-                ended: false,
+                is_terminated: false,
                 acknowledged: false,
             };
             self.tasks.insert(info.task_id.clone(), entry);
@@ -49,21 +49,21 @@ impl Outbound {
     pub(super) fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         self.tasks
             .values()
-            .filter(|entry| !entry.ended)
+            .filter(|entry| !entry.is_terminated)
             .map(|entry| &entry.info)
     }
 
     pub(super) fn task(&self, task_id: &TaskId) -> Option<&TaskInfo> {
-        let entry = self.tasks.get(task_id).filter(|entry| !entry.ended)?;
+        let entry = self.tasks.get(task_id).filter(|entry| !entry.is_terminated)?;
         Some(&entry.info)
     }
 
     /// Queues an update. Returns false if the task is unknown or terminal.
     pub(super) fn update(&mut self, status: TaskStatus) -> bool {
-        let Some(entry) = self.tasks.get_mut(&status.task_id).filter(|entry| !entry.ended) else {
+        let Some(entry) = self.tasks.get_mut(&status.task_id).filter(|entry| !entry.is_terminated) else {
             return false;
         };
-        entry.ended = is_terminal(status.state());
+        entry.is_terminated = is_terminal(status.state());
         self.updates.push_back(PendingUpdate { status, sent: false });
         true
     }
@@ -75,10 +75,10 @@ impl Outbound {
     /// Builds the SUBSCRIBE payload, and marks its updates as sent.
     pub(super) fn subscribe(&mut self) -> call::Subscribe {
         let tasks = self.tasks.values().filter(|entry| !entry.acknowledged);
-        let updates = self.updates.iter_mut().map(|waiting| {
-            waiting.sent = true;
+        let updates = self.updates.iter_mut().map(|update| {
+            update.sent = true;
             call::Update {
-                status: waiting.status.clone(),
+                status: update.status.clone(),
             }
         });
         call::Subscribe {
@@ -89,11 +89,11 @@ impl Outbound {
 
     /// Returns the unsent updates in order, and marks them as sent.
     pub(super) fn unsent_updates(&mut self) -> Vec<TaskStatus> {
-        let unsent = self.updates.iter_mut().filter(|waiting| !waiting.sent);
+        let unsent = self.updates.iter_mut().filter(|update| !update.sent);
         unsent
-            .map(|waiting| {
-                waiting.sent = true;
-                waiting.status.clone()
+            .map(|update| {
+                update.sent = true;
+                update.status.clone()
             })
             .collect()
     }
@@ -105,11 +105,11 @@ impl Outbound {
     /// Drops an update that the agent has acknowledged or rejected.
     pub(super) fn acknowledged(&mut self, task_id: &TaskId, uuid: &[u8]) {
         self.updates
-            .retain(|waiting| waiting.status.task_id != *task_id || waiting.status.uuid.as_deref() != Some(uuid));
-        let waits = self.updates.iter().any(|waiting| waiting.status.task_id == *task_id);
+            .retain(|update| update.status.task_id != *task_id || update.status.uuid.as_deref() != Some(uuid));
+        let has_pending = self.updates.iter().any(|update| update.status.task_id == *task_id);
         if let Some(entry) = self.tasks.get_mut(task_id) {
             entry.acknowledged = true;
-            if entry.ended && !waits {
+            if entry.is_terminated && !has_pending {
                 self.tasks.remove(task_id);
             }
         }

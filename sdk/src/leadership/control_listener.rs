@@ -31,37 +31,37 @@ enum Backend {
     /// The active scheduler is unknown, so requests wait.
     Closed,
     /// Another scheduler is active at this address.
-    Other(String),
+    Redirect(String),
     /// This scheduler is active.
-    This(Router),
+    Local(Router),
 }
 
 impl ControlListener {
     /// Starts the server. Requests wait until the active scheduler is known.
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
-        let (backend, entered) = watch::channel(Backend::Closed);
-        let router = Router::new().fallback(enter).with_state(entered);
+        let (backend, backend_updates) = watch::channel(Backend::Closed);
+        let router = Router::new().fallback(dispatch).with_state(backend_updates);
         let server = proffer_http::serve(listener, router, |_, address| address);
         Self { backend, server }
     }
 
     /// Serves requests with this router, because this scheduler is now active.
     pub fn enter(&self, router: Router) {
-        self.backend.send_replace(Backend::This(router));
+        self.backend.send_replace(Backend::Local(router));
     }
 
     /// Redirects requests to the active scheduler. With `None`, requests wait until one is known.
     pub fn stand_by(&self, active: Option<&str>) {
         self.backend.send_if_modified(|backend| {
-            let known = match backend {
-                Backend::Other(known) => Some(known.as_str()),
-                Backend::Closed | Backend::This(_) => None,
+            let current = match backend {
+                Backend::Redirect(current) => Some(current.as_str()),
+                Backend::Closed | Backend::Local(_) => None,
             };
-            if known == active && !matches!(backend, Backend::This(_)) {
+            if current == active && !matches!(backend, Backend::Local(_)) {
                 return false;
             }
             tracing::info!(active, "standing by");
-            *backend = active.map_or(Backend::Closed, |active| Backend::Other(active.to_owned()));
+            *backend = active.map_or(Backend::Closed, |active| Backend::Redirect(active.to_owned()));
             true
         });
     }
@@ -83,15 +83,15 @@ impl Drop for ControlListener {
     }
 }
 
-async fn enter(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
-    let opened = tokio::time::timeout(
+async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
+    let resolved = tokio::time::timeout(
         ELECTION_TIMEOUT,
         backend.wait_for(|backend| !matches!(backend, Backend::Closed)),
     );
-    let opened = opened.await.ok().and_then(|opened| Some(opened.ok()?.clone()));
-    let active = match opened {
-        Some(Backend::This(router)) => return router.oneshot(request).await.into_response(),
-        Some(Backend::Other(active)) => active,
+    let resolved = resolved.await.ok().and_then(|resolved| Some(resolved.ok()?.clone()));
+    let active = match resolved {
+        Some(Backend::Local(router)) => return router.oneshot(request).await.into_response(),
+        Some(Backend::Redirect(active)) => active,
         Some(Backend::Closed) | None => {
             let body = json!({ "error": "the active scheduler is not known yet; retry later" });
             return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();

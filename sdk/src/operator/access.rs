@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use proffer_identity::{Kind, Pin, Secret, Token, random};
-use proffer_proto::access::answer::Body as Answered;
+use proffer_proto::access::answer::Body as ResponseBody;
 use proffer_proto::access::call::Body;
 use proffer_proto::access::{
     AddPrincipal, ApplyGrants, Call, ChangeGrants, Changes, Grants, KeyRotated, Me, NamedGrants, NewToken, PageCode,
@@ -13,6 +13,7 @@ use proffer_proto::access::{
 use proffer_proto::api::access_client::AccessClient as GrpcClient;
 use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::v1::FrameworkId;
+use proffer_units::unix_time::milliseconds;
 use tonic::Code;
 
 use crate::calls::CallError;
@@ -73,7 +74,7 @@ impl AccessClient {
     /// Returns the caller's identity and permissions.
     pub async fn whoami(&mut self) -> Result<Me, CallError> {
         match self.submit(Body::Whoami(Whoami {})).await? {
-            Answered::Me(me) => Ok(me),
+            ResponseBody::Me(me) => Ok(me),
             other => Err(unexpected(&other)),
         }
     }
@@ -81,15 +82,15 @@ impl AccessClient {
     /// Returns the principals and the recent unauthenticated callers.
     pub async fn show(&mut self) -> Result<State, CallError> {
         match self.submit(Body::Show(ShowAccess::default())).await? {
-            Answered::State(state) => Ok(state),
+            ResponseBody::State(state) => Ok(state),
             other => Err(unexpected(&other)),
         }
     }
 
     /// Adds a principal and returns its token. The masters only receive a hash of the secret, so the token cannot be
     /// recovered later.
-    pub async fn add(&mut self, name: &str, grants: Grants, valid: Option<Duration>) -> Result<String, CallError> {
-        let (text, token) = self.new_token(valid).await?;
+    pub async fn add(&mut self, name: &str, grants: Grants, lifetime: Option<Duration>) -> Result<String, CallError> {
+        let (text, token) = self.new_token(lifetime).await?;
         let add = AddPrincipal {
             name: name.to_owned(),
             grants,
@@ -99,8 +100,13 @@ impl AccessClient {
     }
 
     /// Issues a new token for a principal. Its old tokens expire after the grace period.
-    pub async fn renew(&mut self, name: &str, valid: Option<Duration>, grace: Duration) -> Result<String, CallError> {
-        let (text, token) = self.new_token(valid).await?;
+    pub async fn renew(
+        &mut self,
+        name: &str,
+        lifetime: Option<Duration>,
+        grace: Duration,
+    ) -> Result<String, CallError> {
+        let (text, token) = self.new_token(lifetime).await?;
         let renew = RenewToken {
             name: name.to_owned(),
             token,
@@ -139,7 +145,7 @@ impl AccessClient {
             dry_run: Some(dry_run),
         };
         match self.submit(Body::Apply(apply)).await? {
-            Answered::Changes(changes) => Ok(changes),
+            ResponseBody::Changes(changes) => Ok(changes),
             other => Err(unexpected(&other)),
         }
     }
@@ -182,7 +188,7 @@ impl AccessClient {
             token: None,
         };
         match self.submit(Body::Task(task)).await? {
-            Answered::Task(task) => Ok(task.token.unwrap_or_default()),
+            ResponseBody::Task(task) => Ok(task.token.unwrap_or_default()),
             other => Err(unexpected(&other)),
         }
     }
@@ -191,7 +197,7 @@ impl AccessClient {
     /// them on demand.
     pub async fn pass(&mut self, request: PassRequest) -> Result<PassAnswer, CallError> {
         match self.submit(Body::Pass(request)).await? {
-            Answered::Pass(pass) => Ok(pass),
+            ResponseBody::Pass(pass) => Ok(pass),
             other => Err(unexpected(&other)),
         }
     }
@@ -200,7 +206,7 @@ impl AccessClient {
     /// one minute. Returns `None` if the caller has no credential.
     pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
         match self.submit(Body::Page(PageCode::default())).await? {
-            Answered::Page(page) => Ok(page.code),
+            ResponseBody::Page(page) => Ok(page.code),
             other => Err(unexpected(&other)),
         }
     }
@@ -212,7 +218,7 @@ impl AccessClient {
         let connection = tokio::time::timeout(self.timeout, self.leader.connection()).await;
         let connection = connection.map_err(|_| CallError::Disconnected("there is no leading master".to_owned()))?;
         // Not retried, because the first attempt may have succeeded.
-        let mut client = KeysClient::new(connection.line);
+        let mut client = KeysClient::new(connection.channel);
         let rotated = client
             .rotate(RotateKey {})
             .await
@@ -223,14 +229,14 @@ impl AccessClient {
         let rotated = rotated.into_inner();
         let deadline = Instant::now() + RESTART_TIMEOUT;
         loop {
-            let why = match self.whoami().await {
+            let reason = match self.whoami().await {
                 Ok(me) if me.pin.as_ref() == Some(&rotated.pin) => return Ok(rotated),
                 Ok(_) => "the leading master still has the old key".to_owned(),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= deadline {
                 return Err(CallError::Disconnected(format!(
-                    "the cluster key was rotated, but no master serves with the new key yet: {why}"
+                    "the cluster key was rotated, but no master serves with the new key yet: {reason}"
                 )));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -238,7 +244,7 @@ impl AccessClient {
     }
 
     /// Generates a token, and the hash for the masters to store.
-    async fn new_token(&mut self, valid: Option<Duration>) -> Result<(String, NewToken), CallError> {
+    async fn new_token(&mut self, lifetime: Option<Duration>) -> Result<(String, NewToken), CallError> {
         let pin = self.whoami().await?.pin.and_then(|pin| pin.parse::<Pin>().ok());
         let pin = pin.ok_or_else(|| {
             let text = "this cluster has no key, so it cannot issue tokens; create one for its masters with `proffer \
@@ -249,17 +255,17 @@ impl AccessClient {
         let token = NewToken {
             id: id.to_vec(),
             sha256: secret.hash().to_vec(),
-            valid_ms: valid.map(milliseconds),
+            valid_ms: lifetime.map(milliseconds),
         };
         Ok((Token::new(Kind::Principal, pin, id, secret).to_string(), token))
     }
 
     // Boxed, so that it is compiled once here instead of in every crate that awaits it.
-    fn submit(&mut self, body: Body) -> BoxFuture<'_, Result<Answered, CallError>> {
+    fn submit(&mut self, body: Body) -> BoxFuture<'_, Result<ResponseBody, CallError>> {
         Box::pin(async move {
             let call = Call { body: Some(body) };
             let attempt = |connection: Connection| {
-                let (mut client, call) = (GrpcClient::new(connection.line.clone()), call.clone());
+                let (mut client, call) = (GrpcClient::new(connection.channel.clone()), call.clone());
                 async move {
                     connection
                         .attempt(connection.response_timeout, client.submit(call))
@@ -268,16 +274,12 @@ impl AccessClient {
             };
             let (response, address) = self.leader.call(self.timeout, attempt).await?;
             self.address = Some(address);
-            let empty = || CallError::Disconnected("the response is empty".to_owned());
+            let empty = || CallError::Disconnected("the master's response to the access request is empty".to_owned());
             response.body.ok_or_else(empty)
         })
     }
 }
 
-fn milliseconds(span: Duration) -> i64 {
-    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
-}
-
-fn unexpected(answer: &Answered) -> CallError {
+fn unexpected(answer: &ResponseBody) -> CallError {
     CallError::Disconnected(format!("unexpected response from the master: {answer:?}"))
 }

@@ -87,7 +87,7 @@ impl AgentTokens {
         let Some(credential) = credential.map_err(|error| CallError::Rejected(error.to_string()))? else {
             return Ok(None);
         };
-        let certificate = self.ask(None).await?.credential;
+        let certificate = self.fetch(None).await?.credential;
         Ok(certificate.map(|certificate| credential.to_agent(&certificate)))
     }
 
@@ -104,33 +104,33 @@ impl AgentTokens {
             return Ok(None);
         }
         let cached = self.cached().get(&right).cloned();
-        let cached = cached.filter(|(at, _)| at.elapsed() < USABLE_FOR);
+        let cached = cached.filter(|(issued, _)| issued.elapsed() < USABLE_FOR);
         let access = match &cached {
-            Some((at, token)) if at.elapsed() < REFRESH_AFTER => return Ok(token.clone()),
+            Some((issued, token)) if issued.elapsed() < REFRESH_AFTER => return Ok(token.clone()),
             Some(_) => self.access.clone().timeout(REFRESH_TIMEOUT),
             None => self.access.clone(),
         };
-        let asked = Issued(Instant::now(), SystemTime::now());
-        match (self.ask_by(access, Some(right)).await, cached) {
+        let requested_at = Issued(Instant::now(), SystemTime::now());
+        match (self.fetch_with(access, Some(right)).await, cached) {
             (Ok(answer), _) => {
-                self.cached().insert(right, (asked, answer.token.clone()));
+                self.cached().insert(right, (requested_at, answer.token.clone()));
                 Ok(answer.token)
             }
             // Agents verify tokens without the masters.
             (Err(CallError::Disconnected(_)), Some((_, token))) => Ok(token),
-            (Err(CallError::Disconnected(why)), None) => {
-                let text = format!("failed to get a token for the agent from the masters ({why})");
+            (Err(CallError::Disconnected(reason)), None) => {
+                let text = format!("failed to get a token for the agent from the masters ({reason})");
                 Err(CallError::Disconnected(text))
             }
             (Err(error), _) => Err(error),
         }
     }
 
-    async fn ask(&self, right: Option<Right>) -> Result<PassAnswer, CallError> {
-        self.ask_by(self.access.clone(), right).await
+    async fn fetch(&self, right: Option<Right>) -> Result<PassAnswer, CallError> {
+        self.fetch_with(self.access.clone(), right).await
     }
 
-    async fn ask_by(&self, mut access: AccessClient, right: Option<Right>) -> Result<PassAnswer, CallError> {
+    async fn fetch_with(&self, mut access: AccessClient, right: Option<Right>) -> Result<PassAnswer, CallError> {
         let request = PassRequest {
             right: right.map(Into::into),
             ..self.request.clone()

@@ -18,15 +18,16 @@ impl OperatorClient {
         wait: Duration,
     ) -> Result<GetEvents, CallError> {
         let nanoseconds = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
-        let call = master::Call {
-            r#type: Some(master::call::Type::GetEvents.into()),
-            get_events: Some(master::call::GetEvents {
+        let call = api_call!(
+            master,
+            GetEvents,
+            get_events,
+            master::call::GetEvents {
                 after: Some(after),
                 since,
                 wait: Some(DurationInfo { nanoseconds }),
-            }),
-            ..Default::default()
-        };
+            }
+        );
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))
     }
 

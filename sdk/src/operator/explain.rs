@@ -13,11 +13,7 @@ impl OperatorClient {
         framework_id: Option<FrameworkId>,
         role: Option<String>,
     ) -> Result<master::response::Explain, CallError> {
-        let call = master::Call {
-            r#type: Some(master::call::Type::Explain.into()),
-            explain: Some(master::call::Explain { framework_id, role }),
-            ..Default::default()
-        };
+        let call = api_call!(master, Explain, explain, master::call::Explain { framework_id, role });
         self.submit(call).await?.explain.ok_or_else(|| missing("explain"))
     }
 }

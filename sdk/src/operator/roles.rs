@@ -50,19 +50,16 @@ impl OperatorClient {
 
     /// Atomically sets the weights of roles. A role with weight 2 gets twice the share of a role with weight 1.
     pub async fn update_weights(&mut self, weight_infos: Vec<WeightInfo>) -> Result<(), CallError> {
-        let call = master::Call {
-            r#type: Some(master::call::Type::UpdateWeights.into()),
-            update_weights: Some(master::call::UpdateWeights { weight_infos }),
-            ..Default::default()
-        };
+        let call = api_call!(
+            master,
+            UpdateWeights,
+            update_weights,
+            master::call::UpdateWeights { weight_infos }
+        );
         self.submit(call).await.map(drop)
     }
 }
 
 fn update_quota(update: master::call::UpdateQuota) -> master::Call {
-    master::Call {
-        r#type: Some(master::call::Type::UpdateQuota.into()),
-        update_quota: Some(update),
-        ..Default::default()
-    }
+    api_call!(master, UpdateQuota, update_quota, update)
 }

@@ -6,7 +6,7 @@ use proffer_proto::v1::master::response::get_subjects::Published;
 use proffer_proto::v1::{DurationInfo, master};
 use tokio::time::Instant;
 
-use super::{OperatorClient, attempt_within, missing};
+use super::{OperatorClient, missing, submit_with_timeout};
 use crate::calls::CallError;
 use crate::gzip::{GZIP, decompress};
 
@@ -26,32 +26,33 @@ impl OperatorClient {
     ) -> Result<master::response::Ask, CallError> {
         let is_read = request.method == "GET";
         let nanoseconds = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
-        let call = master::Call {
-            r#type: Some(master::call::Type::Ask.into()),
-            ask: Some(master::call::Ask {
+        let call = api_call!(
+            master,
+            Ask,
+            ask,
+            master::call::Ask {
                 timeout: Some(DurationInfo { nanoseconds }),
                 accept_encoding: Some(GZIP.to_owned()),
                 ..request
-            }),
-            ..Default::default()
-        };
-        let begun = Instant::now();
+            }
+        );
+        let started = Instant::now();
         loop {
             // Find the leader with a read-only call first.
-            let present = tokio::time::timeout(self.timeout, self.leader.connection()).await;
-            if !present.is_ok_and(|connection| connection.confirmed) {
+            let current = tokio::time::timeout(self.timeout, self.leader.connection()).await;
+            if !current.is_ok_and(|connection| connection.confirmed) {
                 self.get_master().await?;
             }
             let connection = self.leader.connection().await;
-            let error = match attempt_within(&connection, call.clone(), timeout + FORWARDING_ALLOWANCE).await {
-                Ok(response) => return plain(response.ask.ok_or_else(|| missing("ask"))?),
+            let error = match submit_with_timeout(&connection, call.clone(), timeout + FORWARDING_ALLOWANCE).await {
+                Ok(response) => return decompress_response(response.ask.ok_or_else(|| missing("ask"))?),
                 Err((error, _)) if error.is_rejection() => return Err(error),
                 Err((error, failed)) => {
                     self.leader.failed(&connection, failed, error.to_string()).await;
                     error
                 }
             };
-            if !is_read || begun.elapsed() >= timeout {
+            if !is_read || started.elapsed() >= timeout {
                 return Err(error);
             }
         }
@@ -66,7 +67,7 @@ impl OperatorClient {
 }
 
 /// Decompresses the body.
-fn plain(answer: master::response::Ask) -> Result<master::response::Ask, CallError> {
+fn decompress_response(answer: master::response::Ask) -> Result<master::response::Ask, CallError> {
     if answer.content_encoding() != GZIP {
         return Ok(answer);
     }

@@ -27,7 +27,7 @@ use crate::operator::AccessClient;
 use crate::publisher::Publisher;
 
 /// How often to check whether the cluster is closed.
-const INTERVAL: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 const CREDENTIAL_CACHE_ENTRIES_MAX: usize = 1000;
@@ -46,7 +46,7 @@ struct Shared {
     framework: watch::Receiver<FrameworkInfo>,
     publisher: Publisher,
     cluster: watch::Sender<Cluster>,
-    checked: Mutex<HashMap<String, (Instant, Me)>>,
+    credential_cache: Mutex<HashMap<String, (Instant, Me)>>,
 }
 
 /// The masters' latest answer about this process.
@@ -54,7 +54,7 @@ struct Shared {
 struct Cluster {
     is_closed: bool,
     /// True if the masters' release supports credentials.
-    knows_credentials: bool,
+    supports_credentials: bool,
     /// The roles for which this process has `run`.
     served: Vec<String>,
 }
@@ -71,14 +71,14 @@ impl Guard {
         Self(Arc::new(Shared {
             cluster: watch::Sender::new(Cluster {
                 is_closed: has_credential,
-                knows_credentials: has_credential,
+                supports_credentials: has_credential,
                 served: vec![ALL.to_owned()],
             }),
             config,
             open,
             framework,
             publisher,
-            checked: Mutex::default(),
+            credential_cache: Mutex::default(),
         }))
     }
 
@@ -86,74 +86,74 @@ impl Guard {
     pub(super) async fn refresh(&self) {
         let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(REQUEST_TIMEOUT);
         match access.whoami().await {
-            Ok(me) => self.learn(&me),
+            Ok(me) => self.update_cluster(&me),
             // Older masters do not know the call. Others refuse this process only if the cluster is closed or its token is revoked.
             Err(CallError::Rejected(_)) => {
                 self.0
                     .cluster
-                    .send_modify(|cluster| cluster.is_closed = cluster.knows_credentials);
+                    .send_modify(|cluster| cluster.is_closed = cluster.supports_credentials);
             }
             Err(_) => {}
         }
     }
 
-    fn learn(&self, me: &Me) {
+    fn update_cluster(&self, me: &Me) {
         self.0.cluster.send_replace(Cluster {
             is_closed: me.closed,
-            knows_credentials: true,
+            supports_credentials: true,
             served: me.grants.roles(Right::Run).map(str::to_owned).collect(),
         });
     }
 
-    pub(super) async fn follow(self) {
+    pub(super) async fn refresh_periodically(self) {
         loop {
-            sleep(INTERVAL).await;
+            sleep(REFRESH_INTERVAL).await;
             self.refresh().await;
         }
     }
 
-    pub(super) fn before(&self, router: Router) -> Router {
+    pub(super) fn protect(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.clone(), check))
     }
 
     /// Returns true if a request needs no credential.
     fn is_open(&self, request: &Request) -> bool {
         let path = request.uri().path();
-        let is_at = |open: &&'static str| {
+        let is_under = |open: &&'static str| {
             let rest = path.strip_prefix(open);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let peer = peer.map(|ConnectInfo(address)| *address);
-        let is_near = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-        path == "/health" || (is_near || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_at)
+        let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
+        path == "/health" || (is_local || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_under)
     }
 
     /// Resolves a token to its principal, through the masters.
     async fn identify(&self, token: &str) -> Result<Me, (StatusCode, String)> {
-        let refused = |why: String| (StatusCode::UNAUTHORIZED, why);
-        let checked = || self.0.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, me)) = checked().get(token)
+        let unauthorized = |reason: String| (StatusCode::UNAUTHORIZED, reason);
+        let credential_cache = || self.0.credential_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((at, me)) = credential_cache().get(token)
             && at.elapsed() < CREDENTIAL_CACHE_TTL
         {
             return Ok(me.clone());
         }
-        let credential = Credential::read(token).map_err(|error| refused(error.to_string()))?;
+        let credential = Credential::read(token).map_err(|error| unauthorized(error.to_string()))?;
         let masters = self.0.config.masters.clone().with_credential(Some(credential));
         let me = AccessClient::new(masters).timeout(REQUEST_TIMEOUT).whoami().await;
         let me = me.map_err(|error| match error {
-            CallError::Rejected(why) => refused(why),
+            CallError::Rejected(reason) => unauthorized(reason),
             error => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         })?;
-        let mut checked = checked();
-        checked.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_CACHE_TTL);
-        if checked.len() < CREDENTIAL_CACHE_ENTRIES_MAX {
-            checked.insert(token.to_owned(), (Instant::now(), me.clone()));
+        let mut credential_cache = credential_cache();
+        credential_cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_CACHE_TTL);
+        if credential_cache.len() < CREDENTIAL_CACHE_ENTRIES_MAX {
+            credential_cache.insert(token.to_owned(), (Instant::now(), me.clone()));
         }
         Ok(me)
     }
 
-    fn permit(&self, method: &Method, path: &str, me: &Me) -> Result<Caller, (StatusCode, String)> {
+    fn authorize(&self, method: &Method, path: &str, me: &Me) -> Result<Caller, (StatusCode, String)> {
         let name = me.name.as_deref().filter(|name| *name != ADMINISTRATOR);
         let subject_role = self.0.publisher.role_at(path);
         let (framework, cluster) = (self.0.framework.borrow(), self.0.cluster.borrow());
@@ -164,11 +164,11 @@ impl Guard {
             subject_role: subject_role.as_deref(),
         };
         if path == "/metrics" && method.is_safe() && me.grants.has(Right::Metrics) {
-            return Ok(lister(name.map(str::to_owned)));
+            return Ok(list_only_caller(name.map(str::to_owned)));
         }
-        let why = match me.grants.forward(name, method.as_str(), recipient) {
+        let reason = match me.grants.forward(name, method.as_str(), recipient) {
             Ok(ask) => return Ok(Caller::of(&ask)),
-            Err(NotForwarded::Forbidden(why)) => why,
+            Err(NotForwarded::Forbidden(reason)) => reason,
             // The masters would pretend that the scheduler does not exist, but its own port cannot.
             Err(NotForwarded::Hidden) => {
                 let right = if method.is_safe() { Right::List } else { Right::Run };
@@ -176,19 +176,19 @@ impl Guard {
                 refusal(name.unwrap_or_default(), right, role.or(Some(&self.0.config.role)))
             }
         };
-        Err((StatusCode::FORBIDDEN, why))
+        Err((StatusCode::FORBIDDEN, reason))
     }
 }
 
 /// Returns the request's Proffer token. Any other value is ignored, because `@` would read a local file.
 fn token(request: &Request) -> Option<String> {
-    let shown = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
-    let token = shown.strip_prefix("Bearer ")?.trim();
+    let header_value = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
+    let token = header_value.strip_prefix("Bearer ")?.trim();
     token.starts_with("pfr_").then(|| token.to_owned())
 }
 
 /// Returns the caller for metrics and open paths, who may list every role and do nothing else.
-fn lister(name: Option<String>) -> Caller {
+fn list_only_caller(name: Option<String>) -> Caller {
     let list_all = Grant {
         right: Right::List.into(),
         roles: vec![ALL.to_owned()],
@@ -209,13 +209,13 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
     if guard.is_open(&request) {
         // Handlers of unshared schedulers expect no `Caller` extension at an open path.
         if is_closed && is_shared(&guard.0.framework.borrow()) {
-            request.extensions_mut().insert(lister(None));
+            request.extensions_mut().insert(list_only_caller(None));
         } else if is_closed {
-            request.extensions_mut().insert(AtOpenPath(lister(None)));
+            request.extensions_mut().insert(AtOpenPath(list_only_caller(None)));
         }
         return next.run(request).await;
     }
-    let unauthenticated = |why: &str| Err((StatusCode::UNAUTHORIZED, why.to_owned()));
+    let unauthenticated = |reason: &str| Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
     let me = match token(&request) {
         // As at the masters, a token restricts its caller even in an open cluster.
         Some(token) => guard.identify(&token).await,
@@ -225,12 +225,12 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
         }
         None => unauthenticated(WITHOUT_CREDENTIAL),
     };
-    match me.and_then(|me| guard.permit(request.method(), request.uri().path(), &me)) {
+    match me.and_then(|me| guard.authorize(request.method(), request.uri().path(), &me)) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err((status, why)) => (status, Json(json!({ "error": why }))).into_response(),
+        Err((status, reason)) => (status, Json(json!({ "error": reason }))).into_response(),
     }
 }
 

@@ -25,7 +25,8 @@ pub struct Config {
     pub control: SocketAddr,
     /// The program's namespace in the framework state.
     pub namespace: String,
-    /// Enables leader election: the process waits on standby until it is elected.
+    /// Enables leader election: the process waits on standby until it is elected. Without it the process is active at
+    /// once.
     pub takes_turns: bool,
     /// Extends the paths opened with [`LeadershipTerm::open`](super::LeadershipTerm::open) to callers on other hosts.
     pub opens_to_hosts: bool,
@@ -80,12 +81,12 @@ impl Config {
 /// assert_eq!(namespace("services/", "blue & green"), "services/blue---green");
 /// ```
 pub fn namespace(prefix: &str, name: &str) -> String {
-    let plain = |c: char| {
+    let sanitize = |c: char| {
         if c.is_ascii_alphanumeric() || "._-".contains(c) {
             c
         } else {
             '-'
         }
     };
-    format!("{prefix}{}", name.chars().map(plain).collect::<String>())
+    format!("{prefix}{}", name.chars().map(sanitize).collect::<String>())
 }

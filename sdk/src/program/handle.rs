@@ -19,10 +19,10 @@ pub struct Handle<P: Program> {
     scheduler: JoinHandle<SchedulerResult<P::Error>>,
     /// The result, until it is reported.
     end: Option<Result<SchedulerResult<P::Error>, JoinError>>,
-    beside: JoinSet<()>,
+    background_tasks: JoinSet<()>,
 }
 
-/// How a leadership term ended.
+/// The outcome of a leadership term.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Ended<P: Program> {
@@ -50,7 +50,7 @@ impl<P: Program> Handle<P> {
         remote: P::Remote,
         stopper: Stopper,
         scheduler: JoinHandle<SchedulerResult<P::Error>>,
-        beside: JoinSet<()>,
+        background_tasks: JoinSet<()>,
     ) -> Self {
         Self {
             remote,
@@ -58,7 +58,7 @@ impl<P: Program> Handle<P> {
             stopper,
             scheduler,
             end: None,
-            beside,
+            background_tasks,
         }
     }
 
@@ -105,7 +105,7 @@ impl<P: Program> Handle<P> {
     /// Aborts the scheduler immediately, like `kill -9`. Its tasks keep running.
     pub fn abort(&mut self) {
         self.scheduler.abort();
-        self.beside.abort_all();
+        self.background_tasks.abort_all();
         self.standby.iter().for_each(|standby| standby.listener.abort());
     }
 
@@ -127,7 +127,7 @@ impl<P: Program> Handle<P> {
         if self.end.is_none() {
             self.end = Some((&mut self.scheduler).await);
         }
-        self.beside.shutdown().await;
+        self.background_tasks.shutdown().await;
         let end = match self.end.take() {
             None | Some(Ok(Ok(()))) => return Ended::Stopped,
             Some(Ok(Err(end))) => end,
@@ -158,7 +158,7 @@ pub(super) async fn drive<P: Program>(
     driver: Driver<P::Scheduler>,
     mut lease: Option<Lease>,
 ) -> SchedulerResult<P::Error> {
-    let kept = async {
+    let renewal = async {
         match &mut lease {
             Some(lease) => lease.keep().await,
             None => std::future::pending().await,
@@ -166,7 +166,7 @@ pub(super) async fn drive<P: Program>(
     };
     let ended = tokio::select! {
         ended = driver.run_to_end() => ended,
-        () = kept => return Err(SchedulerExit::Runtime(Error::Replaced)),
+        () = renewal => return Err(SchedulerExit::Runtime(Error::Replaced)),
     };
     match ended {
         Ok((_, ExitMode::StepDown)) => return Err(SchedulerExit::Runtime(Error::Replaced)),
@@ -185,12 +185,12 @@ pub(super) async fn drive<P: Program>(
     Ok(())
 }
 
-fn classify(error: RunError, takes_turns: bool) -> Error {
+fn classify(error: RunError, has_election: bool) -> Error {
     match (&error, error.is_removed()) {
         (RunError::Rejected(_), true) => Error::Removed,
         // The master tells the older of two subscribers that it was replaced. If this process still holds the lease, it
         // starts a new term.
-        (RunError::Ended(why), false) if takes_turns => {
+        (RunError::Ended(why), false) if has_election => {
             tracing::warn!(why, "another scheduler has taken over the subscription");
             Error::Replaced
         }

@@ -67,7 +67,7 @@ pub async fn run<P: Program>(
     }
     loop {
         let mut handle = tokio::select! {
-            led = standby.lead() => led?,
+            elected = standby.lead() => elected?,
             () = signals.end() => return Ok(()),
         };
         let ended = tokio::select! {

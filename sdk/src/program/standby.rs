@@ -92,23 +92,28 @@ impl<P: Program> Standby<P> {
             control: self.control,
             fence: lease
                 .as_ref()
-                .map_or_else(|| Fence::alone(state.clone()), |lease| lease.fence()),
+                .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
             state,
             is_new_framework: std::mem::take(&mut self.is_new_framework),
             open: vec!["/metrics"],
             router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
-            beside: JoinSet::new(),
+            background_tasks: JoinSet::new(),
         };
         let (mut driver, remote) = self.program.begin(&mut term).await?;
-        let guard = Guard::new(self.config.clone(), term.open, driver.description(), driver.publisher());
+        let guard = Guard::new(
+            self.config.clone(),
+            term.open,
+            driver.framework_info(),
+            driver.publisher(),
+        );
         guard.refresh().await;
         tracing::debug!(target: "proffer::routes", router = ?term.router, "serving routes");
         driver.answer(term.router.clone());
-        self.listener.enter(guard.before(term.router));
-        term.beside.spawn(guard.follow());
+        self.listener.enter(guard.protect(term.router));
+        term.background_tasks.spawn(guard.refresh_periodically());
         let stopper = driver.stopper();
         let scheduler = tokio::spawn(drive::<P>(driver, lease));
-        let mut handle = Handle::new(self, remote, stopper, scheduler, term.beside);
+        let mut handle = Handle::new(self, remote, stopper, scheduler, term.background_tasks);
         handle.begun().await?;
         Ok(handle)
     }

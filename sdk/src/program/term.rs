@@ -23,7 +23,7 @@ pub struct LeadershipTerm {
     pub(super) is_new_framework: bool,
     pub(super) router: Router,
     pub(super) open: Vec<&'static str>,
-    pub(super) beside: JoinSet<()>,
+    pub(super) background_tasks: JoinSet<()>,
 }
 
 impl LeadershipTerm {
@@ -82,8 +82,8 @@ impl LeadershipTerm {
     }
 
     /// Spawns a background task that is aborted when the term ends.
-    pub fn spawn(&mut self, beside: impl Future<Output = ()> + Send + 'static) {
-        self.beside.spawn(beside);
+    pub fn spawn(&mut self, background_tasks: impl Future<Output = ()> + Send + 'static) {
+        self.background_tasks.spawn(background_tasks);
     }
 }
 
@@ -101,7 +101,7 @@ where
             Err(error) if is_unavailable(&error) => {
                 tracing::warn!(error = &error as &dyn Error, "waiting for a leading master");
             }
-            answered => return answered,
+            result => return result,
         }
     }
 }

@@ -53,7 +53,7 @@ impl State {
             };
             match proffer_http::timeout(self.timeout, reading).await {
                 Ok(answer) => answer,
-                Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
+                Err(_) => Err(StateError::Unavailable(self.leader.failure_summary().await)),
             }
         })
     }
@@ -74,11 +74,11 @@ impl State {
                         continue;
                     }
                     // If the future is dropped before the response, the attempt is in doubt.
-                    let doubt_before = std::mem::replace(&mut in_doubt, true);
+                    let was_in_doubt = std::mem::replace(&mut in_doubt, true);
                     let attempt = self.attempt(&connection, &call).await;
-                    in_doubt = doubt_before || matches!(attempt, Ok(Attempt::Unanswered));
+                    in_doubt = was_in_doubt || matches!(attempt, Ok(Attempt::Unanswered));
                     if let Attempt::Answered(body) = attempt? {
-                        return Ok((body, doubt_before));
+                        return Ok((body, was_in_doubt));
                     }
                 }
             };
@@ -89,8 +89,8 @@ impl State {
                 Ok(Err(error @ StateError::Rejected(_))) => Err(error),
                 Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
                 Ok(Err(error)) => Err(error),
-                Err(_) if in_doubt => Err(StateError::Unknown(self.leader.why().await)),
-                Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
+                Err(_) if in_doubt => Err(StateError::Unknown(self.leader.failure_summary().await)),
+                Err(_) => Err(StateError::Unavailable(self.leader.failure_summary().await)),
             }
         })
     }
@@ -105,16 +105,16 @@ impl State {
                 self.leader.confirm(connection).await;
                 Err(error)
             }
-            Err(Failure::Retry(failed, why)) => {
-                self.leader.failed(connection, failed, why).await;
+            Err(Failure::Retry(failure, reason)) => {
+                self.leader.failed(connection, failure, reason).await;
                 Ok(Attempt::Unanswered)
             }
-            Err(Failure::Unsent(failed, why)) => {
-                self.leader.failed(connection, failed, why).await;
+            Err(Failure::Unsent(failure, reason)) => {
+                self.leader.failed(connection, failure, reason).await;
                 Ok(Attempt::Unsent)
             }
-            Err(Failure::Denied(why)) => match self.leader.denied(connection, why.clone()).await {
-                true => Err(StateError::Rejected(why)),
+            Err(Failure::Denied(reason)) => match self.leader.denied(connection, reason.clone()).await {
+                true => Err(StateError::Rejected(reason)),
                 false => Ok(Attempt::Unanswered),
             },
         }
@@ -129,23 +129,23 @@ impl State {
 }
 
 async fn submit(connection: &Connection, call: &Call) -> Result<answer::Body, Failure> {
-    let answered = proffer_http::timeout(connection.response_timeout, answer(connection, call)).await;
-    let answered = answered.map_err(|_| {
-        let why = format!("the request to {} timed out", connection.address);
-        Failure::Retry(MasterFailure::TimedOut, why)
+    let result = proffer_http::timeout(connection.response_timeout, answer(connection, call)).await;
+    let result = result.map_err(|_| {
+        let reason = format!("the request to {} timed out", connection.address);
+        Failure::Retry(MasterFailure::TimedOut, reason)
     })?;
-    answered?.ok_or_else(|| {
-        let why = "the master sent a response type that this version does not support".to_owned();
-        Failure::Final(StateError::Refused(why))
+    result?.ok_or_else(|| {
+        let reason = "the master sent a response type that this version does not support".to_owned();
+        Failure::Final(StateError::Refused(reason))
     })
 }
 
 async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::Body>, Failure> {
-    let answered = match connection.calls.submit(call.clone()) {
-        Ok(answered) => answered.await,
+    let result = match connection.calls.submit(call.clone()) {
+        Ok(result) => result.await,
         Err(lost) => Err(lost),
     };
-    match answered {
+    match result {
         Ok(answer) => return Ok(answer),
         Err(BatchError::Refused(status)) => return Err(Failure::from_status(&status)),
         Err(BatchError::Broken(status) | BatchError::Unsent(status)) if is_denial(&status) => {
@@ -159,11 +159,11 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
         }
         Err(BatchError::Unbatched) => {}
     }
-    let mut client = StateClient::new(connection.line.clone())
+    let mut client = StateClient::new(connection.channel.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let answered = client.submit(call.clone()).await;
-    let answer = answered.map_err(|status| Failure::from_status(&status))?;
+    let result = client.submit(call.clone()).await;
+    let answer = result.map_err(|status| Failure::from_status(&status))?;
     Ok(answer.into_inner().body)
 }
 

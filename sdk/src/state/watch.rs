@@ -96,7 +96,7 @@ impl Watch {
                 self.open().await?;
                 continue;
             };
-            let (leader, why) = match stream.message().await {
+            let (leader, reason) = match stream.message().await {
                 Ok(Some(event)) => {
                     let current = matches!(event.body, Some(event::Body::Current(_)));
                     self.view.apply(event);
@@ -110,8 +110,8 @@ impl Watch {
             };
             let connection = connection.clone();
             self.stream = None;
-            let failed = MasterFailure::NotLeader(leader);
-            self.leader.failed(&connection, failed, why).await;
+            let failure = MasterFailure::NotLeader(leader);
+            self.leader.failed(&connection, failure, reason).await;
         }
     }
 
@@ -139,9 +139,9 @@ impl Watch {
 
     async fn open(&mut self) -> Result<(), StateError> {
         let connection = self.leader.connection().await;
-        let mut client = StateClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client = StateClient::new(connection.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let opening = client.watch(self.request.clone());
-        let (failed, why) = match tokio::time::timeout(connection.response_timeout, opening).await {
+        let (failure, reason) = match tokio::time::timeout(connection.response_timeout, opening).await {
             Ok(Ok(response)) => {
                 self.view.begin();
                 self.stream = Some((connection, response.into_inner()));
@@ -152,15 +152,15 @@ impl Watch {
                     self.leader.confirm(&connection).await;
                     return Err(error);
                 }
-                Failure::Retry(failed, why) | Failure::Unsent(failed, why) => (failed, why),
-                Failure::Denied(why) => return Err(StateError::Rejected(why)),
+                Failure::Retry(failure, reason) | Failure::Unsent(failure, reason) => (failure, reason),
+                Failure::Denied(reason) => return Err(StateError::Rejected(reason)),
             },
             Err(_) => (
                 MasterFailure::TimedOut,
                 format!("the request to {} timed out", connection.address),
             ),
         };
-        self.leader.failed(&connection, failed, why).await;
+        self.leader.failed(&connection, failure, reason).await;
         Ok(())
     }
 }
@@ -213,12 +213,12 @@ impl View {
         let listed = self.listed.take().unwrap_or_default();
         let changes = &mut self.changes;
         self.known.retain(|key, _| {
-            let is_there = listed.contains(key);
-            if !is_there {
+            let exists = listed.contains(key);
+            if !exists {
                 let (key, version) = (key.clone(), None);
                 changes.push_back(Change::Deleted { key, version });
             }
-            is_there
+            exists
         });
         self.changes.push_back(Change::Current);
     }
@@ -247,12 +247,12 @@ mod tests {
         for body in events {
             view.apply(wire::Event { body: Some(body) });
         }
-        let line = |change| match change {
+        let channel = |change| match change {
             Change::Put(entry) => format!("{}@{}", entry.key, entry.version),
             Change::Deleted { key, version } => format!("-{key}@{}", version.unwrap_or_default()),
             Change::Current => ".".to_owned(),
         };
-        view.changes.drain(..).map(line).collect()
+        view.changes.drain(..).map(channel).collect()
     }
 
     fn current() -> event::Body {

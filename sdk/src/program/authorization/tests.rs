@@ -44,7 +44,7 @@ impl Port {
         }
         let framework = watch::Sender::new(framework.build());
         let guard = Guard::new(config, Vec::new(), framework.subscribe(), publisher);
-        guard.learn(&me("things", &[(Right::Run, "web"), (Right::Run, "db")]));
+        guard.update_cluster(&me("things", &[(Right::Run, "web"), (Right::Run, "db")]));
         Self { guard, framework }
     }
 
@@ -53,14 +53,19 @@ impl Port {
         let mut request = Request::builder().method(method).uri(path);
         if let Some(me) = caller {
             let entry = (Instant::now(), me.clone());
-            self.guard.0.checked.lock().unwrap().insert("pfr_x".to_owned(), entry);
+            self.guard
+                .0
+                .credential_cache
+                .lock()
+                .unwrap()
+                .insert("pfr_x".to_owned(), entry);
             request = request.header(header::AUTHORIZATION, "Bearer pfr_x");
         }
         let handler = async |caller: Caller| {
             let (name, runs) = (caller.name().unwrap_or("-"), caller.runs_in("db"));
             format!("{name} reads={} db={runs}", caller.reads())
         };
-        let router = self.guard.before(Router::new().fallback(handler));
+        let router = self.guard.protect(Router::new().fallback(handler));
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
