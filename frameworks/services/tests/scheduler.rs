@@ -711,7 +711,7 @@ async fn a_scheduler_without_a_directory_recovers_from_the_masters() {
         .await
         .unwrap()
         .unwrap()
-        .numbers();
+        .version_numbers();
     assert_eq!(history, [1, 2, 3]);
 
     // A teardown deletes all state.

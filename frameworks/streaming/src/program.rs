@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn only_its_own_argument_is_taken() {
-        let found = ["--local", "--local=4", "--locally", "local", "/--local"].map(threads);
+        let found = ["--local", "--local=4", "--locally", "local", "/--local"].map(parse_local_flag);
         assert_eq!(found, [Some(Ok(1)), Some(Ok(4)), None, None, None]);
         let refused = parse_local_flag("--local=0").unwrap().unwrap_err();
         assert_eq!(refused, "--local=0: expected 1 to 256 threads");

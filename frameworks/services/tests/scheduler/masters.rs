@@ -67,7 +67,7 @@ async fn a_service_over_half_a_mebibyte_can_be_updated_and_rolled_back() {
     bench.master.subscribe().await;
     let known = versions(&bench.services, "web").await;
     assert_eq!(
-        (known.stable, known.numbers(), known.current.spec.instances),
+        (known.stable, known.version_numbers(), known.current.spec.instances),
         (Some(1), vec![1], 2)
     );
     let back = bench

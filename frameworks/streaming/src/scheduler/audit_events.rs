@@ -9,14 +9,14 @@ pub(super) fn event(job: &Job, before: JobPhase) -> Option<(&'static str, &str)>
     Some(match (before, job.phase()) {
         (_, JobPhase::Running) => ("job-running", ""),
         (JobPhase::Running, JobPhase::Waiting) => {
-            let why = record.last_failure.as_deref();
-            ("job-interrupted", why.unwrap_or_default())
+            let reason = record.last_failure.as_deref();
+            ("job-interrupted", reason.unwrap_or_default())
         }
         (_, JobPhase::Ended) => match record.outcome.as_ref()? {
             Outcome::Finished => ("job-finished", ""),
             Outcome::Stopped => ("job-stopped", ""),
             Outcome::Cancelled => ("job-cancelled", ""),
-            Outcome::Failed(why) => ("job-failed", why.as_str()),
+            Outcome::Failed(reason) => ("job-failed", reason.as_str()),
         },
         _ => return None,
     })

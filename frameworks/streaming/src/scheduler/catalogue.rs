@@ -118,6 +118,6 @@ impl JobStatus {
     }
 }
 
-fn describe_capacity((count, what): (usize, &str), cpus: f64, mem: f64) -> String {
-    format!("capacity for {count} {what} with {cpus} cpus and {mem} MiB each")
+fn describe_capacity((count, noun): (usize, &str), cpus: f64, mem: f64) -> String {
+    format!("capacity for {count} {noun} with {cpus} cpus and {mem} MiB each")
 }

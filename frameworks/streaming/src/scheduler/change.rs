@@ -63,10 +63,10 @@ impl Streaming {
         change: Change,
     ) -> Result<Accepted, ChangeError> {
         let now = self.now();
-        let known = self.jobs.get(name).map(|job| job.record().clone());
-        let version = known.as_ref().map_or(1, |known| known.versions.version + 1);
+        let existing = self.jobs.get(name).map(|job| job.record().clone());
+        let version = existing.as_ref().map_or(1, |existing| existing.versions.version + 1);
         let accepted = Accepted { version };
-        let Some(mut record) = known else {
+        let Some(mut record) = existing else {
             return match change {
                 Change::Run(spec) | Change::Update(spec) => {
                     let planner_version = script::check_for(&spec, None)?;
@@ -101,13 +101,13 @@ impl Streaming {
             }
             Change::Run(spec) => {
                 let planner_version = script::check_for(&spec, None)?;
-                let mut former = std::mem::replace(&mut record, Record::new((*spec).clone(), version, now));
-                former.versions.changed(*spec, version, now);
-                former.begin_without_state(planner_version);
-                record.versions.history = former.versions.history;
+                let mut previous = std::mem::replace(&mut record, Record::new((*spec).clone(), version, now));
+                previous.versions.changed(*spec, version, now);
+                previous.begin_without_state(planner_version);
+                record.versions.history = previous.versions.history;
                 record.versions.planner_version = planner_version;
-                (record.attempt, record.begin) = (former.attempt, former.begin);
-                record.former_planners = former.former_planners;
+                (record.attempt, record.begin) = (previous.attempt, previous.begin);
+                record.former_planners = previous.former_planners;
             }
             Change::Update(spec) => {
                 // The job may have failed because its snapshot has another planner version than its record. The workers
@@ -173,11 +173,14 @@ impl Streaming {
     }
 
     fn savepoint(&self, name: &str, epoch: u64) -> Result<crate::assignment::Savepoint, ChangeError> {
-        let counts = self.counts.get(name).map(|(current, _)| current.savepoints.as_slice());
-        let known = counts.unwrap_or_default();
-        let found = known.iter().find(|savepoint| savepoint.epoch == epoch).cloned();
+        let savepoints = self
+            .commit_entries
+            .get(name)
+            .map(|(current, _)| current.savepoints.as_slice());
+        let savepoints = savepoints.unwrap_or_default();
+        let found = savepoints.iter().find(|savepoint| savepoint.epoch == epoch).cloned();
         found.ok_or_else(|| {
-            let epochs: Vec<String> = known.iter().map(|savepoint| savepoint.epoch.to_string()).collect();
+            let epochs: Vec<String> = savepoints.iter().map(|savepoint| savepoint.epoch.to_string()).collect();
             let accepted = match epochs.is_empty() {
                 true => "no value, because the job has no savepoints".to_owned(),
                 false => format!("the epoch of a savepoint: {}", epochs.join(", ")),

@@ -22,7 +22,7 @@ use super::{task_updates, worker};
 use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
 
 const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
-/// How long a cleanup waits for the job's workers to terminate. Until then they may open transactions.
+/// The time that a cleanup waits for the job's workers to terminate. Until then they may open transactions.
 const WORKERS_TIMEOUT_MS: Millis = 5_000;
 const RETRY_MS: Millis = 1_000;
 
@@ -60,21 +60,25 @@ impl Streaming {
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let next = |current: &CommitEntry| {
             // A Rust program is opaque. One that has never committed a snapshot is assumed to be broken.
-            let has_worked = record.spec().sql.is_some() || current.manifest.is_some();
-            (current.ended.is_none() && has_worked).then(|| CommitEntry {
+            let has_committed = record.spec().sql.is_some() || current.manifest.is_some();
+            (current.ended.is_none() && has_committed).then(|| CommitEntry {
                 attempt: current.attempt.max(last).saturating_add(1),
                 ..current.clone()
             })
         };
-        let (current, version) = match self.store.begin(name, self.counts.get(name).cloned(), next).await {
-            Ok(Ok(begun)) => begun,
+        let (current, version) = match self
+            .store
+            .begin(name, self.commit_entries.get(name).cloned(), next)
+            .await
+        {
+            Ok(Ok(entry)) => entry,
             Ok(Err(_)) => return,
             Err(error) => {
-                self.note(context, Err(error), "failed to schedule the cleanup of a job");
+                self.check_write(context, Err(error), "failed to schedule the cleanup of a job");
                 return;
             }
         };
-        self.counts.insert(name.to_owned(), (current.clone(), version));
+        self.commit_entries.insert(name.to_owned(), (current.clone(), version));
         let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
         self.cleanups.push(Cleanup {
             assignment: self.assignment(&record, None, current, version),
@@ -99,8 +103,9 @@ impl Streaming {
                 continue;
             }
             let role = cleanup.spec.role_or(&self.config.role).to_owned();
-            let workers_run = cleanup.workers.iter().any(|task| context.tasks().get(task).is_some());
-            let is_due = now >= cleanup.not_before && (!workers_run || now >= cleanup.since + WORKERS_TIMEOUT_MS);
+            let workers_are_running = cleanup.workers.iter().any(|task| context.tasks().get(task).is_some());
+            let is_due =
+                now >= cleanup.not_before && (!workers_are_running || now >= cleanup.since + WORKERS_TIMEOUT_MS);
             if cleanup.task.is_none() && is_due && self.roles.subscribed().contains(&role) {
                 cleanup.task = self.launch_cleanup(context, &cleanup, &role);
                 used |= cleanup.task.is_some();
@@ -115,9 +120,9 @@ impl Streaming {
         let Cleanup { spec, assignment, .. } = cleanup;
         let now = self.now();
         let offers = self
-            .held
+            .held_offers
             .iter()
-            .filter(|offer| !self.silent.is_out(now, &offer.agent_id.value));
+            .filter(|offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
         let place = Matcher::new(offers).place(&worker::shape(spec, role))?;
         let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
@@ -131,8 +136,8 @@ impl Streaming {
 
     /// Handles the update of a cleanup task. Returns false for other tasks.
     pub(super) fn update_cleanup(&mut self, context: &mut Context<Message>, status: &TaskStatus) -> bool {
-        let is_its = |cleanup: &Cleanup| cleanup.task.as_ref() == Some(&status.task_id);
-        let Some(index) = self.cleanups.iter().position(is_its) else {
+        let owns_task = |cleanup: &Cleanup| cleanup.task.as_ref() == Some(&status.task_id);
+        let Some(index) = self.cleanups.iter().position(owns_task) else {
             return false;
         };
         match task_updates::to_event(status) {

@@ -17,7 +17,7 @@ use super::change::{Accepted, Change};
 use super::cleanup::Cleanup;
 use super::job::{Effect, Job, ProbeResult, TaskEvent};
 use super::monitors::{self, Monitor};
-use super::permissions::Refusal;
+use super::permissions::RequestError;
 use super::record::Millis;
 use super::roles::RoleRotation;
 use super::shortfall::Shortfall;
@@ -33,7 +33,7 @@ use crate::scheduler::redact;
 /// The interval of timer checks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The number of ended jobs that are kept for each role.
-const ENDED_MAX: usize = 100;
+const ENDED_JOBS_MAX: usize = 100;
 
 /// A message to the scheduler.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ pub enum Message {
     Change {
         name: String,
         change: Change,
-        asker: Caller,
-        answer: oneshot::Sender<Result<Accepted, Refusal>>,
+        caller: Caller,
+        reply: oneshot::Sender<Result<Accepted, RequestError>>,
     },
     /// Asks for the address of a job's worker 0.
     Contact(String, oneshot::Sender<Option<Contact>>),
@@ -54,7 +54,7 @@ pub enum Message {
         version: u64,
     },
     /// A worker has reported a fatal error.
-    WorkerError { id: String, words: WorkerError },
+    WorkerError { id: String, error: WorkerError },
     /// A status report from worker 0.
     StatusReport { name: String, status: Box<Status> },
     /// The result of a host probe.
@@ -80,22 +80,22 @@ pub struct Streaming {
     ticked_at: Millis,
     pub(super) jobs: BTreeMap<String, Job>,
     /// The last seen commit entry of each job, with its version.
-    pub(super) counts: HashMap<String, (CommitEntry, u64)>,
+    pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) cleanups: Vec<Cleanup>,
     watches: Vec<Monitor>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// Offers held for placement.
-    pub(super) held: Vec<Offer>,
-    pub(super) held_since: Instant,
+    pub(super) held_offers: Vec<Offer>,
+    pub(super) offers_held_since: Instant,
     /// Offers set aside for jobs that are stopping in order to move to them.
-    pub(super) reserved: HashMap<String, Vec<OfferId>>,
+    pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
     /// The role that is not suppressed.
     pub(super) offered_role: Option<String>,
     pub(super) rotation: RoleRotation,
     pub(super) is_placing: bool,
     /// Agents that are temporarily excluded.
-    pub(super) silent: SilentAgents,
+    pub(super) silent_agents: SilentAgents,
     /// Why jobs cannot be placed.
     pub(super) shortfalls: HashMap<String, Shortfall>,
     /// Draining agents, with their unanswered inverse offers.
@@ -113,7 +113,7 @@ impl Streaming {
         catalogue: watch::Sender<Arc<Catalogue>>,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::start();
-        let mut known = Vec::new();
+        let mut known_tasks = Vec::new();
         let mut jobs = BTreeMap::new();
         for mut record in recovered.jobs {
             if recovered.framework_id.is_none() {
@@ -124,11 +124,11 @@ impl Streaming {
                 continue;
             }
             let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
-            known.extend(workers.clone().map(|one| {
-                let agent = Some(one.agent_id.as_str().into());
-                KnownTask::new(one.task_id.as_str().into(), agent)
+            known_tasks.extend(workers.clone().map(|worker| {
+                let agent = Some(worker.agent_id.as_str().into());
+                KnownTask::new(worker.task_id.as_str().into(), agent)
             }));
-            let places = workers.map(|one| worker::place(record.spec(), &config.role, one));
+            let places = workers.map(|recorded| worker::place(record.spec(), &config.role, recorded));
             let places = places.collect();
             let name = record.name().to_owned();
             let job = Job::recovered(record, places, clock.now());
@@ -141,24 +141,24 @@ impl Streaming {
             ticked_at: clock.now(),
             clock,
             jobs,
-            counts: HashMap::new(),
+            commit_entries: HashMap::new(),
             monitors: HashMap::new(),
             cleanups: Vec::new(),
             watches: Vec::new(),
             catalogue,
-            held: Vec::new(),
-            held_since: Instant::now(),
-            reserved: HashMap::new(),
+            held_offers: Vec::new(),
+            offers_held_since: Instant::now(),
+            reserved_offers: HashMap::new(),
             offered_role: None,
             rotation: RoleRotation::default(),
             is_placing: false,
-            silent: SilentAgents::default(),
+            silent_agents: SilentAgents::default(),
             shortfalls: HashMap::new(),
             draining: BTreeMap::new(),
         };
         let names: Vec<String> = streaming.jobs.keys().cloned().collect();
         names.iter().for_each(|name| streaming.publish(name));
-        (streaming, known)
+        (streaming, known_tasks)
     }
 
     pub(super) fn now(&self) -> Millis {
@@ -170,13 +170,13 @@ impl Streaming {
         &mut self,
         context: &mut Context<Message>,
         name: &str,
-        happens: impl FnOnce(&mut Job, Millis, &mut Vec<Effect>),
+        event: impl FnOnce(&mut Job, Millis, &mut Vec<Effect>),
     ) {
         let now = self.now();
         let Some(job) = self.jobs.get_mut(name) else { return };
         let mut effects = Vec::new();
         let (before, was_troubled) = (job.phase(), job.trouble().is_some());
-        happens(job, now, &mut effects);
+        event(job, now, &mut effects);
         let phase = job.phase();
         if phase != before {
             let redacted = |why| redact::failure_of(job.record(), why);
@@ -198,10 +198,10 @@ impl Streaming {
     }
 
     async fn apply_effects(&mut self, context: &mut Context<Message>, name: &str, effects: Vec<Effect>) {
-        let mut keep = false;
+        let mut needs_save = false;
         for effect in effects {
             match effect {
-                Effect::Keep => keep = true,
+                Effect::Keep => needs_save = true,
                 Effect::Kill(task_ids) => {
                     for task_id in task_ids {
                         context.kill_with(&task_id.as_str().into(), Some(grace(Duration::ZERO)));
@@ -215,7 +215,7 @@ impl Streaming {
                             agent_id,
                             "agent is unresponsive; placing jobs elsewhere for a while"
                         );
-                        self.silent.notice(now, &agent_id);
+                        self.silent_agents.notice(now, &agent_id);
                     }
                 }
                 Effect::Stop(mode) => {
@@ -233,26 +233,31 @@ impl Streaming {
                 }
             }
         }
-        if keep && let Some(job) = self.jobs.get(name) {
+        if needs_save && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
-            let kept = self.store.save(job.record()).await;
-            self.note(context, kept, "failed to store the state of a job");
+            let result = self.store.save(job.record()).await;
+            self.check_write(context, result, "failed to store the state of a job");
         }
     }
 
     /// Logs a failed write and returns false. If another scheduler is active, this one stops.
-    pub(super) fn note(&mut self, context: &mut Context<Message>, kept: Result<(), StoreError>, what: &str) -> bool {
-        let Err(error) = kept else { return true };
+    pub(super) fn check_write(
+        &mut self,
+        context: &mut Context<Message>,
+        result: Result<(), StoreError>,
+        message: &str,
+    ) -> bool {
+        let Err(error) = result else { return true };
         if matches!(error, StoreError::Overtaken) {
             context.step_down();
         } else {
-            tracing::warn!(error = &error as &dyn std::error::Error, "{what}");
+            tracing::warn!(error = &error as &dyn std::error::Error, "{message}");
         }
         false
     }
 
     /// Queues a placement pass, which runs after the pending calls have been sent.
-    pub(super) fn place_soon(&mut self, context: &mut Context<Message>) {
+    pub(super) fn schedule_placement(&mut self, context: &mut Context<Message>) {
         if !std::mem::replace(&mut self.is_placing, true) {
             let _ = context.sender().send(Message::Place);
         }
@@ -263,7 +268,7 @@ impl Streaming {
         let status = self.jobs.get(name);
         let status = status.map(|job| JobStatus::of(job, self.now(), shortfall));
         self.catalogue.send_if_modified(|catalogue| {
-            if catalogue.jobs.get(name).map(|known| &**known) == status.as_ref() {
+            if catalogue.jobs.get(name).map(|published| &**published) == status.as_ref() {
                 return false;
             }
             let catalogue = Arc::make_mut(catalogue);
@@ -275,24 +280,24 @@ impl Streaming {
         });
     }
 
-    fn connected(&self, connected: bool) {
+    fn set_connected(&self, connected: bool) {
         self.catalogue.send_if_modified(|catalogue| {
-            let changes = catalogue.connected != connected;
-            if changes {
+            let changed = catalogue.connected != connected;
+            if changed {
                 Arc::make_mut(catalogue).connected = connected;
             }
-            changes
+            changed
         });
     }
 
     /// Stores the framework id, and repairs any state that the masters have lost since the last subscription.
     async fn save_framework_id(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) -> bool {
-        let kept = self.store.save_framework_id(&framework_id.value).await;
-        if let Ok(true) = kept {
+        let result = self.store.save_framework_id(&framework_id.value).await;
+        if let Ok(true) = result {
             // After a restore, the cached versions cannot be compared with new ones.
-            self.counts.values_mut().for_each(|(_, version)| *version = 0);
+            self.commit_entries.values_mut().for_each(|(_, version)| *version = 0);
         }
-        self.note(context, kept.map(drop), "failed to store the framework id")
+        self.check_write(context, result.map(drop), "failed to store the framework id")
     }
 
     /// The name of the job that has this id. Workers of a removed job can still write under their id.
@@ -302,13 +307,13 @@ impl Streaming {
     }
 
     /// Removes the oldest ended job of a role that has too many.
-    async fn forget_old(&mut self, context: &mut Context<Message>) {
+    async fn prune_ended_jobs(&mut self, context: &mut Context<Message>) {
         let mut ended: BTreeMap<&str, Vec<(Option<Millis>, &str)>> = BTreeMap::new();
         for record in self.jobs.values().filter(|job| job.has_ended()).map(Job::record) {
             let of_role = ended.entry(record.spec().role_or(&self.config.role)).or_default();
             of_role.push((record.ended_ms, record.name()));
         }
-        let surplus = ended.into_values().filter(|jobs| jobs.len() > ENDED_MAX);
+        let surplus = ended.into_values().filter(|jobs| jobs.len() > ENDED_JOBS_MAX);
         if let Some(name) = surplus.flatten().min().map(|(_, name)| name.to_owned()) {
             self.forget(context, &name).await;
         }
@@ -316,10 +321,10 @@ impl Streaming {
 
     pub(super) async fn forget(&mut self, context: &mut Context<Message>, name: &str) -> bool {
         let forgotten = self.store.forget(name).await;
-        let forgotten = self.note(context, forgotten, "failed to remove a job from the store");
+        let forgotten = self.check_write(context, forgotten, "failed to remove a job from the store");
         if forgotten {
             self.jobs.remove(name);
-            self.counts.remove(name);
+            self.commit_entries.remove(name);
             self.monitors.remove(name);
             self.shortfalls.remove(name);
             self.publish(name);
@@ -339,15 +344,15 @@ impl Streaming {
 
     /// Accepts the inverse offers of agents that have no workers left.
     fn release_drained_agents(&mut self, context: &mut Context<Message>) {
-        for (agent_id, asked) in &mut self.draining {
-            if asked.is_empty() || self.jobs.values().any(|job| job.is_on(agent_id)) {
+        for (agent_id, inverse_offers) in &mut self.draining {
+            if inverse_offers.is_empty() || self.jobs.values().any(|job| job.is_on(agent_id)) {
                 continue;
             }
             tracing::info!(agent_id, "releasing agent for maintenance");
             context.submit(Call {
                 r#type: Some(call::Type::AcceptInverseOffers.into()),
                 accept_inverse_offers: Some(call::AcceptInverseOffers {
-                    inverse_offer_ids: std::mem::take(asked),
+                    inverse_offer_ids: std::mem::take(inverse_offers),
                     filters: None,
                 }),
                 ..Call::default()
@@ -356,7 +361,7 @@ impl Streaming {
     }
 
     /// Deletes all state after a teardown.
-    pub(super) async fn forget_all(mut self) -> Result<(), StoreError> {
+    pub(super) async fn delete_state(mut self) -> Result<(), StoreError> {
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
             self.store.forget(&name).await?;
@@ -372,8 +377,8 @@ impl Scheduler for Streaming {
         if !self.save_framework_id(context, framework_id).await {
             return context.stop();
         }
-        self.connected(true);
-        self.watches = monitors::written(self.store.state(), &context.sender());
+        self.set_connected(true);
+        self.watches = monitors::watch_worker_entries(self.store.state(), &context.sender());
         self.update_roles(context).await;
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
@@ -389,7 +394,7 @@ impl Scheduler for Streaming {
             self.update_monitors(context, &name);
             self.schedule_cleanup(context, &name).await;
         }
-        self.place_soon(context);
+        self.schedule_placement(context);
     }
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
@@ -397,40 +402,40 @@ impl Scheduler for Streaming {
             // A failure here is retried at the next subscription.
             self.save_framework_id(context, &framework_id).await;
         }
-        self.connected(true);
-        self.held.clear();
-        self.reserved.clear();
+        self.set_connected(true);
+        self.held_offers.clear();
+        self.reserved_offers.clear();
         self.draining.values_mut().for_each(Vec::clear);
-        self.place_soon(context);
+        self.schedule_placement(context);
     }
 
     async fn disconnected(&mut self, context: &mut Context<Message>) {
-        self.connected(false);
+        self.set_connected(false);
         self.reset_roles(context);
-        self.held.clear();
-        self.reserved.clear();
+        self.held_offers.clear();
+        self.reserved_offers.clear();
     }
 
     async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
         if !self.draining.is_empty() {
-            let staying = offers.iter().filter(|offer| offer.unavailability.is_none());
-            let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
-            for agent_id in staying {
+            let available = offers.iter().filter(|offer| offer.unavailability.is_none());
+            let available: Vec<String> = available.map(|offer| offer.agent_id.value.clone()).collect();
+            for agent_id in available {
                 if self.draining.remove(&agent_id).is_some() {
                     self.set_draining(context, &agent_id, false).await;
                 }
             }
         }
-        if self.held.is_empty() {
-            self.held_since = Instant::now();
+        if self.held_offers.is_empty() {
+            self.offers_held_since = Instant::now();
         }
-        self.held.extend(offers.take_all());
+        self.held_offers.extend(offers.take_all());
         self.place(context).await;
     }
 
     async fn rescinded(&mut self, _: &mut Context<Message>, offer_id: OfferId) {
-        self.held.retain(|offer| offer.id != offer_id);
-        self.reserved
+        self.held_offers.retain(|offer| offer.id != offer_id);
+        self.reserved_offers
             .values_mut()
             .for_each(|ids| ids.retain(|id| *id != offer_id));
     }
@@ -456,14 +461,14 @@ impl Scheduler for Streaming {
             "worker"
         );
         if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_from_agent(&status)) {
-            self.silent.hear(&agent_id.value);
+            self.silent_agents.hear(&agent_id.value);
         }
         if self.update_cleanup(context, &status) {
             return;
         }
         let name = task_id.split('.').next().unwrap_or_default().to_owned();
-        let is_present = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
-        if !is_present {
+        let is_current_task = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
+        if !is_current_task {
             if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
                 context.kill_with(&status.task_id, Some(grace(Duration::ZERO)));
             }
@@ -476,12 +481,12 @@ impl Scheduler for Streaming {
             self.draining.entry(agent_id.value.clone()).or_default();
             self.set_draining(context, &agent_id.value, true).await;
         }
-        if let Some(news) = task_updates::to_event(&status) {
-            if news == TaskEvent::NoRoom {
+        if let Some(event) = task_updates::to_event(&status) {
+            if event == TaskEvent::NoRoom {
                 self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {
-                job.task(now, task_id, news, effects)
+                job.task(now, task_id, event, effects)
             })
             .await;
         }
@@ -492,31 +497,31 @@ impl Scheduler for Streaming {
             Message::Change {
                 name,
                 mut change,
-                asker,
-                answer,
+                caller,
+                reply,
             } => {
-                let changed = match self.authorize(context, &asker, &name, &mut change).await {
-                    Ok(()) => self.change(context, &name, change).await.map_err(Refusal::from),
+                let changed = match self.authorize(context, &caller, &name, &mut change).await {
+                    Ok(()) => self.change(context, &name, change).await.map_err(RequestError::from),
                     Err(refusal) => Err(refusal),
                 };
-                let _ = answer.send(changed);
+                let _ = reply.send(changed);
             }
-            Message::Contact(name, answer) => drop(answer.send(self.contact(&name))),
+            Message::Contact(name, reply) => drop(reply.send(self.contact(&name))),
             Message::Committed { id, current, version } => {
                 let Some(name) = self.name_of(&id) else { return };
-                let known = self.counts.get(&name).map_or(0, |(_, version)| *version);
-                if version <= known {
+                let cached_version = self.commit_entries.get(&name).map_or(0, |(_, version)| *version);
+                if version <= cached_version {
                     return;
                 }
                 self.store.seen(&name, &current, version);
-                self.counts.insert(name.clone(), (current.clone(), version));
+                self.commit_entries.insert(name.clone(), (current.clone(), version));
                 self.step(context, &name, |job, now, effects| job.on_commit(now, current, effects))
                     .await;
             }
-            Message::WorkerError { id, words } => {
+            Message::WorkerError { id, error } => {
                 let Some(name) = self.name_of(&id) else { return };
                 self.step(context, &name, |job, now, effects| {
-                    job.on_worker_error(now, &words, effects)
+                    job.on_worker_error(now, &error, effects)
                 })
                 .await;
             }
@@ -552,7 +557,7 @@ impl Scheduler for Streaming {
         let tick_ms = TICK.as_millis() as Millis;
         let late = now.saturating_sub(std::mem::replace(&mut self.ticked_at, now) + tick_ms);
         if late > tick_ms {
-            self.jobs.values_mut().for_each(|job| job.paused(now, late));
+            self.jobs.values_mut().for_each(|job| job.extend_timeouts(now, late));
         }
         if !context.is_connected() {
             self.jobs.values_mut().for_each(|job| job.on_disconnected(now));
@@ -563,9 +568,9 @@ impl Scheduler for Streaming {
             self.step(context, &name, |job, now, effects| job.tick(now, effects))
                 .await;
         }
-        self.place_soon(context);
+        self.schedule_placement(context);
         self.release_drained_agents(context);
-        self.forget_old(context).await;
+        self.prune_ended_jobs(context).await;
     }
 
     async fn rejected(&mut self, context: &mut Context<Message>, call: &Call, reason: &str) {
@@ -587,6 +592,6 @@ impl Scheduler for Streaming {
 
 /// Returns true if the update is fresh from an agent, rather than from the master's records.
 fn is_from_agent(status: &TaskStatus) -> bool {
-    let is_masters = status.source.is_some() && status.source() == Source::Master;
-    !is_masters && status.reason() != Reason::Reconciliation
+    let is_from_master = status.source.is_some() && status.source() == Source::Master;
+    !is_from_master && status.reason() != Reason::Reconciliation
 }

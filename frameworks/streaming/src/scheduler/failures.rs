@@ -42,10 +42,10 @@ impl Failure {
     }
 
     /// Converts a worker's fatal error.
-    pub fn from_worker_error(words: &WorkerError) -> Self {
-        let fault = fault_of(i32::from(words.code));
-        let text: String = words.text.chars().take(TEXT_CHARS_MAX).collect();
-        Self::new(fault, text).of_worker(words.worker)
+    pub fn from_worker_error(error: &WorkerError) -> Self {
+        let fault = fault_of(i32::from(error.code));
+        let text: String = error.text.chars().take(TEXT_CHARS_MAX).collect();
+        Self::new(fault, text).of_worker(error.worker)
     }
 
     /// Converts a worker's exit code.
@@ -105,7 +105,7 @@ impl Failures {
             self.own = 0;
         }
         self.failed_starts = if ran_ms.is_some() { 0 } else { self.failed_starts + 1 };
-        self.own += u32::from(is_own(failure.fault));
+        self.own += u32::from(is_job_fault(failure.fault));
         self.last = Some(LastFailure {
             attempt,
             fault: failure.fault,
@@ -120,7 +120,7 @@ impl Failures {
             return false;
         }
         last.explained = true;
-        if is_own(failure.fault) && !is_own(last.fault) {
+        if is_job_fault(failure.fault) && !is_job_fault(last.fault) {
             self.own += 1;
             last.fault = failure.fault;
         }
@@ -135,7 +135,7 @@ impl Failures {
     }
 }
 
-fn is_own(fault: Fault) -> bool {
+fn is_job_fault(fault: Fault) -> bool {
     matches!(fault, Fault::Own | Fault::Hopeless)
 }
 

@@ -42,13 +42,13 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Refusal, Remote};
+use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Remote, RequestError};
 use crate::scheduler::{metrics, redact};
 
 /// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// How long a change waits for the scheduler to subscribe.
+/// The time that a change waits for the scheduler to subscribe.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the handlers.
@@ -62,15 +62,15 @@ struct Api {
 /// The jobs as one caller sees them.
 struct Jobs {
     api: Api,
-    asker: Caller,
+    caller: Caller,
 }
 
 impl FromRequestParts<Api> for Jobs {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Infallible> {
-        let (api, asker) = (api.clone(), Caller::from_request_parts(parts, &()).await?);
-        Ok(Self { api, asker })
+        let (api, caller) = (api.clone(), Caller::from_request_parts(parts, &()).await?);
+        Ok(Self { api, caller })
     }
 }
 
@@ -80,56 +80,58 @@ impl Jobs {
     }
 
     /// The jobs that the caller may list.
-    fn listed(&self) -> Vec<Arc<JobStatus>> {
+    fn visible(&self) -> Vec<Arc<JobStatus>> {
         let catalogue = self.api.remote.catalogue();
         let listed = catalogue
             .jobs
             .values()
-            .filter(|job| self.asker.lists_in(self.role(job)));
+            .filter(|job| self.caller.lists_in(self.role(job)));
         listed.cloned().collect()
     }
 
     fn find(&self, name: &str) -> Option<Arc<JobStatus>> {
         let job = self.api.remote.catalogue().jobs.get(name).cloned();
-        job.filter(|job| self.asker.lists_in(self.role(job)))
+        job.filter(|job| self.caller.lists_in(self.role(job)))
     }
 
     /// A job as JSON, with its contents if the caller may read them.
-    fn show(&self, job: &JobStatus) -> serde_json::Value {
-        match self.asker.reads_in(self.role(job)) {
+    fn to_json(&self, job: &JobStatus) -> serde_json::Value {
+        match self.caller.reads_in(self.role(job)) {
             true => json!(job),
             false => json!(redact::job(job)),
         }
     }
 
     async fn change(&self, name: &str, change: Change) -> Response {
-        if self.asker.name().is_some() {
+        if self.caller.name().is_some() {
             // The check of the Unix user needs the framework, which a scheduler that has just started does not have yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
         }
-        let changed = match self.api.remote.change_as(self.asker.clone(), name, change).await {
+        let changed = match self.api.remote.change_as(self.caller.clone(), name, change).await {
             Ok(changed) => changed,
-            Err(ended) => return unavailable(&ended),
+            Err(stopped) => return unavailable(&stopped),
         };
         match changed {
             Ok(accepted) => Json(accepted).into_response(),
-            Err(error @ (Refusal::Forbidden(_) | Refusal::NotServed(_))) => {
+            Err(error @ (RequestError::Forbidden(_) | RequestError::SchedulerForbidden(_))) => {
                 (StatusCode::FORBIDDEN, Json(json!({ "error": error.to_string() }))).into_response()
             }
-            Err(Refusal::Change(ChangeError::Rejected(rejection))) => rejected(&rejection),
-            Err(Refusal::Change(ChangeError::Unknown(name))) => self.unknown(&name),
-            Err(Refusal::Change(ChangeError::Conflict(text))) => conflict(&text),
-            Err(error @ (Refusal::Masters(_) | Refusal::Change(ChangeError::Store(_)))) => unavailable(&error),
+            Err(RequestError::Change(ChangeError::Rejected(rejection))) => rejected(&rejection),
+            Err(RequestError::Change(ChangeError::Unknown(name))) => self.not_found(&name),
+            Err(RequestError::Change(ChangeError::Conflict(text))) => conflict(&text),
+            Err(error @ (RequestError::Masters(_) | RequestError::Change(ChangeError::Store(_)))) => {
+                unavailable(&error)
+            }
         }
     }
 
-    fn unknown(&self, name: &str) -> Response {
-        let listed = self.listed();
-        let known: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
-        let error = match known.is_empty() {
+    fn not_found(&self, name: &str) -> Response {
+        let listed = self.visible();
+        let names: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
+        let error = match names.is_empty() {
             true => format!("no job `{name}`; there are no jobs"),
-            false => format!("no job `{name}`; existing jobs: {}", known.join(", ")),
+            false => format!("no job `{name}`; existing jobs: {}", names.join(", ")),
         };
         (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "name" }))).into_response()
     }
@@ -158,20 +160,20 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
 async fn reject_cross_site(request: Request, next: Next) -> Response {
     match check_page(&request, &Hosts::default()) {
         Ok(()) => next.run(request).await,
-        Err(refusal) => (refusal.status, Json(json!({ "error": refusal.text }))).into_response(),
+        Err(rejection) => (rejection.status, Json(json!({ "error": rejection.text }))).into_response(),
     }
 }
 
 async fn list(jobs: Jobs) -> Response {
-    let listed = jobs.listed();
-    let shown = listed.iter().map(|job| (job.name().to_owned(), jobs.show(job)));
-    Json(shown.collect::<serde_json::Map<_, _>>()).into_response()
+    let listed = jobs.visible();
+    let entries = listed.iter().map(|job| (job.name().to_owned(), jobs.to_json(job)));
+    Json(entries.collect::<serde_json::Map<_, _>>()).into_response()
 }
 
 async fn job(jobs: Jobs, Path(name): Path<String>) -> Response {
     match jobs.find(&name) {
-        Some(job) => Json(jobs.show(&job)).into_response(),
-        None => jobs.unknown(&name),
+        Some(job) => Json(jobs.to_json(&job)).into_response(),
+        None => jobs.not_found(&name),
     }
 }
 
@@ -183,12 +185,12 @@ struct PutParams {
     new: bool,
 }
 
-async fn put(jobs: Jobs, Path(name): Path<String>, Query(meant): Query<PutParams>, body: Bytes) -> Response {
-    let spec = match read(&name, &body) {
+async fn put(jobs: Jobs, Path(name): Path<String>, Query(params): Query<PutParams>, body: Bytes) -> Response {
+    let spec = match parse_spec(&name, &body) {
         Ok(spec) => Box::new(spec),
         Err(rejection) => return rejected(&rejection),
     };
-    let change = match meant.new {
+    let change = match params.new {
         true => Change::Run(spec),
         false => Change::Update(spec),
     };
@@ -242,9 +244,9 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
     // The contact comes first, so that it cannot belong to a job that took the name after the check.
     let contact = jobs.api.remote.contact(&name).await;
     let Some(job) = jobs.find(&name) else {
-        return jobs.unknown(&name);
+        return jobs.not_found(&name);
     };
-    if let Err(forbidden) = jobs.asker.require(Right::Run, jobs.role(&job)) {
+    if let Err(forbidden) = jobs.caller.require(Right::Run, jobs.role(&job)) {
         return forbidden.into_response();
     }
     let contact = match contact {
@@ -254,7 +256,7 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
                 "cannot take a savepoint of `{name}` because it is not running"
             ));
         }
-        Err(ended) => return unavailable(&ended),
+        Err(stopped) => return unavailable(&stopped),
     };
     match contact.savepoint().await {
         Ok(savepoint) => Json(savepoint).into_response(),
@@ -263,10 +265,10 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
 }
 
 async fn show_metrics(jobs: Jobs) -> Response {
-    if let Err(forbidden) = jobs.asker.require(Right::List, ALL) {
+    if let Err(forbidden) = jobs.caller.require(Right::List, ALL) {
         return forbidden.into_response();
     }
-    let text = metrics::render_jobs(jobs.listed().iter().map(|job| &**job));
+    let text = metrics::render_jobs(jobs.visible().iter().map(|job| &**job));
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
@@ -279,7 +281,7 @@ async fn health(State(api): State<Api>) -> Response {
     (status, Json(json!({ "connected": connected }))).into_response()
 }
 
-fn read(name: &str, body: &[u8]) -> Result<JobSpec, Rejection> {
+fn parse_spec(name: &str, body: &[u8]) -> Result<JobSpec, Rejection> {
     let text = std::str::from_utf8(body).map_err(|_| Rejection::new("", "is not UTF-8", "one job in YAML or JSON"))?;
     let spec = JobSpec::from_yaml(text)?;
     match spec.name == name {

@@ -104,7 +104,7 @@ pub struct Job {
     stage: Stage,
     failures: Failures,
     /// The start of its current downtime.
-    interrupted: Option<Millis>,
+    interrupted_at: Option<Millis>,
     /// Agents that are being drained.
     draining: BTreeSet<String>,
     scaler: Scaler,
@@ -130,7 +130,7 @@ enum Stage {
 struct Waiting {
     since: Millis,
     /// The end of the backoff.
-    from: Millis,
+    not_before: Millis,
     /// The placements of the next attempt, if known.
     places: Option<Vec<Placement>>,
 }
@@ -142,27 +142,27 @@ struct Active {
     /// The latest probe result for each worker.
     probes: Vec<Option<ProbeResult>>,
     /// The start of the launch timeout.
-    launched: Millis,
+    launched_at: Millis,
     /// True if the current specification needs different resources.
-    reshaped: bool,
+    shape_changed: bool,
     /// When all tasks were running.
-    begun: Option<Millis>,
+    tasks_running_at: Option<Millis>,
     /// True once the workers have connected to each other.
     connected: bool,
     /// True once worker 0 has responded to the scheduler.
-    answered: bool,
+    has_responded: bool,
     /// Why its status is unknown.
     trouble: Option<String>,
     /// A warning that its snapshots are not visible on the scheduler's host.
-    unseen: Option<String>,
+    store_warning: Option<String>,
     /// When it started processing.
-    running: Option<Millis>,
+    processing_since: Option<Millis>,
     /// The last sign of life.
-    heard: Millis,
+    last_heard_at: Millis,
     /// When the first worker exited with code 0.
-    done: Option<Millis>,
+    first_exit_at: Option<Millis>,
     /// Since when the workers differ from the desired ones.
-    outdated: Option<Millis>,
+    outdated_since: Option<Millis>,
     stopping: Option<Stopping>,
 }
 
@@ -177,7 +177,7 @@ enum Task {
 struct Stopping {
     mode: Stop,
     since: Millis,
-    asked: Millis,
+    requested_at: Millis,
     /// The placements of the next attempt.
     next: Option<Vec<Placement>>,
 }
@@ -188,7 +188,7 @@ impl Job {
         let stage = match record.outcome {
             None => Stage::Waiting(Waiting {
                 since: now,
-                from: now,
+                not_before: now,
                 places: None,
             }),
             Some(_) => Stage::Ended,
@@ -197,7 +197,7 @@ impl Job {
             record,
             stage,
             failures: Failures::default(),
-            interrupted: None,
+            interrupted_at: None,
             draining: BTreeSet::new(),
             scaler: Scaler::default(),
             slowest_launch: 0,
@@ -231,14 +231,16 @@ impl Job {
     /// A problem that keeps the scheduler from monitoring it.
     pub fn trouble(&self) -> Option<&str> {
         let active = self.active()?;
-        active.trouble.as_deref().or(active.unseen.as_deref())
+        active.trouble.as_deref().or(active.store_warning.as_deref())
     }
 
     /// The current attempt's latest manifest, if all workers are on one host and so cannot verify that the store is
     /// shared.
     pub fn snapshot_of_one_host(&self) -> Option<&str> {
         let places = &self.active()?.places;
-        let is_one_host = places.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
+        let is_one_host = places
+            .windows(2)
+            .worker_count(|pair| pair[0].hostname == pair[1].hostname);
         let directory = format!("/attempt-{}/", self.attempt()?.number);
         let manifest = self.current.manifest.as_deref();
         manifest.filter(|manifest| is_one_host && manifest.contains(&directory))
@@ -272,7 +274,7 @@ impl Job {
             Stage::Ended => return JobPhase::Ended,
             Stage::Active(active) => active,
         };
-        match (&active.stopping, active.running) {
+        match (&active.stopping, active.processing_since) {
             (Some(Stopping { mode: Stop::Drain, .. }), _) => JobPhase::Draining,
             (Some(_), _) => JobPhase::Stopping,
             (None, Some(_)) => JobPhase::Running,
@@ -319,33 +321,33 @@ pub enum JobPhase {
 /// The termination of attempts and jobs.
 impl Job {
     /// Kills an attempt that did not stop with a savepoint. The job continues from its last snapshot.
-    fn stop_hard(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    fn kill_and_restart(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &mut self.stage else { return };
         let next = active.stopping.take().and_then(|stopping| stopping.next);
         if self.record.wish == DesiredState::Stop {
-            return self.end(now, Outcome::Stopped, effects);
+            return self.finish(now, Outcome::Stopped, effects);
         }
-        self.interrupted.get_or_insert(now);
+        self.interrupted_at.get_or_insert(now);
         self.kill(effects);
-        self.wait(now, now, next);
+        self.enter_waiting(now, now, next);
     }
 
     /// Fails the attempt. The next one avoids the agents of the `lost` workers.
     fn fail(&mut self, now: Millis, failure: Failure, lost: &[usize], effects: &mut Vec<Effect>) {
         let number = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let Stage::Active(active) = &mut self.stage else { return };
-        let ran_ms = active.running.map(|since| now.saturating_sub(since));
+        let ran_ms = active.processing_since.map(|since| now.saturating_sub(since));
         let lost_agents: BTreeSet<String> = active.agents_of(lost).collect();
-        let all = active.places.len();
-        let reshaped = active.reshaped;
+        let worker_count = active.places.len();
+        let reshaped = active.shape_changed;
         let next = active.stopping.take().and_then(|stopping| stopping.next);
         let mut places = next.unwrap_or_else(|| active.places.clone());
         places.retain(|place| !lost_agents.contains(&place.agent_id.value));
         places.retain(|place| !self.draining.contains(&place.agent_id.value));
         // If a placement was lost, all workers are placed again from offers.
-        let same = (!reshaped && places.len() >= all.min(self.record.workers)).then_some(places);
+        let reused = (!reshaped && places.len() >= worker_count.min(self.record.workers)).then_some(places);
         self.kill(effects);
-        self.interrupted.get_or_insert(now);
+        self.interrupted_at.get_or_insert(now);
         self.record.restarts += 1;
         self.record.last_failure = Some(failure.text.clone());
         self.record.failure_summary = Some(failure.text.clone());
@@ -353,7 +355,7 @@ impl Job {
         self.failures.count(number, &failure, ran_ms);
         if !self.give_up(now, &failure, effects) {
             let wait = self.failures.wait_ms(&self.record.spec().restart);
-            self.wait(now, now + wait, same);
+            self.enter_waiting(now, now + wait, reused);
         }
     }
 
@@ -371,26 +373,26 @@ impl Job {
             }
             _ => return false,
         };
-        self.end(now, Outcome::Failed(reason), effects);
+        self.finish(now, Outcome::Failed(reason), effects);
         true
     }
 
-    fn wait(&mut self, now: Millis, from: Millis, places: Option<Vec<Placement>>) {
+    fn enter_waiting(&mut self, now: Millis, not_before: Millis, places: Option<Vec<Placement>>) {
         self.status = None;
         if let Some(attempt) = &mut self.record.attempt {
             attempt.over = true;
         }
         self.stage = Stage::Waiting(Waiting {
             since: now,
-            from,
+            not_before,
             places,
         });
     }
 
-    fn end(&mut self, now: Millis, outcome: Outcome, effects: &mut Vec<Effect>) {
+    fn finish(&mut self, now: Millis, outcome: Outcome, effects: &mut Vec<Effect>) {
         self.kill(effects);
         self.stage = Stage::Ended;
-        self.interrupted = None;
+        self.interrupted_at = None;
         self.record.outcome = Some(outcome);
         self.record.ended_ms = Some(now);
         effects.push(Effect::Keep);
@@ -402,12 +404,12 @@ impl Job {
             return;
         };
         let tasks = task_ids(attempt).zip(&active.tasks);
-        let left: Vec<String> = tasks
+        let remaining: Vec<String> = tasks
             .filter(|(_, task)| **task != Task::Over)
             .map(|(id, _)| id)
             .collect();
-        if !left.is_empty() {
-            effects.push(Effect::Kill(left));
+        if !remaining.is_empty() {
+            effects.push(Effect::Kill(remaining));
         }
     }
 }
@@ -418,17 +420,17 @@ impl Active {
             tasks: vec![Task::Launched; places.len()],
             probes: vec![None; places.len()],
             places,
-            launched: now,
-            reshaped: false,
-            begun: None,
+            launched_at: now,
+            shape_changed: false,
+            tasks_running_at: None,
             connected: false,
-            answered: false,
+            has_responded: false,
             trouble: None,
-            unseen: None,
-            running: None,
-            heard: now,
-            done: None,
-            outdated: None,
+            store_warning: None,
+            processing_since: None,
+            last_heard_at: now,
+            first_exit_at: None,
+            outdated_since: None,
             stopping: None,
         }
     }

@@ -20,13 +20,13 @@ use super::{StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
 
-/// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
-/// another wants it.
-const HOLD: Duration = Duration::from_millis(600);
-/// The offer filter after that. It is shorter than [`HOLD`], so declined offers return while later ones are still held.
+/// The time for which offers are held while a job waits for more. Masters penalize a framework that holds an offer for
+/// a second while another wants it.
+const OFFER_HOLD: Duration = Duration::from_millis(600);
+/// The offer filter after that. It is shorter than [`OFFER_HOLD`], so declined offers return while later ones are still held.
 /// Otherwise two agents could alternate forever, and a job that needs both would never start.
-const REFUSE: Duration = Duration::from_millis(400);
-/// How long an attempt waits for its predecessor's tasks to free their resources.
+const OFFER_FILTER: Duration = Duration::from_millis(400);
+/// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a launch that could not be stored is retried.
 const STORE_RETRY_MS: Millis = 1_000;
@@ -41,7 +41,7 @@ impl Streaming {
         let now = self.now();
         let needs = self.jobs.iter().map(|(name, job)| (name.clone(), job.need(now)));
         let needs: Vec<(String, PlacementNeed)> = needs.filter(|(_, need)| *need != PlacementNeed::Nothing).collect();
-        self.forget_shortfalls(&needs);
+        self.clear_shortfalls(&needs);
         let mut waiting = BTreeSet::new();
         let mut used = self.place_cleanups(context, &mut waiting);
         for (name, need) in needs {
@@ -49,20 +49,20 @@ impl Streaming {
             match need {
                 PlacementNeed::Nothing => {}
                 PlacementNeed::These(places) => {
-                    let offers = self.reserved.remove(&name).unwrap_or_default();
+                    let offers = self.reserved_offers.remove(&name).unwrap_or_default();
                     self.launch(context, &name, places, offers, HANDOVER_TIMEOUT).await;
                 }
                 _ if !self.roles.subscribed().contains(&role) => {
-                    if let Some(why) = self.missing_grant(&role) {
-                        self.shortfalls.insert(name.clone(), Shortfall::because(now, why));
+                    if let Some(reason) = self.missing_grant_reason(&role) {
+                        self.shortfalls.insert(name.clone(), Shortfall::because(now, reason));
                         self.publish(&name);
                     }
                 }
                 PlacementNeed::Places { least, most } => {
-                    let places = self.find(&name, (least, most), &[]);
+                    let places = self.find_placements(&name, (least, most), &[]);
                     if places.len() < least {
                         waiting.insert(role);
-                        self.explain(&name, least, &places);
+                        self.record_shortfall(&name, least, &places);
                         continue;
                     }
                     let offers = self.take_offers(&places);
@@ -70,15 +70,15 @@ impl Streaming {
                     self.launch(context, &name, places, offers, Duration::ZERO).await;
                 }
                 PlacementNeed::More { kept, missing } => {
-                    let places = self.find(&name, (missing, missing), &kept);
+                    let places = self.find_placements(&name, (missing, missing), &kept);
                     if places.len() < missing {
                         waiting.insert(role);
-                        self.explain(&name, missing, &places);
+                        self.record_shortfall(&name, missing, &places);
                         continue;
                     }
                     let offers = self.take_offers(&places);
                     used = true;
-                    self.reserved.insert(name.clone(), offers);
+                    self.reserved_offers.insert(name.clone(), offers);
                     let all = kept.into_iter().chain(places).collect();
                     self.step(context, &name, |job, now, effects| job.move_to(now, all, effects))
                         .await;
@@ -102,25 +102,28 @@ impl Streaming {
         };
         if before != self.offered_role || used {
             context.revive_roles(vec![role]);
-        } else if !self.held.is_empty() && self.held_since.elapsed() >= HOLD {
-            tracing::debug!(offers = self.held.len(), "held offers are insufficient; declining them");
-            self.decline_held_offers(context, REFUSE);
+        } else if !self.held_offers.is_empty() && self.offers_held_since.elapsed() >= OFFER_HOLD {
+            tracing::debug!(
+                offers = self.held_offers.len(),
+                "held offers are insufficient; declining them"
+            );
+            self.decline_held_offers(context, OFFER_FILTER);
         }
     }
 
     fn decline_held_offers(&mut self, context: &mut Context<Message>, refuse: Duration) {
-        let ids: Vec<OfferId> = self.held.drain(..).map(|offer| offer.id).collect();
+        let ids: Vec<OfferId> = self.held_offers.drain(..).map(|offer| offer.id).collect();
         if !ids.is_empty() {
             let refuse_seconds = Some(refuse.as_secs_f64());
             context.decline(ids, Some(Filters { refuse_seconds }));
         }
-        self.held_since = Instant::now();
+        self.offers_held_since = Instant::now();
     }
 
     /// Finds placements for up to `most` workers. It prefers agents without scheduled maintenance, and uses recently
     /// unresponsive ones last. An offer that contains one of the `kept` placements is skipped: that worker is gone, and
     /// its update is on the way.
-    fn find(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
+    fn find_placements(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
         let Some(job) = self.jobs.get(name) else {
             return Vec::new();
         };
@@ -128,28 +131,28 @@ impl Streaming {
         let shape = worker::shape(job.record().spec(), &self.config.role);
         let shape = shape.strategy(name, proffer_sdk::offers::Strategy::Spread);
         let held = || {
-            self.held
+            self.held_offers
                 .iter()
-                .filter(|offer| !kept.iter().any(|place| has(offer, place)))
+                .filter(|offer| !kept.iter().any(|place| contains_port(offer, place)))
         };
-        let responsive = || held().filter(move |offer| !self.silent.is_out(now, &offer.agent_id.value));
-        let staying = responsive().filter(|offer| offer.unavailability.is_none());
-        let on = |mut matcher: Matcher| -> Vec<Placement> {
+        let responsive = || held().filter(move |offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
+        let preferred = responsive().filter(|offer| offer.unavailability.is_none());
+        let place_with = |mut matcher: Matcher| -> Vec<Placement> {
             let places = (0..most).map_while(|_| matcher.place(&shape));
             places.collect()
         };
-        let mut places = on(Matcher::new(staying));
+        let mut places = place_with(Matcher::new(preferred));
         if places.len() < most {
-            places = on(Matcher::new(responsive()));
+            places = place_with(Matcher::new(responsive()));
         }
         if places.len() < least && job.takes_silent_agents(now) {
-            places = on(Matcher::new(held()));
+            places = place_with(Matcher::new(held()));
         }
         places
     }
 
     /// Records why a job cannot be placed.
-    fn explain(&mut self, name: &str, wanted: usize, found: &[Placement]) {
+    fn record_shortfall(&mut self, name: &str, wanted: usize, found: &[Placement]) {
         let now = self.now();
         let Some(job) = self.jobs.get(name) else { return };
         let spec = job.record().spec();
@@ -163,22 +166,27 @@ impl Streaming {
             // Another role is getting the offers, so their absence means nothing.
             return;
         }
-        let known = self.shortfalls.remove(name);
-        let is_silent = |agent_id: &str| self.silent.is_out(now, agent_id);
-        let shortfall = Shortfall::now(now, known, &search, self.held.iter(), is_silent);
+        let previous = self.shortfalls.remove(name);
+        let is_silent = |agent_id: &str| self.silent_agents.is_out(now, agent_id);
+        let shortfall = Shortfall::now(now, previous, &search, self.held_offers.iter(), is_silent);
         self.shortfalls.insert(name.to_owned(), shortfall);
         self.publish(name);
     }
 
     /// Clears the placement reasons of jobs that are no longer waiting.
-    fn forget_shortfalls(&mut self, needs: &[(String, PlacementNeed)]) {
-        let waits = |name: &String| {
+    fn clear_shortfalls(&mut self, needs: &[(String, PlacementNeed)]) {
+        let is_waiting = |name: &String| {
             let mut waiting = needs
                 .iter()
                 .filter(|(_, need)| !matches!(need, PlacementNeed::These(_)));
             waiting.any(|(waiting, _)| waiting == name)
         };
-        let over: Vec<String> = self.shortfalls.keys().filter(|name| !waits(name)).cloned().collect();
+        let over: Vec<String> = self
+            .shortfalls
+            .keys()
+            .filter(|name| !is_waiting(name))
+            .cloned()
+            .collect();
         for name in over {
             self.shortfalls.remove(&name);
             self.publish(&name);
@@ -190,7 +198,7 @@ impl Streaming {
         let mut ids: Vec<OfferId> = places.iter().flat_map(|place| place.offer_ids.clone()).collect();
         ids.sort_by(|left, right| left.value.cmp(&right.value));
         ids.dedup();
-        self.held.retain(|offer| !ids.contains(&offer.id));
+        self.held_offers.retain(|offer| !ids.contains(&offer.id));
         ids
     }
 
@@ -204,14 +212,16 @@ impl Streaming {
         max_wait: Duration,
     ) {
         let Some(job) = self.jobs.get(name) else { return };
-        let begun = self.store.begin(name, self.counts.get(name).cloned(), |current| {
-            match job.outlook(current) {
-                NextAttempt::GoesOn(next) => Some(next),
-                NextAttempt::HasEnded => None,
-            }
-        });
-        let (current, version) = match begun.await {
-            Ok(Ok(begun)) => begun,
+        let entry = self
+            .store
+            .begin(name, self.commit_entries.get(name).cloned(), |current| {
+                match job.outlook(current) {
+                    NextAttempt::GoesOn(next) => Some(next),
+                    NextAttempt::HasEnded => None,
+                }
+            });
+        let (current, version) = match entry.await {
+            Ok(Ok(entry)) => entry,
             // The last attempt had already finished.
             Ok(Err(ended)) => {
                 self.decline(context, offers);
@@ -221,14 +231,14 @@ impl Streaming {
             }
             Err(error) => return self.postpone(context, name, offers, Err(error)),
         };
-        self.counts.insert(name.to_owned(), (current.clone(), version));
+        self.commit_entries.insert(name.to_owned(), (current.clone(), version));
         let (masters, framework_id) = (self.config.masters.clone(), context.framework_id().cloned());
         let id = self.store.id(name).to_owned();
-        let credential = match credential(masters, framework_id, &self.config.namespace(), &id).await {
+        let credential = match scoped_token(masters, framework_id, &self.config.namespace(), &id).await {
             Ok(credential) => credential,
             Err(error) => return self.postpone(context, name, offers, Err(error)),
         };
-        let attempt = attempt(
+        let attempt = new_attempt(
             name,
             current.attempt,
             job.record().versions.program_version,
@@ -306,7 +316,7 @@ impl Streaming {
         kept: Result<(), StoreError>,
     ) {
         self.decline(context, offers);
-        self.note(context, kept, "failed to store an attempt; postponing its launch");
+        self.check_write(context, kept, "failed to store an attempt; postponing its launch");
         let until = self.now() + STORE_RETRY_MS;
         if let Some(job) = self.jobs.get_mut(name) {
             job.postponed(until);
@@ -322,7 +332,7 @@ impl Streaming {
 }
 
 /// Returns true if the offer contains the placement's port.
-fn has(offer: &Offer, place: &Placement) -> bool {
+fn contains_port(offer: &Offer, place: &Placement) -> bool {
     let ports = offer.resources.iter().filter(|resource| resource.name == "ports");
     let mut ranges = ports
         .filter_map(|resource| resource.ranges.as_ref())
@@ -331,7 +341,7 @@ fn has(offer: &Offer, place: &Placement) -> bool {
     offer.agent_id == place.agent_id && place.ports.first().copied().is_some_and(is_offered)
 }
 
-fn attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &[Placement]) -> Attempt {
+fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &[Placement]) -> Attempt {
     let token = uuid::Uuid::new_v4().simple().to_string();
     // A job that is removed and recreated counts from 1 again, and task ids must be unique.
     let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
@@ -352,7 +362,7 @@ fn attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &
 }
 
 /// A scoped token for the job's workers, if the scheduler itself has a credential.
-async fn credential(
+async fn scoped_token(
     masters: Masters,
     framework_id: Option<FrameworkId>,
     namespace: &str,

@@ -3,18 +3,22 @@
 use std::fmt::Write as _;
 
 use super::{JobPhase, JobStatus, Outcome};
-use crate::metrics::{escaped, head, render_reports};
+use crate::metrics::{escape_label, render_reports, write_header};
 use crate::report::Status;
 
 /// Renders the scheduler's metrics of all jobs, followed by those from their workers.
 pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
     let jobs: Vec<&JobStatus> = jobs.collect();
     let mut text = String::new();
-    for (name, kind, help, value) in JOB {
-        head(&mut text, name, kind, help);
+    for (name, kind, help, value) in JOB_METRICS {
+        write_header(&mut text, name, kind, help);
         for job in &jobs {
             if let Some(value) = value(job) {
-                let _ = writeln!(text, "proffer_stream_{name}{{job=\"{}\"}} {value}", escaped(job.name()));
+                let _ = writeln!(
+                    text,
+                    "proffer_stream_{name}{{job=\"{}\"}} {value}",
+                    escape_label(job.name())
+                );
             }
         }
     }
@@ -26,7 +30,7 @@ pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> Stri
 /// Name, type, help text and value.
 type JobMetric = (&'static str, &'static str, &'static str, fn(&JobStatus) -> Option<f64>);
 
-const JOB: [JobMetric; 5] = [
+const JOB_METRICS: [JobMetric; 5] = [
     ("job_up", "gauge", "Whether the job is running", |job| {
         let up = matches!(job.phase, JobPhase::Running | JobPhase::Draining);
         Some(f64::from(u8::from(up)))

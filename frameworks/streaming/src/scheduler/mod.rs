@@ -55,7 +55,7 @@ use proffer_sdk::{Masters, RunError, program as shell};
 pub use self::catalogue::{Catalogue, JobStatus};
 pub use self::change::{Accepted, Change, ChangeError};
 pub use self::job::JobPhase;
-pub(crate) use self::permissions::Refusal;
+pub(crate) use self::permissions::RequestError;
 pub use self::program::{Args, main_with};
 pub use self::record::Outcome;
 pub use self::spec::JobSpec;

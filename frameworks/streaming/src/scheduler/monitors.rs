@@ -20,14 +20,14 @@ use crate::report::Phase;
 /// The keys that workers write: commit entries and fatal errors.
 const PREFIXES: [&str; 2] = [SNAPSHOT_PREFIX, "last-words/"];
 /// The poll interval right after a launch, and the number of such polls.
-const EARLY: (Duration, u32) = (Duration::from_millis(5), 400);
+const FAST_POLL: (Duration, u32) = (Duration::from_millis(5), 400);
 /// The poll intervals while the job is starting, and once it runs.
-const SOON: Duration = Duration::from_millis(50);
-const LATER: Duration = Duration::from_millis(500);
+const STARTING_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RUNNING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval and timeout of host probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a shared file system may take to show another host's write.
+/// The time that a shared file system may take to show another host's write.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a failed watch is retried.
 const WATCH_RETRY: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl Drop for Monitor {
 }
 
 /// Forwards the workers' writes to the scheduler.
-pub(super) fn written(state: &State, sender: &Sender<Message>) -> Vec<Monitor> {
+pub(super) fn watch_worker_entries(state: &State, sender: &Sender<Message>) -> Vec<Monitor> {
     let follow = |prefix| Monitor(tokio::spawn(watch(state.clone(), prefix, sender.clone())));
     PREFIXES.into_iter().map(follow).collect()
 }
@@ -58,7 +58,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
                 Ok(Change::Deleted { .. } | Change::Current) => continue,
                 Err(error) => break error,
             };
-            let Some(message) = message(prefix, &entry) else {
+            let Some(message) = to_message(prefix, &entry) else {
                 tracing::warn!(key = entry.key, "failed to parse an entry that a worker wrote");
                 continue;
             };
@@ -71,7 +71,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
     }
 }
 
-fn message(prefix: &str, entry: &Entry) -> Option<Message> {
+fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
     let id = entry.key.strip_prefix(prefix)?.to_owned();
     match prefix == PREFIXES[0] {
         true => Some(Message::Committed {
@@ -81,39 +81,39 @@ fn message(prefix: &str, entry: &Entry) -> Option<Message> {
         }),
         false => Some(Message::WorkerError {
             id,
-            words: parse(entry).ok()?,
+            error: parse(entry).ok()?,
         }),
     }
 }
 
 /// Polls the status of an attempt's worker 0.
-pub(super) fn worker(name: String, contact: Contact, sender: Sender<Message>) -> Monitor {
+pub(super) fn poll_status(name: String, contact: Contact, sender: Sender<Message>) -> Monitor {
     Monitor(tokio::spawn(async move {
-        let mut asked = 0;
-        let mut computes = false;
+        let mut polls = 0;
+        let mut is_running = false;
         loop {
             if let Ok(mut status) = contact.status().await {
                 // Older workers report the job's id, and no worker may label another job's metrics.
                 status.job.clone_from(&name);
-                computes |= status.phase != Phase::Starting;
+                is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
                 if sender.send(Message::StatusReport { name, status }).is_err() {
                     return;
                 }
             }
-            asked += 1;
-            let pause = match computes {
-                true => LATER,
-                false if asked < EARLY.1 => EARLY.0,
-                false => SOON,
+            polls += 1;
+            let interval = match is_running {
+                true => RUNNING_POLL_INTERVAL,
+                false if polls < FAST_POLL.1 => FAST_POLL.0,
+                false => STARTING_POLL_INTERVAL,
             };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
         }
     }))
 }
 
 /// Probes the hosts of an attempt's workers, at the workers' ports.
-pub(super) fn hosts(name: String, attempt: u64, addresses: Vec<String>, sender: Sender<Message>) -> Monitor {
+pub(super) fn probe_hosts(name: String, attempt: u64, addresses: Vec<String>, sender: Sender<Message>) -> Monitor {
     Monitor(tokio::spawn(async move {
         let mut probes = JoinSet::new();
         for (worker, address) in addresses.into_iter().enumerate() {
@@ -121,13 +121,13 @@ pub(super) fn hosts(name: String, attempt: u64, addresses: Vec<String>, sender: 
             probes.spawn(async move {
                 loop {
                     let (name, probe) = (name.clone(), probe(&address).await);
-                    let knocked = Message::Probed {
+                    let probed = Message::Probed {
                         name,
                         attempt,
                         worker,
                         probe,
                     };
-                    if sender.send(knocked).is_err() {
+                    if sender.send(probed).is_err() {
                         return;
                     }
                     tokio::time::sleep(PROBE_INTERVAL).await;
@@ -139,19 +139,25 @@ pub(super) fn hosts(name: String, attempt: u64, addresses: Vec<String>, sender: 
 }
 
 /// Checks that the attempt's snapshot directory is visible on this host.
-pub(super) fn snapshot(name: String, attempt: u64, store: &str, id: &str, sender: Sender<Message>) -> Monitor {
+pub(super) fn check_snapshot_visible(
+    name: String,
+    attempt: u64,
+    store: &str,
+    id: &str,
+    sender: Sender<Message>,
+) -> Monitor {
     // The path is built here, because one from a worker could point anywhere.
-    let of_attempt = format!("{id}/attempt-{attempt}");
+    let attempt_directory = format!("{id}/attempt-{attempt}");
     let place: Result<StoreLocation, _> = store.parse();
     Monitor(tokio::spawn(async move {
         // A bucket is visible from every host.
         let Ok(StoreLocation::Directory(directory)) = place else {
             return;
         };
-        let path = directory.join(of_attempt);
-        let begun = Instant::now();
+        let path = directory.join(attempt_directory);
+        let started = Instant::now();
         while let Ok(false) = tokio::fs::try_exists(&path).await {
-            if begun.elapsed() >= VISIBILITY_TIMEOUT {
+            if started.elapsed() >= VISIBILITY_TIMEOUT {
                 let place = directory.display().to_string();
                 let _ = sender.send(Message::SnapshotNotVisible { name, attempt, place });
                 return;

@@ -14,13 +14,13 @@ use super::spec::JobSpec;
 
 /// The reason why a change was denied or failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum RequestError {
     /// The caller lacks a permission.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
     /// The scheduler's own credential lacks a permission.
     #[error("the scheduler cannot run this job: {0}")]
-    NotServed(Forbidden),
+    SchedulerForbidden(Forbidden),
     /// The request for the framework's user failed.
     #[error("failed to get the scheduler's user from the masters: {}", with_causes(.0))]
     Masters(CallError),
@@ -34,27 +34,29 @@ impl Streaming {
     pub(super) async fn authorize(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Caller,
+        caller: &Caller,
         name: &str,
         change: &mut Change,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let default_role = self.config.role.clone();
         let existing = self.jobs.get(name).map(|job| job.record().spec().clone());
         let is_taken = existing.is_some();
-        let existing = existing.filter(|spec| asker.lists_in(spec.role_or(&default_role)));
+        let existing = existing.filter(|spec| caller.lists_in(spec.role_or(&default_role)));
         if let Some(existing) = &existing {
-            asker.require(Right::Run, existing.role_or(&default_role))?;
+            caller.require(Right::Run, existing.role_or(&default_role))?;
         }
         let spec: &JobSpec = match (change, &existing) {
             (Change::Run(spec) | Change::Update(spec), _) => {
                 spec.validate().map_err(ChangeError::from)?;
                 // An unnamed caller is the administrator, or authentication is not required. Either way it may run as
                 // any user.
-                let inherited = match asker.name() {
-                    Some(_) if spec.image.is_none() => Some(self.roles.user(context).await.map_err(Refusal::Masters)?),
+                let inherited = match caller.name() {
+                    Some(_) if spec.image.is_none() => {
+                        Some(self.roles.user(context).await.map_err(RequestError::Masters)?)
+                    }
                     _ => None,
                 };
-                fill_in(spec, existing.as_ref(), asker, &default_role, inherited.as_deref())?;
+                fill_in_role_and_user(spec, existing.as_ref(), caller, &default_role, inherited.as_deref())?;
                 if is_taken && existing.is_none() {
                     return Err(
                         ChangeError::Conflict(format!("the name `{name}` is taken; choose another one")).into(),
@@ -67,8 +69,8 @@ impl Streaming {
             (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
         };
         let user = spec.user.as_deref().filter(|_| spec.image.is_none());
-        let served = self.roles.authorize(spec.role_or(&default_role), user).await;
-        served.map_err(Refusal::NotServed)
+        let authorized = self.roles.authorize(spec.role_or(&default_role), user).await;
+        authorized.map_err(RequestError::SchedulerForbidden)
     }
 }
 
@@ -76,27 +78,27 @@ impl Streaming {
 /// if the user needs no check.
 ///
 /// An existing job keeps its role and user if the specification omits them, because its snapshots belong to that user.
-fn fill_in(
+fn fill_in_role_and_user(
     spec: &mut JobSpec,
     existing: Option<&JobSpec>,
-    asker: &Caller,
+    caller: &Caller,
     default_role: &str,
     inherited: Option<&str>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     match (&spec.role, existing) {
         (Some(role), _) => roles::check(role, "role").map_err(ChangeError::from)?,
         (None, Some(existing)) => spec.role.clone_from(&existing.role),
-        (None, None) => spec.role = Some(asker.default_role(default_role).to_owned()),
+        (None, None) => spec.role = Some(caller.default_role(default_role).to_owned()),
     }
     let role = spec.role_or(default_role).to_owned();
     // The users of an image are not those of the host.
     match existing.filter(|existing| existing.image.is_some() == spec.image.is_some()) {
         Some(existing) => {
             spec.user = spec.user.take().or_else(|| existing.user.clone());
-            asker.run_as(&role, spec.user.as_deref().or(inherited), inherited)?;
+            caller.run_as(&role, spec.user.as_deref().or(inherited), inherited)?;
         }
         None => {
-            let user = asker.run_as(&role, spec.user.as_deref(), inherited)?.user;
+            let user = caller.run_as(&role, spec.user.as_deref(), inherited)?.user;
             spec.user = user.or(inherited.map(str::to_owned));
         }
     }
@@ -124,7 +126,7 @@ mod tests {
         let (mut spec, existing) = (read(fields), existing.map(read));
         let inherited = spec.image.is_none().then_some("nobody");
         let anna = Caller::new("anna", grants);
-        match fill_in(&mut spec, existing.as_ref(), &anna, "shared", inherited) {
+        match fill_in_role_and_user(&mut spec, existing.as_ref(), &anna, "shared", inherited) {
             Ok(()) => format!("{}/{}", spec.role_or("shared"), spec.user.as_deref().unwrap_or("-")),
             Err(refusal) => refusal.to_string(),
         }

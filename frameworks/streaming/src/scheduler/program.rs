@@ -32,16 +32,16 @@ pub struct Args {
 /// # Errors
 /// An argument is invalid, or the scheduler fails.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    program::main(&args.program, seat(config(&args)))?;
+    program::main(&args.program, start_standby(build_config(&args)))?;
     Ok(())
 }
 
-async fn seat(config: Config) -> Result<Standby, Error> {
+async fn start_standby(config: Config) -> Result<Standby, Error> {
     tracing::info!(masters = %config.masters, name = config.name, role = config.role, "starting the streaming scheduler");
     listen(config).await
 }
 
-fn config(args: &Args) -> Config {
+fn build_config(args: &Args) -> Config {
     let program = args.program.clone();
     let mut config = Config {
         name: program.name,

@@ -7,8 +7,8 @@ use proffer_sdk::{Context, Framework};
 use super::event_loop::{Message, Streaming};
 use super::record::Millis;
 
-/// How long each of several waiting roles gets offers.
-const TURN_MS: Millis = 1_500;
+/// The time for which each of several waiting roles gets offers.
+const TIME_SLICE_MS: Millis = 1_500;
 /// The pause between two roles, in which other frameworks get the offers.
 const PAUSE_MS: Millis = 400;
 
@@ -30,28 +30,28 @@ impl Streaming {
     /// Prepares the next SUBSCRIBE after a disconnection.
     pub(super) fn reset_roles(&mut self, context: &mut Context<Message>) {
         let description = self.description();
-        self.describe(context, description);
+        self.update_framework_info(context, description);
     }
 
     /// Subscribes to the granted roles in use, and drops the others.
     pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
         let in_use = self.roles_in_use();
         if let Some(description) = self.roles.update(context, in_use).await {
-            self.describe(context, description);
+            self.update_framework_info(context, description);
         }
     }
 
     /// All roles are suppressed until a job asks for offers.
-    fn describe(&mut self, context: &mut Context<Message>, description: Framework) {
+    fn update_framework_info(&mut self, context: &mut Context<Message>, description: Framework) {
         context.update_framework(description);
         context.suppress();
         self.offered_role = None;
     }
 
     /// The reason why the framework is not subscribed to a role, with the command that grants it.
-    pub(super) fn missing_grant(&self, role: &str) -> Option<String> {
-        let refusal = self.roles.check(role).err()?;
-        Some(format!("the scheduler's missing permission: {refusal}"))
+    pub(super) fn missing_grant_reason(&self, role: &str) -> Option<String> {
+        let forbidden = self.roles.check(role).err()?;
+        Some(format!("the scheduler's missing permission: {forbidden}"))
     }
 }
 
@@ -77,7 +77,7 @@ impl RoleRotation {
             }
         }
         match self.current.take().filter(|(role, _)| waiting.contains(role)) {
-            Some((_, since)) if waiting.len() > 1 && now >= since + TURN_MS => self.paused_until = now + PAUSE_MS,
+            Some((_, since)) if waiting.len() > 1 && now >= since + TIME_SLICE_MS => self.paused_until = now + PAUSE_MS,
             Some(current) => self.current = Some(current),
             None if now < self.paused_until => {}
             None => {

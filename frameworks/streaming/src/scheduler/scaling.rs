@@ -7,24 +7,24 @@ use super::record::Millis;
 use crate::report::Status;
 
 /// The utilization above which a job scales up.
-const HIGH: f64 = 0.8;
+const HIGH_UTILIZATION: f64 = 0.8;
 /// The target utilization.
-const TARGET: f64 = 0.6;
+const TARGET_UTILIZATION: f64 = 0.6;
 /// A job scales down if one worker fewer would stay below this utilization.
-const LOW: f64 = 0.5;
-/// How long each condition must hold.
-const HIGH_MS: Millis = 5_000;
-const LOW_MS: Millis = 60_000;
+const LOW_UTILIZATION: f64 = 0.5;
+/// The time for which each condition must hold.
+const SCALE_UP_DELAY_MS: Millis = 5_000;
+const SCALE_DOWN_DELAY_MS: Millis = 60_000;
 /// The cooldown after the start of an attempt.
 const COOLDOWN_MS: Millis = 30_000;
 /// A job with a larger watermark lag does not scale down.
-const BEHIND_MS: i64 = 10_000;
+const LAG_MAX_MS: i64 = 10_000;
 
 /// The autoscaler of one job.
 #[derive(Debug, Default)]
 pub struct Scaler {
     attempt: u64,
-    begun: Millis,
+    started_at: Millis,
     high_since: Option<Millis>,
     low_since: Option<Millis>,
 }
@@ -41,30 +41,30 @@ impl Scaler {
         if self.attempt != status.attempt {
             *self = Self {
                 attempt: status.attempt,
-                begun: now,
+                started_at: now,
                 ..Self::default()
             };
         }
-        if least == most || now - self.begun < COOLDOWN_MS {
+        if least == most || now - self.started_at < COOLDOWN_MS {
             return None;
         }
         // The fractions of the vertices add up to the workers' utilization.
         let busy: f64 = status.vertices.iter().map(|vertex| vertex.busy).sum::<f64>().min(1.0);
         let lags = status.vertices.iter().filter_map(|vertex| vertex.lag_ms);
-        let is_behind = lags.max().is_some_and(|lag| lag > BEHIND_MS);
+        let is_behind = lags.max().is_some_and(|lag| lag > LAG_MAX_MS);
         let needed = busy * workers as f64;
-        let too_few = busy > HIGH && workers < most;
-        let too_many = workers > least && needed / (workers - 1) as f64 <= LOW && !is_behind;
+        let too_few = busy > HIGH_UTILIZATION && workers < most;
+        let too_many = workers > least && needed / (workers - 1) as f64 <= LOW_UTILIZATION && !is_behind;
         self.high_since = too_few.then(|| self.high_since.unwrap_or(now));
         self.low_since = too_many.then(|| self.low_since.unwrap_or(now));
-        let grows = self.high_since.is_some_and(|since| now - since >= HIGH_MS);
-        let shrinks = self.low_since.is_some_and(|since| now - since >= LOW_MS);
-        let right = (needed / TARGET).ceil() as usize;
-        match (grows, shrinks) {
+        let scales_up = self.high_since.is_some_and(|since| now - since >= SCALE_UP_DELAY_MS);
+        let scales_down = self.low_since.is_some_and(|since| now - since >= SCALE_DOWN_DELAY_MS);
+        let ideal = (needed / TARGET_UTILIZATION).ceil() as usize;
+        match (scales_up, scales_down) {
             // Saturated workers hide the true load, so double them.
             (true, _) if is_behind => Some((workers * 2).clamp(workers + 1, most)),
-            (true, _) => Some(right.clamp(workers + 1, most)),
-            (false, true) => Some(right.clamp(least, workers - 1)),
+            (true, _) => Some(ideal.clamp(workers + 1, most)),
+            (false, true) => Some(ideal.clamp(least, workers - 1)),
             (false, false) => None,
         }
     }

@@ -60,12 +60,12 @@ pub(super) fn program(versions: &Versions) -> Program {
 pub(super) fn has_transactions(script: &str) -> bool {
     let is_transactional = |node: &Node| {
         let Kind::Sink(sink) = &node.kind else { return false };
-        let is = |key: &str, value: &str| {
+        let has_option = |key: &str, value: &str| {
             sink.options
                 .get(key)
-                .is_some_and(|given| given.eq_ignore_ascii_case(value))
+                .is_some_and(|actual| actual.eq_ignore_ascii_case(value))
         };
-        is("connector", "kafka") && !is("guarantee", "at-least-once")
+        has_option("connector", "kafka") && !has_option("guarantee", "at-least-once")
     };
     sql::plan_accepted(script)
         .or_else(|_| sql::plan(script))

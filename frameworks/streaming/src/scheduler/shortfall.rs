@@ -9,7 +9,7 @@ use proffer_sdk::unschedulable::{Obstacle, Summary};
 use super::record::Millis;
 use super::spec::JobSpec;
 
-/// How long a reason stays valid after the last offer.
+/// The time for which a reason stays valid after the last offer.
 const REASON_TTL_MS: Millis = 15_000;
 /// After this long without any offer, that becomes the reason.
 const NO_OFFERS_AFTER_MS: Millis = 2_000;
@@ -43,10 +43,10 @@ struct FreeResources {
 }
 
 impl Shortfall {
-    /// Updates the `known` reason from the current offers.
+    /// Updates the `previous` reason from the current offers.
     pub fn now<'a>(
         now: Millis,
-        known: Option<Self>,
+        previous: Option<Self>,
         search: &Search<'_>,
         offers: impl Iterator<Item = &'a Offer>,
         is_silent: impl Fn(&str) -> bool,
@@ -56,21 +56,21 @@ impl Shortfall {
             let text = Some(explain(search, &free_by_agent, is_silent));
             return Self { text, at: now };
         }
-        let Self { text, at } = known.unwrap_or(Self { text: None, at: now });
-        // Declined offers return after a moment.
-        let known_ms = if text.is_some() {
+        let Self { text, at } = previous.unwrap_or(Self { text: None, at: now });
+        // Declined offers return shortly.
+        let valid_ms = if text.is_some() {
             REASON_TTL_MS
         } else {
             NO_OFFERS_AFTER_MS
         };
-        let nothing = || {
-            let (missing, role) = (missing(search), search.role);
+        let no_offers = || {
+            let (missing, role) = (describe_missing(search), search.role);
             format!("{missing}: no agent offers resources to the role `{role}`")
         };
-        let text = if now.saturating_sub(at) < known_ms {
+        let text = if now.saturating_sub(at) < valid_ms {
             text
         } else {
-            Some(nothing())
+            Some(no_offers())
         };
         Self { text, at }
     }
@@ -94,15 +94,15 @@ fn free_by_agent<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer
         if role != Some(search.role) {
             continue;
         }
-        let room = free_by_agent.entry(&offer.agent_id.value).or_default();
+        let capacity = free_by_agent.entry(&offer.agent_id.value).or_default();
         for resource in offer.resources.iter().filter(|resource| resource.revocable.is_none()) {
             let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
             let ranges = resource.ranges.iter().flat_map(|ranges| &ranges.range);
             match resource.name.as_str() {
-                "cpus" => room.cpus += amount,
-                "mem" => room.mem += amount,
+                "cpus" => capacity.cpus += amount,
+                "mem" => capacity.mem += amount,
                 "ports" => {
-                    room.ports += ranges
+                    capacity.ports += ranges
                         .map(|range| (range.end + 1).saturating_sub(range.begin))
                         .sum::<u64>()
                 }
@@ -111,10 +111,10 @@ fn free_by_agent<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer
         }
     }
     for place in search.found {
-        if let Some(room) = free_by_agent.get_mut(place.agent_id.value.as_str()) {
-            room.cpus -= search.spec.cpus;
-            room.mem -= search.spec.mem;
-            room.ports = room.ports.saturating_sub(1);
+        if let Some(capacity) = free_by_agent.get_mut(place.agent_id.value.as_str()) {
+            capacity.cpus -= search.spec.cpus;
+            capacity.mem -= search.spec.mem;
+            capacity.ports = capacity.ports.saturating_sub(1);
         }
     }
     free_by_agent
@@ -130,12 +130,12 @@ fn explain(
     let lacks = |free: f64, wanted: f64| free + 1e-6 < wanted;
     let (cpus, mem) = (search.spec.cpus, search.spec.mem);
     let mut summary = Summary::default();
-    for (agent_id, room) in free_by_agent {
+    for (agent_id, capacity) in free_by_agent {
         match () {
             () if is_silent(agent_id) => summary.add(Obstacle::Unavailable("excluded as recently unresponsive")),
-            () if lacks(room.cpus, cpus) => summary.add_shortage("cpus", cpus, room.cpus),
-            () if lacks(room.mem, mem) => summary.add_shortage("mem", mem, room.mem),
-            () if room.ports == 0 => summary.add(Obstacle::Rule {
+            () if lacks(capacity.cpus, cpus) => summary.add_shortage("cpus", cpus, capacity.cpus),
+            () if lacks(capacity.mem, mem) => summary.add_shortage("mem", mem, capacity.mem),
+            () if capacity.ports == 0 => summary.add(Obstacle::Rule {
                 singular: "has no port free".to_owned(),
                 plural: "have no port free".to_owned(),
             }),
@@ -144,10 +144,10 @@ fn explain(
     }
     let agents = counted(free_by_agent.len(), "agent");
     let reasons: String = summary.reasons().map(|reason| format!(", {reason}")).collect();
-    format!("{}: {agents}{reasons}", missing(search))
+    format!("{}: {agents}{reasons}", describe_missing(search))
 }
 
-fn missing(search: &Search<'_>) -> String {
+fn describe_missing(search: &Search<'_>) -> String {
     let missing = search.wanted.saturating_sub(search.found.len());
     match search.found.is_empty() {
         true => counted(missing, "worker"),
@@ -155,9 +155,9 @@ fn missing(search: &Search<'_>) -> String {
     }
 }
 
-fn counted(count: usize, what: &str) -> String {
+fn counted(count: usize, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{plural}")
+    format!("{count} {noun}{plural}")
 }
 
 #[cfg(test)]
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    fn told(spec: &str, found: &[Placement], offers: &[Offer]) -> String {
+    fn explained(spec: &str, found: &[Placement], offers: &[Offer]) -> String {
         let spec = JobSpec::from_yaml(&format!("{{name: x, program: [x], {spec}}}")).unwrap();
         let search = Search {
             spec: &spec,
@@ -187,11 +187,11 @@ mod tests {
             offer("o4", "quiet", 64.0, 4_096.0, 31_000..=31_009),
         ];
         assert_eq!(
-            told("workers: 3, cpus: 6", &[], &offers),
+            explained("workers: 3, cpus: 6", &[], &offers),
             "3 workers: 4 agents, 3 have less than 6 cpus free (largest 4), 1 is excluded as recently unresponsive"
         );
         assert_eq!(
-            told("cpus: 1, mem: 8192", &[], &offers[1..3]),
+            explained("cpus: 1, mem: 8192", &[], &offers[1..3]),
             "1 worker: 2 agents, 1 has less than 1 cpus free (largest 0.5), 1 has less than 8192 MiB of memory free (largest 4096)"
         );
         let place = Placement {
@@ -202,7 +202,7 @@ mod tests {
             ports: vec![31_000],
         };
         assert_eq!(
-            told("workers: 2, cpus: 3", &[place], &offers[..2]),
+            explained("workers: 2, cpus: 3", &[place], &offers[..2]),
             "1 of 2 workers: 2 agents, 2 have less than 3 cpus free (largest 2)"
         );
     }
@@ -217,17 +217,17 @@ mod tests {
             found: &[],
         };
         let offers = [offer("o1", "a1", 4.0, 4_096.0, 31_000..=31_009)];
-        let find = |now, known, offers: &[Offer]| Shortfall::now(now, known, &search, offers.iter(), |_| false);
+        let find = |now, previous, offers: &[Offer]| Shortfall::now(now, previous, &search, offers.iter(), |_| false);
         let first = find(0, None, &offers);
         let small = Some("1 worker: 1 agent, 1 has less than 6 cpus free (largest 4)");
         assert_eq!(first.text(), small);
         assert_eq!(find(REASON_TTL_MS - 1, Some(first.clone()), &[]).text(), small);
         let later = find(REASON_TTL_MS, Some(first), &[]);
-        let nothing = Some("1 worker: no agent offers resources to the role `*`");
-        assert_eq!(later.text(), nothing);
+        let no_offers = Some("1 worker: no agent offers resources to the role `*`");
+        assert_eq!(later.text(), no_offers);
         assert_eq!(find(REASON_TTL_MS + 1, Some(later), &offers).text(), small);
         let begun = find(0, None, &[]);
         assert_eq!(begun.text(), None);
-        assert_eq!(find(NO_OFFERS_AFTER_MS, Some(begun), &[]).text(), nothing);
+        assert_eq!(find(NO_OFFERS_AFTER_MS, Some(begun), &[]).text(), no_offers);
     }
 }

@@ -11,9 +11,9 @@ use super::record::Millis;
 const EXCLUSION_MS: Millis = 30_000;
 const EXCLUSION_MAX_MS: Millis = 600_000;
 /// Timeouts within this interval count as one.
-const SAME_MS: Millis = 1_000;
+const DEBOUNCE_MS: Millis = 1_000;
 /// An agent is forgotten this long after its exclusion ends, because it may no longer exist.
-const FORGET_MS: Millis = 3_600_000;
+const RETENTION_MS: Millis = 3_600_000;
 
 /// The temporarily excluded agents.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub struct SilentAgents(BTreeMap<String, Exclusion>);
 
 #[derive(Debug)]
 struct Exclusion {
-    noticed: Millis,
+    excluded_at: Millis,
     until: Millis,
     duration_ms: Millis,
 }
@@ -30,18 +30,20 @@ impl SilentAgents {
     /// Excludes an agent after a timeout.
     pub fn notice(&mut self, now: Millis, agent_id: &str) {
         self.0
-            .retain(|_, silence| now.saturating_sub(silence.until) < FORGET_MS);
-        let known = self.0.get(agent_id);
-        if known.is_some_and(|known| now.saturating_sub(known.noticed) < SAME_MS) {
+            .retain(|_, exclusion| now.saturating_sub(exclusion.until) < RETENTION_MS);
+        let previous = self.0.get(agent_id);
+        if previous.is_some_and(|previous| now.saturating_sub(previous.excluded_at) < DEBOUNCE_MS) {
             return;
         }
-        let duration_ms = known.map_or(EXCLUSION_MS, |known| (known.duration_ms * 2).min(EXCLUSION_MAX_MS));
-        let silence = Exclusion {
-            noticed: now,
+        let duration_ms = previous.map_or(EXCLUSION_MS, |previous| {
+            (previous.duration_ms * 2).min(EXCLUSION_MAX_MS)
+        });
+        let exclusion = Exclusion {
+            excluded_at: now,
             until: now + duration_ms,
             duration_ms,
         };
-        self.0.insert(agent_id.to_owned(), silence);
+        self.0.insert(agent_id.to_owned(), exclusion);
     }
 
     /// Ends an agent's exclusion after a sign of life.
@@ -51,7 +53,7 @@ impl SilentAgents {
 
     /// Returns true if the agent is excluded.
     pub fn is_out(&self, now: Millis, agent_id: &str) -> bool {
-        self.0.get(agent_id).is_some_and(|silence| now < silence.until)
+        self.0.get(agent_id).is_some_and(|exclusion| now < exclusion.until)
     }
 }
 

@@ -202,14 +202,14 @@ impl JobSpec {
 
     /// Returns true if workers of `other` can keep running under this specification.
     pub fn same_program(&self, other: &Self) -> bool {
-        let neutral = |spec: &Self| Self {
+        let normalize = |spec: &Self| Self {
             workers: 0,
             workers_min: None,
             workers_max: None,
             restart: RestartPolicy::default(),
             ..spec.clone()
         };
-        neutral(self) == neutral(other)
+        normalize(self) == normalize(other)
     }
 
     /// Returns true if workers of both specifications need the same resources and role.
@@ -222,9 +222,9 @@ impl JobSpec {
     /// # Errors
     /// The rejection names the invalid field and the accepted values.
     pub fn validate(&self) -> Result<(), Rejection> {
-        let plain = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         check(
-            (1..=64).contains(&self.name.len()) && self.name.chars().all(plain),
+            (1..=64).contains(&self.name.len()) && self.name.chars().all(is_allowed),
             "name",
             format_args!("{:?}", self.name),
             "1 to 64 characters of a-z A-Z 0-9 _ -",
@@ -251,10 +251,10 @@ impl JobSpec {
             self.epoch_ms,
             "50 to 3600000 milliseconds",
         )?;
-        let named = |text: &Option<String>| text.as_ref().is_none_or(|text| !text.is_empty());
-        check(named(&self.role), "role", "empty", "the name of a role, or *")?;
-        check(named(&self.user), "user", "empty", "the name of a user")?;
-        check(named(&self.image), "image", "empty", "the name of an image")?;
+        let is_not_empty = |text: &Option<String>| text.as_ref().is_none_or(|text| !text.is_empty());
+        check(is_not_empty(&self.role), "role", "empty", "the name of a role, or *")?;
+        check(is_not_empty(&self.user), "user", "empty", "the name of a user")?;
+        check(is_not_empty(&self.image), "image", "empty", "the name of an image")?;
         if let Some(store) = &self.store {
             validate_store(store)?;
         }
@@ -265,9 +265,10 @@ impl JobSpec {
             "1000 to 3600000 milliseconds",
         )?;
         let restart = &self.restart;
-        let orderly = (1..=3_600_000).contains(&restart.backoff_ms) && restart.backoff_ms <= restart.backoff_max_ms;
+        let is_valid_backoff =
+            (1..=3_600_000).contains(&restart.backoff_ms) && restart.backoff_ms <= restart.backoff_max_ms;
         let accepted = "1 to 3600000 milliseconds, and no more than `restart.backoff_max_ms`";
-        check(orderly, "restart.backoff_ms", restart.backoff_ms, accepted)?;
+        check(is_valid_backoff, "restart.backoff_ms", restart.backoff_ms, accepted)?;
         let failures = (1..=1_000_000).contains(&restart.failures_max);
         check(failures, "restart.failures_max", restart.failures_max, "1 to 1000000")?;
         self.validate_volumes()?;
@@ -276,9 +277,9 @@ impl JobSpec {
 
     fn validate_volumes(&self) -> Result<(), Rejection> {
         let accepted = format!("up to {VOLUMES_MAX}");
-        let few = self.volumes.len() <= VOLUMES_MAX;
+        let is_within_limit = self.volumes.len() <= VOLUMES_MAX;
         check(
-            few,
+            is_within_limit,
             "volumes",
             format_args!("a list of {}", self.volumes.len()),
             &accepted,
@@ -286,8 +287,8 @@ impl JobSpec {
         for (index, volume) in self.volumes.iter().enumerate() {
             let field = format!("volumes[{index}]");
             let accepted = "unique absolute paths of directories";
-            let right = volume.starts_with('/') && !self.volumes[..index].contains(volume);
-            check(right, &field, format_args!("{volume:?}"), accepted)?;
+            let is_valid = volume.starts_with('/') && !self.volumes[..index].contains(volume);
+            check(is_valid, &field, format_args!("{volume:?}"), accepted)?;
         }
         Ok(())
     }
@@ -309,10 +310,10 @@ impl JobSpec {
     }
 
     fn validate_artifacts(&self) -> Result<(), Rejection> {
-        let few = self.artifacts.len() <= ARTIFACTS_MAX;
+        let is_within_limit = self.artifacts.len() <= ARTIFACTS_MAX;
         let accepted = format!("up to {ARTIFACTS_MAX}");
         check(
-            few,
+            is_within_limit,
             "artifacts",
             format_args!("a list of {}", self.artifacts.len()),
             &accepted,
@@ -322,9 +323,9 @@ impl JobSpec {
             validated.map_err(|rejection| rejection.at(index).within("artifacts"))?;
         }
         for (name, value) in &self.env {
-            let right = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
+            let is_valid = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
             let accepted = "non-empty names without `=`, and no NUL bytes";
-            check(right, "env", format_args!("invalid at {name:?}"), accepted)?;
+            check(is_valid, "env", format_args!("invalid at {name:?}"), accepted)?;
         }
         Ok(())
     }
@@ -334,7 +335,7 @@ impl Artifact {
     fn validate(&self) -> Result<(), Rejection> {
         let known = ["http://", "https://", "file:///", "/"];
         check(
-            known.iter().any(|begin| self.uri.starts_with(begin)),
+            known.iter().any(|scheme| self.uri.starts_with(scheme)),
             "uri",
             format_args!("{:?}", self.uri),
             "http://, https://, file:/// or an absolute path",
@@ -356,8 +357,8 @@ pub(super) fn validate_store(store: &str) -> Result<(), Rejection> {
     check(known, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
 }
 
-fn check(holds: bool, field: &str, found: impl std::fmt::Display, accepted: &str) -> Result<(), Rejection> {
-    match holds {
+fn check(is_valid: bool, field: &str, found: impl std::fmt::Display, accepted: &str) -> Result<(), Rejection> {
+    match is_valid {
         true => Ok(()),
         false => Err(Rejection::new(field, format!("is {found}"), accepted)),
     }

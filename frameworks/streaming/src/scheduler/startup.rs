@@ -12,7 +12,7 @@ use super::catalogue::Catalogue;
 use super::change::{Accepted, Change, ChangeError};
 use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
-use super::permissions::Refusal;
+use super::permissions::RequestError;
 use super::store::Store;
 use super::worker::Contact;
 use super::{Config, Error, web_ui};
@@ -49,27 +49,28 @@ impl Program for StreamingProgram {
     type Remote = Remote;
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut LeadershipTerm) -> Result<(Driver<Streaming>, Remote), Error> {
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> Result<(Driver<Streaming>, Remote), Error> {
         let open = || {
-            let (fence, cache) = (turn.fence().clone(), self.cache.clone());
-            Store::open(turn.state().clone(), fence, cache)
+            let (fence, cache) = (term.fence().clone(), self.cache.clone());
+            Store::open(term.state().clone(), fence, cache)
         };
         let (store, mut recovered) = retry_while_unavailable(open).await?;
         tracing::info!(jobs = recovered.jobs.len(), "this scheduler is now active");
-        if turn.is_new_framework() {
+        if term.is_new_framework() {
             tracing::warn!(
                 "the framework was removed; registering a new one and restarting all jobs from their snapshots"
             );
             store.forget_framework().await?;
             recovered.framework_id = None;
         }
-        let framework = turn.framework();
+        let framework = term.framework();
         let framework_id = recovered.framework_id.clone();
-        let (published, catalogue) = watch::channel(Arc::default());
-        let (mut streaming, known) = Streaming::new(self.config.clone(), framework, store, recovered, published);
-        let mut options = Options::new(turn.masters().clone(), streaming.description())
+        let (catalogue_tx, catalogue) = watch::channel(Arc::default());
+        let (mut streaming, known_tasks) =
+            Streaming::new(self.config.clone(), framework, store, recovered, catalogue_tx);
+        let mut options = Options::new(term.masters().clone(), streaming.description())
             .framework_id(framework_id.map(Into::into))
-            .known_tasks(known)
+            .known_tasks(known_tasks)
             // Attempts are stored first, so there are no unknown tasks to wait for.
             .reconcile_patience(Duration::ZERO)
             .tick(TICK);
@@ -77,18 +78,18 @@ impl Program for StreamingProgram {
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
-        turn.spawn(web_ui::follow(
+        term.spawn(web_ui::follow(
             catalogue.clone(),
             driver.publisher(),
             self.config.role.clone(),
         ));
         let remote = Remote { sender, catalogue };
-        turn.answer(http_api::router(remote.clone(), self.config.role.clone()));
+        term.ANSWER(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
     }
 
     async fn torn_down(streaming: Streaming) -> Result<(), Error> {
-        Ok(streaming.forget_all().await?)
+        Ok(streaming.delete_state().await?)
     }
 }
 
@@ -111,28 +112,28 @@ impl Remote {
     /// The outer error means that the scheduler has stopped, the inner one that the change failed.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, SchedulerStopped> {
         let changed = self.change_as(Caller::unrestricted(), name, change).await?;
-        Ok(changed.map_err(|refusal| match refusal {
-            Refusal::Change(error) => error,
-            refusal => ChangeError::Conflict(refusal.to_string()),
+        Ok(changed.map_err(|error| match error {
+            RequestError::Change(error) => error,
+            error => ChangeError::Conflict(error.to_string()),
         }))
     }
 
     /// Changes a job with the permissions of a caller.
     pub(crate) async fn change_as(
         &self,
-        asker: Caller,
+        caller: Caller,
         name: &str,
         change: Change,
-    ) -> Result<Result<Accepted, Refusal>, SchedulerStopped> {
-        let (answer, answered) = oneshot::channel();
+    ) -> Result<Result<Accepted, RequestError>, SchedulerStopped> {
+        let (reply, response) = oneshot::channel();
         let name = name.to_owned();
         self.send(Message::Change {
             name,
             change,
-            asker,
-            answer,
+            caller,
+            reply,
         })?;
-        answered.await.map_err(|_| SchedulerStopped)
+        response.await.map_err(|_| SchedulerStopped)
     }
 
     /// The address and token of worker 0, if the job has an attempt.
@@ -140,9 +141,9 @@ impl Remote {
     /// # Errors
     /// The scheduler has stopped.
     pub async fn contact(&self, name: &str) -> Result<Option<Contact>, SchedulerStopped> {
-        let (answer, answered) = oneshot::channel();
-        self.send(Message::Contact(name.to_owned(), answer))?;
-        answered.await.map_err(|_| SchedulerStopped)
+        let (reply, response) = oneshot::channel();
+        self.send(Message::Contact(name.to_owned(), reply))?;
+        response.await.map_err(|_| SchedulerStopped)
     }
 
     /// The current catalogue.
@@ -150,16 +151,16 @@ impl Remote {
         Arc::clone(&self.catalogue.borrow())
     }
 
-    /// Waits until the catalogue satisfies `wanted`.
+    /// Waits until the catalogue satisfies `predicate`.
     ///
     /// # Errors
     /// The scheduler stopped first.
     pub async fn wait_for(
         &self,
-        mut wanted: impl FnMut(&Catalogue) -> bool,
+        mut predicate: impl FnMut(&Catalogue) -> bool,
     ) -> Result<Arc<Catalogue>, SchedulerStopped> {
         let mut catalogue = self.catalogue.clone();
-        let found = catalogue.wait_for(|catalogue| wanted(catalogue)).await;
+        let found = catalogue.wait_for(|catalogue| predicate(catalogue)).await;
         found.map(|found| Arc::clone(&found)).map_err(|_| SchedulerStopped)
     }
 

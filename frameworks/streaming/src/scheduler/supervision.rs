@@ -28,13 +28,13 @@ impl Streaming {
         let Some(job) = self.jobs.get(name) else { return };
         let Some((attempt, contact)) = job.attempt().zip(self.contact(name)) else {
             self.monitors.remove(name);
-            return self.place_soon(context);
+            return self.schedule_placement(context);
         };
         let (number, sender) = (attempt.number, context.sender());
         let known = self.monitors.remove(name).filter(|known| known.attempt == number);
         let mut monitors = known.unwrap_or_else(|| AttemptMonitors {
             attempt: number,
-            _status: monitors::worker(name.to_owned(), contact, sender.clone()),
+            _status: monitors::poll_status(name.to_owned(), contact, sender.clone()),
             hosts: None,
             snapshot: None,
         });
@@ -42,15 +42,26 @@ impl Streaming {
             monitors.hosts = None;
         } else if monitors.hosts.is_none() {
             let addresses = attempt.workers.iter().map(Worker::address).collect();
-            monitors.hosts = Some(monitors::hosts(name.to_owned(), number, addresses, sender.clone()));
+            monitors.hosts = Some(monitors::probe_hosts(
+                name.to_owned(),
+                number,
+                addresses,
+                sender.clone(),
+            ));
         }
         if monitors.snapshot.is_none() && job.snapshot_of_one_host().is_some() {
             let store = job.record().spec().store.as_ref().unwrap_or(&self.config.store);
             let id = self.store.id(name);
-            monitors.snapshot = Some(monitors::snapshot(name.to_owned(), number, store, id, sender));
+            monitors.snapshot = Some(monitors::check_snapshot_visible(
+                name.to_owned(),
+                number,
+                store,
+                id,
+                sender,
+            ));
         }
         self.monitors.insert(name.to_owned(), monitors);
-        self.place_soon(context);
+        self.schedule_placement(context);
     }
 
     pub(super) fn contact(&self, name: &str) -> Option<Contact> {
@@ -84,7 +95,7 @@ impl Streaming {
                 agent_id,
                 "agent is not terminating tasks; placing jobs elsewhere for a while"
             );
-            self.silent.notice(now, agent_id);
+            self.silent_agents.notice(now, agent_id);
         }
     }
 }

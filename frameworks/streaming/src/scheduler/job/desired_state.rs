@@ -6,39 +6,39 @@ use super::{Active, Effect, Failures, Job, PlacementNeed, Stage, Stopping};
 use crate::report::Stop;
 use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
 
-/// How long a job waits for offers for all its workers before it accepts fewer.
+/// The time that a job waits for offers for all its workers before it accepts fewer.
 const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
-/// How long a job waits for other agents before it accepts a recently unresponsive one.
+/// The time that a job waits for other agents before it accepts a recently unresponsive one.
 const SUSPECT_AGENT_DELAY_MS: Millis = 1_000;
-/// How long a change waits for new placements before the running attempt is stopped anyway.
+/// The time that a change waits for new placements before the running attempt is stopped anyway.
 const CHANGE_TIMEOUT_MS: Millis = 3_000;
 
 impl Job {
     /// Applies a changed record, which is already stored.
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
-        let begins_elsewhere = record.begin.is_some() && record.begin != self.record.begin;
+        let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
         let reshaped = !self.record.spec().same_shape(record.spec());
         self.record = record;
         match &mut self.stage {
-            Stage::Active(active) => active.reshaped |= reshaped,
+            Stage::Active(active) => active.shape_changed |= reshaped,
             Stage::Waiting(waiting) if reshaped => waiting.places = None,
             Stage::Waiting(_) | Stage::Ended => {}
         }
         match &mut self.stage {
             Stage::Ended if self.record.outcome.is_none() => {
                 self.failures = Failures::default();
-                self.wait(now, now, None);
+                self.enter_waiting(now, now, None);
             }
-            Stage::Active(active) if begins_elsewhere => {
+            Stage::Active(active) if has_new_start_point => {
                 // Further work of this attempt would be discarded.
-                let places = (!active.reshaped).then(|| active.places.clone());
+                let places = (!active.shape_changed).then(|| active.places.clone());
                 self.kill(effects);
-                self.interrupted.get_or_insert(now);
-                self.wait(now, now, places);
+                self.interrupted_at.get_or_insert(now);
+                self.enter_waiting(now, now, places);
             }
             Stage::Waiting(waiting) => {
                 // The change may have fixed the cause, so retry at once.
-                waiting.from = now;
+                waiting.not_before = now;
                 self.failures = Failures::default();
                 if self.record.wish != DesiredState::Run {
                     // A waiting job is already at its last snapshot.
@@ -46,7 +46,9 @@ impl Job {
                         DesiredState::Stop => Some(Outcome::Stopped),
                         DesiredState::Run | DesiredState::Drain => None,
                     };
-                    outcome.into_iter().for_each(|outcome| self.end(now, outcome, effects));
+                    outcome
+                        .into_iter()
+                        .for_each(|outcome| self.finish(now, outcome, effects));
                 }
             }
             Stage::Active(_) | Stage::Ended => {}
@@ -57,7 +59,7 @@ impl Job {
     /// Cancels the job immediately.
     pub fn cancel(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         if !self.has_ended() {
-            self.end(now, Outcome::Cancelled, effects);
+            self.finish(now, Outcome::Cancelled, effects);
         }
     }
 
@@ -74,7 +76,7 @@ impl Job {
     pub fn need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
-            Stage::Waiting(waiting) if waiting.from <= now => match &waiting.places {
+            Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.places {
                 Some(places) => PlacementNeed::These(places.clone()),
                 None => PlacementNeed::Places {
                     // After the timeout, accept fewer workers.
@@ -85,8 +87,8 @@ impl Job {
                     most: self.record.workers,
                 },
             },
-            Stage::Active(active) if active.stopping.is_none() && active.outdated.is_some() => {
-                let kept = self.kept(active);
+            Stage::Active(active) if active.stopping.is_none() && active.outdated_since.is_some() => {
+                let kept = self.reusable_placements(active);
                 let missing = self.record.workers.saturating_sub(kept.len());
                 match missing {
                     0 => PlacementNeed::Nothing,
@@ -111,9 +113,9 @@ impl Job {
     }
 
     /// The placements that the next attempt can reuse.
-    fn kept(&self, active: &Active) -> Vec<Placement> {
-        let stays = |place: &&Placement| !active.reshaped && !self.draining.contains(&place.agent_id.value);
-        let kept = active.places.iter().filter(stays);
+    fn reusable_placements(&self, active: &Active) -> Vec<Placement> {
+        let is_reusable = |place: &&Placement| !active.shape_changed && !self.draining.contains(&place.agent_id.value);
+        let kept = active.places.iter().filter(is_reusable);
         kept.take(self.record.workers).cloned().collect()
     }
 
@@ -121,11 +123,11 @@ impl Job {
     fn is_outdated(&self, active: &Active) -> bool {
         let attempt = self.record.attempt.as_ref();
         let program = attempt.is_some_and(|attempt| attempt.program_version != self.record.versions.program_version);
-        program || active.places.len() != self.record.workers || self.is_moved(active)
+        program || active.places.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
     /// Returns true if a worker is on a draining agent.
-    fn is_moved(&self, active: &Active) -> bool {
+    fn is_on_draining_agent(&self, active: &Active) -> bool {
         let mut agents = active.places.iter().map(|place| &place.agent_id.value);
         agents.any(|agent| self.draining.contains(agent))
     }
@@ -133,14 +135,14 @@ impl Job {
     /// Stops the running attempt if the desired state requires it.
     pub(super) fn reconcile(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &self.stage else { return };
-        if active.running.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
+        if active.processing_since.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
             // It is blocked on its store, perhaps forever, and has no progress for a savepoint to keep.
             let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
             if self.record.wish == DesiredState::Stop || program != Some(self.record.versions.program_version) {
-                return self.stop_hard(now, effects);
+                return self.kill_and_restart(now, effects);
             }
         }
-        if active.running.is_none() || active.stopping.is_some() {
+        if active.processing_since.is_none() || active.stopping.is_some() {
             return;
         }
         match self.record.wish {
@@ -149,18 +151,18 @@ impl Job {
             DesiredState::Run => {}
         }
         let outdated = self.is_outdated(active);
-        let since = outdated.then(|| active.outdated.unwrap_or(now));
-        let kept = self.kept(active);
-        let wants_more = kept.len() < self.record.workers;
+        let since = outdated.then(|| active.outdated_since.unwrap_or(now));
+        let kept = self.reusable_placements(active);
+        let needs_placements = kept.len() < self.record.workers;
         // A scale-up can wait for resources indefinitely. A new program or a drain cannot.
-        let only_more = active.places.len() < self.record.workers && kept.len() == active.places.len();
+        let is_only_scale_up = active.places.len() < self.record.workers && kept.len() == active.places.len();
         let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
-        let only_more = only_more && program == Some(self.record.versions.program_version);
-        let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !only_more;
+        let is_only_scale_up = is_only_scale_up && program == Some(self.record.versions.program_version);
+        let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !is_only_scale_up;
         if let Stage::Active(active) = &mut self.stage {
-            active.outdated = since;
+            active.outdated_since = since;
         }
-        if outdated && (!wants_more || timed_out) {
+        if outdated && (!needs_placements || timed_out) {
             let next = (kept.len() >= self.record.spec().least().min(self.record.workers)).then_some(kept);
             self.stop(now, Stop::Savepoint, next, effects);
         }
@@ -171,7 +173,7 @@ impl Job {
             active.stopping = Some(Stopping {
                 mode,
                 since: now,
-                asked: now,
+                requested_at: now,
                 next,
             });
             effects.push(Effect::Stop(mode));

@@ -33,7 +33,7 @@ impl Job {
     /// Ends the job, because a restart found that it had already read all its input.
     pub fn had_ended(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         self.current = current;
-        self.end(now, Outcome::Finished, effects);
+        self.finish(now, Outcome::Finished, effects);
     }
 
     /// A copy of the record with a new attempt.
@@ -65,25 +65,25 @@ impl Job {
     /// Postpones the next launch.
     pub fn postponed(&mut self, until: Millis) {
         if let Stage::Waiting(waiting) = &mut self.stage {
-            waiting.from = until;
+            waiting.not_before = until;
         }
     }
 
     /// Handles a change of the commit entry.
     pub fn on_commit(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let is_mine = current.attempt == attempt;
+        let is_current_attempt = current.attempt == attempt;
         let newest = current.savepoints.last().map(|savepoint| savepoint.epoch);
-        let known = self.current.savepoints.iter().map(|savepoint| savepoint.epoch);
-        let fresh = newest.filter(|newest| known.max() < Some(*newest));
-        let is_further = current.epoch > self.current.epoch;
+        let previous = self.current.savepoints.iter().map(|savepoint| savepoint.epoch);
+        let new_savepoint = newest.filter(|newest| previous.max() < Some(*newest));
+        let has_advanced = current.epoch > self.current.epoch;
         self.current = current;
         let Stage::Active(active) = &mut self.stage else { return };
-        if !is_mine {
+        if !is_current_attempt {
             return;
         }
-        active.heard = active.heard.max(now);
-        if is_further {
+        active.last_heard_at = active.last_heard_at.max(now);
+        if has_advanced {
             // A snapshot proves that the workers are connected, even if the scheduler cannot reach them.
             active.connected = true;
             self.mark_running(now, effects);
@@ -92,20 +92,20 @@ impl Job {
             None => {}
             Some(Ended::Finished) => {
                 self.merge_totals();
-                self.end(now, Outcome::Finished, effects);
+                self.finish(now, Outcome::Finished, effects);
             }
             Some(Ended::Savepoint) if self.record.wish == DesiredState::Stop => {
                 self.merge_totals();
-                self.end(now, Outcome::Stopped, effects);
+                self.finish(now, Outcome::Stopped, effects);
             }
             Some(Ended::Savepoint) => {
                 let Stage::Active(active) = &mut self.stage else { return };
                 let stopping = active.stopping.take();
                 let since = stopping.as_ref().map_or(now, |stopping| stopping.since);
-                self.temporary_savepoint = fresh;
-                self.interrupted.get_or_insert(since);
+                self.temporary_savepoint = new_savepoint;
+                self.interrupted_at.get_or_insert(since);
                 self.kill(effects);
-                self.wait(now, now, stopping.and_then(|stopping| stopping.next));
+                self.enter_waiting(now, now, stopping.and_then(|stopping| stopping.next));
             }
         }
     }
@@ -117,13 +117,13 @@ impl Job {
         if number != Some(status.attempt) {
             return;
         }
-        active.heard = now;
-        active.answered = true;
+        active.last_heard_at = now;
+        active.has_responded = true;
         active.trouble = None;
         if !active.connected && (status.phase != Phase::Starting || status.alive == status.workers) {
             active.connected = true;
-            let took = active.begun.map_or(0, |begun| now.saturating_sub(begun));
-            self.slowest_start = self.slowest_start.max(took);
+            let elapsed = active.tasks_running_at.map_or(0, |begun| now.saturating_sub(begun));
+            self.slowest_start = self.slowest_start.max(elapsed);
         }
         if status.phase != Phase::Starting {
             self.mark_running(now, effects);
@@ -167,8 +167,8 @@ impl Job {
             })
         });
         for total in &self.current.totals {
-            let known = status.vertices.iter().position(|vertex| vertex.name == total.name);
-            let index = known.unwrap_or_else(|| {
+            let previous = status.vertices.iter().position(|vertex| vertex.name == total.name);
+            let index = previous.unwrap_or_else(|| {
                 let name = total.name.clone();
                 status.vertices.push(Vertex {
                     name,
@@ -188,11 +188,11 @@ impl Job {
     /// Marks the current attempt as processing.
     fn mark_running(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &mut self.stage else { return };
-        if active.running.is_some() {
+        if active.processing_since.is_some() {
             return;
         }
-        active.running = Some(now);
-        if let Some(since) = self.interrupted.take() {
+        active.processing_since = Some(now);
+        if let Some(since) = self.interrupted_at.take() {
             self.record.last_gap_ms = Some(now.saturating_sub(since));
             effects.push(Effect::Keep);
         }
@@ -200,24 +200,28 @@ impl Job {
 
     /// Records the result of a host probe.
     pub fn on_probe(&mut self, attempt: u64, worker: usize, probe: ProbeResult) {
-        let is_present = self.attempt().is_some_and(|present| present.number == attempt);
+        let is_current = self
+            .attempt()
+            .is_some_and(|current_attempt| current_attempt.number == attempt);
         if let Stage::Active(active) = &mut self.stage
-            && is_present
-            && let Some(known) = active.probes.get_mut(worker)
+            && is_current
+            && let Some(previous) = active.probes.get_mut(worker)
         {
-            *known = Some(probe);
+            *previous = Some(probe);
         }
     }
 
     /// Records that an attempt's snapshots are not visible on the scheduler's host.
     pub fn snapshot_unseen(&mut self, attempt: u64, place: &str) {
-        let is_present = self.attempt().is_some_and(|present| present.number == attempt);
+        let is_current = self
+            .attempt()
+            .is_some_and(|current_attempt| current_attempt.number == attempt);
         if let Stage::Active(active) = &mut self.stage
-            && is_present
+            && is_current
             && let Some(first) = active.places.first()
         {
             let host = &first.hostname;
-            active.unseen = Some(format!(
+            active.store_warning = Some(format!(
                 "its snapshots are not visible in {place} on the scheduler's host; unless all agents share \
                  that directory, the job cannot recover if it has to leave {host}"
             ));
@@ -227,30 +231,30 @@ impl Job {
     /// Restarts the launch timeout, because no task update can arrive without a master.
     pub fn on_disconnected(&mut self, now: Millis) {
         if let Stage::Active(active) = &mut self.stage {
-            active.launched = now;
+            active.launched_at = now;
         }
     }
 
     /// Handles an update of one of its tasks.
-    pub fn task(&mut self, now: Millis, task_id: &str, news: TaskEvent, effects: &mut Vec<Effect>) {
+    pub fn task(&mut self, now: Millis, task_id: &str, event: TaskEvent, effects: &mut Vec<Effect>) {
         let index = self.index_of(task_id);
         let (Some(index), Stage::Active(active)) = (index, &mut self.stage) else {
             return;
         };
-        match news {
+        match event {
             TaskEvent::Running if active.tasks[index] == Task::Launched => {
                 active.tasks[index] = Task::Running;
-                active.heard = now;
+                active.last_heard_at = now;
                 if active.tasks.iter().all(|task| *task == Task::Running) {
-                    active.begun = Some(now);
-                    let took = now.saturating_sub(active.launched);
-                    self.slowest_launch = self.slowest_launch.max(took);
+                    active.tasks_running_at = Some(now);
+                    let elapsed = now.saturating_sub(active.launched_at);
+                    self.slowest_launch = self.slowest_launch.max(elapsed);
                 }
             }
             TaskEvent::Running => {}
             TaskEvent::Done => {
                 active.tasks[index] = Task::Over;
-                active.done.get_or_insert(now);
+                active.first_exit_at.get_or_insert(now);
             }
             TaskEvent::NoRoom => {
                 active.tasks[index] = Task::Over;
@@ -258,7 +262,7 @@ impl Job {
                 self.failures.count(0, &failure, None);
                 self.kill(effects);
                 let wait = self.failures.wait_ms(&self.record.spec().restart);
-                self.wait(now, now + wait, None);
+                self.enter_waiting(now, now + wait, None);
             }
             TaskEvent::Lost(failure) => {
                 active.tasks[index] = Task::Over;
@@ -270,17 +274,17 @@ impl Job {
     }
 
     /// Handles a worker's fatal error.
-    pub fn on_worker_error(&mut self, now: Millis, words: &WorkerError, effects: &mut Vec<Effect>) {
-        let (failure, summary) = (Failure::from_worker_error(words), format!("worker {}", words.worker));
-        if self.attempt().is_some_and(|attempt| attempt.number == words.attempt) {
+    pub fn on_worker_error(&mut self, now: Millis, error: &WorkerError, effects: &mut Vec<Effect>) {
+        let (failure, summary) = (Failure::from_worker_error(error), format!("worker {}", error.worker));
+        if self.attempt().is_some_and(|attempt| attempt.number == error.attempt) {
             self.fail(now, failure.clone(), &[], effects);
             self.record.failure_summary = Some(summary);
-            self.failures.explain(words.attempt, &failure);
+            self.failures.explain(error.attempt, &failure);
             return;
         }
         // The attempt's failure was already recorded from a task update.
-        let is_open = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
-        if is_open && self.failures.explain(words.attempt, &failure) {
+        let can_fail = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
+        if can_fail && self.failures.explain(error.attempt, &failure) {
             self.record.last_failure = Some(failure.text.clone());
             self.record.failure_summary = Some(summary);
             effects.push(Effect::Keep);

@@ -90,7 +90,7 @@ impl Script {
                 });
                 job.on_status(now, status, &mut effects);
             }
-            ["paused", pause] => job.paused(now, pause.parse().unwrap()),
+            ["paused", pause] => job.extend_timeouts(now, pause.parse().unwrap()),
             ["task", index] => job.task(now, &task(index, attempt), TaskEvent::Running, &mut effects),
             ["failed", index, code] => {
                 let failure = Failure::exited(code.parse().unwrap(), code);
