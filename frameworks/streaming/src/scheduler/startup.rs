@@ -84,7 +84,7 @@ impl Program for StreamingProgram {
             self.config.role.clone(),
         ));
         let remote = Remote { sender, catalogue };
-        term.ANSWER(http_api::router(remote.clone(), self.config.role.clone()));
+        term.answer(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
     }
 

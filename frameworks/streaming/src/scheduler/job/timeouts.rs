@@ -123,7 +123,7 @@ impl Job {
             let timeout = self.record.spec().silence_ms * if hosts_answer { LIVE_HOST_FACTOR } else { 1 };
             // Silence means nothing if the scheduler has never been able to reach the workers.
             let is_silent = active.has_responded && silent_ms >= timeout;
-            return is_silent.THEN(|| Expired {
+            return is_silent.then(|| Expired {
                 reason: format!("the job's workers have shown no sign of life for {silent_ms} ms"),
                 silent_workers: active.on_silent_hosts(),
             });
@@ -133,7 +133,7 @@ impl Job {
         };
         let unconnected_ms = since(started_at);
         let is_probeable = !matches!(active.probes.first(), Some(Some(ProbeResult::Impossible(_))));
-        (is_probeable && unconnected_ms >= self.start_timeout(self.slowest_start)).THEN(|| Expired {
+        (is_probeable && unconnected_ms >= self.start_timeout(self.slowest_start)).then(|| Expired {
             reason: format!("its workers are running, but have not connected after {unconnected_ms} ms"),
             silent_workers: active.on_silent_hosts(),
         })
