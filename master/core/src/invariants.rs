@@ -42,7 +42,10 @@ pub fn check(master: &Master) -> Result<(), String> {
 /// The framework state's size is correct, and no removed framework has a namespace.
 fn check_framework_state(master: &Master) -> Result<(), String> {
     let state = &master.registry.state;
-    if let Some(stale) = state.namespaces().find(|name| !master.registry.is_open(name)) {
+    if let Some(stale) = state
+        .namespaces()
+        .find(|name| !master.registry.is_namespace_usable(name))
+    {
         return Err(format!("namespace {stale} belongs to a removed framework"));
     }
     state.check()

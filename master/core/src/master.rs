@@ -197,7 +197,7 @@ impl Master {
         }
         self.applied = index;
         let is_disconnection = matches!(change.body, Some(Body::FrameworkDisconnected(_)));
-        if is_disconnection && self.leader.is_none() && self.config.plants(PlantedBug::FollowersPassOver) {
+        if is_disconnection && self.leader.is_none() && self.config.has_planted_bug(PlantedBug::FollowersPassOver) {
             return;
         }
         let applied = self.registry.apply(index, change);
@@ -224,7 +224,7 @@ impl Master {
     /// unexpected registry change: one that was reported as dropped, or one from an earlier term.
     fn rebuild_leader_state(&mut self, effects: &mut Effects) {
         let Some(leader) = &mut self.leader else { return };
-        let (incarnation, counters) = (leader.incarnation.clone(), std::mem::take(&mut leader.made));
+        let (incarnation, counters) = (leader.incarnation.clone(), std::mem::take(&mut leader.counters));
         self.become_leader(incarnation, counters, effects);
     }
 
@@ -323,7 +323,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
         },
         Input::SchedulerCall { request, stream, call } => scheduler::call(leader, step, request, stream, *call),
         Input::SchedulerDisconnected { stream } => frameworks::on_disconnected(leader, step, stream),
-        Input::Behind { .. } if step.config.plants(PlantedBug::SlowReadersFlooded) => {}
+        Input::Behind { .. } if step.config.has_planted_bug(PlantedBug::SlowReadersFlooded) => {}
         Input::Behind { stream } => frameworks::set_lagging(leader, stream, true),
         Input::Continue { stream } => {
             frameworks::set_lagging(leader, stream, false);

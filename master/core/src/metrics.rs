@@ -150,10 +150,10 @@ impl Master {
         let leader = self.leader.as_deref()?;
         let mut metrics = ClusterMetrics {
             at: now,
-            tasks_launched: leader.made.tasks,
-            tasks_ended: leader.made.ended_tasks.clone(),
+            tasks_launched: leader.counters.tasks,
+            tasks_ended: leader.counters.ended_tasks.clone(),
             offers: leader.offers.len() as u64,
-            offers_made: leader.made.offers,
+            offers_made: leader.counters.offers,
             proposals: (leader.proposals.len() + leader.pending.len()) as u64,
             state_bytes: self.registry.state.bytes(),
             state_bytes_max: self.config.state_bytes_max,
@@ -207,7 +207,7 @@ impl AgentCounts {
         let has_failed =
             attributes.any(|attribute| attribute.name == proffer_proto::networks::DEFAULT_FAILED_ATTRIBUTE);
         self.network_failed += u64::from(has_failed && agent.unreachable_since().is_none());
-        let drain = agent.standing.drain.filter(|drain| !drain.drained());
+        let drain = agent.drain_state.drain.filter(|drain| !drain.drained());
         if let Some(drain) = drain {
             let grace = drain.config.max_grace_period.map_or(0, |grace| grace.nanoseconds);
             let grace = Duration::from_nanos(u64::try_from(grace).unwrap_or_default());

@@ -178,7 +178,7 @@ pub(crate) fn handle_response(
     accepted: bool,
     filter_duration: Duration,
 ) -> Result<(), CallError> {
-    let is_lenient = allocation.frameworks[slot].speaks_mesos();
+    let is_lenient = allocation.frameworks[slot].uses_mesos_api();
     let mut open = Vec::new();
     for (index, id) in ids.iter().enumerate() {
         match find(allocation, slot, index, id) {

@@ -96,14 +96,14 @@ impl Launcher {
             limits: info.limits.clone(),
             ..v1::Task::default()
         };
-        let lent = self.backfill.map(|_| BackfillState::Running);
+        let backfill = self.backfill.map(|_| BackfillState::Running);
         task_resources::launch(
             allocation,
             self.framework,
             self.agent,
             self.framework_role,
             (task, resources.unallocate()),
-            lent,
+            backfill,
         );
         info
     }
@@ -115,7 +115,7 @@ impl Launcher {
         self.launched = true;
         if let Some(connection) = allocation.agents[self.agent].connection() {
             let framework = &allocation.frameworks[self.framework];
-            let deny_root = step.registry.access.is_kept_from_root(framework.caller.as_ref());
+            let deny_root = step.registry.access.denies_root(framework.caller.as_ref());
             let launch = link::Launch {
                 framework: v1::FrameworkInfo {
                     not_as_root: deny_root.then_some(true),
@@ -123,7 +123,7 @@ impl Launcher {
                 },
                 ..launch
             };
-            if step.config.plants(PlantedBug::LaunchedEverywhere) {
+            if step.config.has_planted_bug(PlantedBug::LaunchedEverywhere) {
                 let agents = allocation.agents.iter().filter_map(|(_, agent)| agent.connection());
                 for other in agents.filter(|other| *other != connection) {
                     step.effects

@@ -84,7 +84,7 @@ pub(super) fn build(framework: &Framework, allocation: &FrameworkAllocation, rol
         gpus: framework.has(Capability::GpuResources),
         regions: framework.has(Capability::RegionAware),
         revocable: framework.has(Capability::RevocableResources),
-        no_refinement: framework.speaks_mesos() && !framework.has(Capability::ReservationRefinement),
+        no_refinement: framework.uses_mesos_api() && !framework.has(Capability::ReservationRefinement),
         constraints: allocation.options.constraints.get(role).cloned(),
         demand: allocation.demand.as_ref().map(|demand| demand.shapes_for(role)),
     }

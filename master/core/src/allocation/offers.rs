@@ -59,11 +59,11 @@ pub(crate) fn create(
     resources: Resources,
     is_trial: bool,
 ) -> OfferNumber {
-    if allocation.offers.is_empty() && step.config.plants(PlantedBug::OfferNumbersAgain) {
-        allocation.made.offers = 0;
+    if allocation.offers.is_empty() && step.config.has_planted_bug(PlantedBug::OfferNumbersAgain) {
+        allocation.counters.offers = 0;
     }
-    allocation.made.offers += 1;
-    let number = OfferNumber(allocation.made.offers);
+    allocation.counters.offers += 1;
+    let number = OfferNumber(allocation.counters.offers);
     let framework = allocation.framework_roles[framework_role].framework;
     let allowance = offer_hoarding::on_created(allocation, step, framework, number, is_trial);
     let offer = Offer {
@@ -173,7 +173,7 @@ pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, id: &v1::O
     };
     match allocation.offers.get(&number) {
         Some(offer) if offer.framework == framework => OfferLookup::Open(number),
-        None if number.0 > 0 && number.0 <= allocation.made.offers => OfferLookup::Stale,
+        None if number.0 > 0 && number.0 <= allocation.counters.offers => OfferLookup::Stale,
         _ => OfferLookup::Unknown,
     }
 }
@@ -204,7 +204,7 @@ pub(crate) fn release_all(allocation: &mut Allocation, numbers: Vec<OfferNumber>
 
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) {
     let Some(offer) = take(allocation, number) else { return };
-    if !step.config.plants(PlantedBug::RescindedStaysInUse) {
+    if !step.config.has_planted_bug(PlantedBug::RescindedStaysInUse) {
         release(allocation, &offer);
     }
     offer_hoarding::on_unanswered(allocation, step, number, &offer);

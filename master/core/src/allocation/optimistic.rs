@@ -234,8 +234,8 @@ fn create_copy(
         detached.remove(&orphan);
         return allocation.optimistic.insert(orphan, copy);
     }
-    allocation.base.made.offers += 1;
-    let original = OfferNumber(allocation.made.offers);
+    allocation.base.counters.offers += 1;
+    let original = OfferNumber(allocation.counters.offers);
     let copied_offer = Offer {
         framework,
         framework_role,

@@ -38,8 +38,8 @@ impl ParkedResources {
 }
 
 pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
-    allocation.made.parked += 1;
-    let number = ParkedNumber(allocation.made.parked);
+    allocation.counters.parked += 1;
+    let number = ParkedNumber(allocation.counters.parked);
     if let Some((_, framework_role)) = parked.owner {
         allocation.allocator.charge(framework_role, &parked.resources);
     }
@@ -99,7 +99,7 @@ pub(crate) fn kill(
         let message = "the task was killed before it was launched";
         let status = TaskStatus {
             agent_id: Some(allocation.agents[*agent].id.clone()),
-            ..scheduler_events::by_master(step.now, id, TaskState::TaskKilled, reason, message)
+            ..scheduler_events::master_status(step.now, id, TaskState::TaskKilled, reason, message)
         };
         send::event(allocation, step, framework, scheduler_events::update(status));
     }

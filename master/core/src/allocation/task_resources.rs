@@ -16,12 +16,12 @@ pub(crate) fn launch(
     agent: AgentSlot,
     framework_role: FrameworkRoleSlot,
     (wire, resources): (v1::Task, Resources),
-    lent: Option<BackfillState>,
+    backfill: Option<BackfillState>,
 ) {
     demand::record_launch(allocation, framework_role, agent, &resources);
     let task = insert(allocation, slot, agent, framework_role, resources, wire, false);
-    allocation.tasks[task].lent = lent;
-    allocation.made.tasks += 1;
+    allocation.tasks[task].backfill = backfill;
+    allocation.counters.tasks += 1;
     hold(allocation, agent, &[task]);
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn insert(
         pending: None,
         acknowledged: None,
         kill: None,
-        lent: None,
+        backfill: None,
         preempted: false,
         gang: None,
     });

@@ -53,7 +53,7 @@ fn check_decline(
     call: &v1::scheduler::call::Decline,
 ) -> Result<(Duration, Vec<OfferNumber>), CallError> {
     let filter_duration = filter_duration(call.filters.as_ref())?;
-    let is_lenient = leader.frameworks[slot].speaks_mesos();
+    let is_lenient = leader.frameworks[slot].uses_mesos_api();
     if call.offer_ids.is_empty() {
         let rejection = Rejection::new("offer_ids", "is empty", "the ids of one or more offers");
         return Err(CallError::NoEffect(rejection));

@@ -273,7 +273,7 @@ fn inactive_agent_reason(agent: &Agent) -> Kind {
         Phase::Recovered => Kind::AgentNotBack,
         Phase::Unreachable { .. } => Kind::AgentUnreachable,
         Phase::Disconnected => Kind::AgentDisconnected,
-        Phase::Attached(_) if agent.standing.drain.is_some() => Kind::AgentDraining,
+        Phase::Attached(_) if agent.drain_state.drain.is_some() => Kind::AgentDraining,
         Phase::Attached(_) if !agent.accepts_tasks() => Kind::AgentDeactivated,
         Phase::Attached(_) => Kind::AgentLeaving,
     }

@@ -34,7 +34,7 @@ pub(crate) fn publish(
     }
     let framework = &mut leader.frameworks[slot];
     framework.takes_requests |= call.takes_requests();
-    let workloads = Arc::make_mut(&mut framework.subjects);
+    let workloads = Arc::make_mut(&mut framework.workloads);
     for name in &call.removed {
         workloads.remove(&name.kind, &name.name);
     }
@@ -59,7 +59,7 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkS
     let Some(framework) = leader.frameworks.get_mut(slot) else {
         return;
     };
-    if let Some(next) = Arc::make_mut(&mut framework.subjects).expire(step.now) {
+    if let Some(next) = Arc::make_mut(&mut framework.workloads).expire(step.now) {
         leader.timers.set(Timer::Workloads(slot), next);
     }
 }

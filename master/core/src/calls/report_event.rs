@@ -51,7 +51,7 @@ pub(crate) fn report(
     let event = Event {
         at_ms: step.now.as_millis_i64(),
         role: framework
-            .subjects
+            .workloads
             .role_of(&call.subject, call.kind == "removed")
             .map(str::to_owned),
         kind: call.kind,

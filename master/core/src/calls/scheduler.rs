@@ -28,7 +28,7 @@ pub(crate) fn call(
     match calling_framework(leader, step, stream, &call) {
         Ok(slot) => {
             if let Err(error) = dispatch(leader, step, slot, request, call) {
-                let answer = match step.config.plants(PlantedBug::NonsenseAccepted) {
+                let answer = match step.config.has_planted_bug(PlantedBug::NonsenseAccepted) {
                     true => Answer::Accepted,
                     false => error.into(),
                 };
@@ -121,7 +121,7 @@ fn dispatch(
             shutdown_executor(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
         }
         // As in Mesos, the call is accepted and ignored.
-        Type::Request if leader.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
+        Type::Request if leader.frameworks[slot].uses_mesos_api() => step.effects.answer(request, Answer::Accepted),
         Type::Request => {
             let payload = call.request.ok_or_else(|| missing("request"))?;
             resource_request::request(leader, step, slot, request, &payload)

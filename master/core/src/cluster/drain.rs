@@ -75,7 +75,7 @@ pub(crate) fn handle_request(
     if agent.in_flight {
         return cluster.agent_queues.push(slot, Deferred::Drain(drain_request, request));
     }
-    let current = &agent.standing;
+    let current = &agent.drain_state;
     let desired = match drain_request {
         DrainRequest::Drain(config) => {
             let unchanged = current.drain.as_ref().filter(|drain| drain.config == config).cloned();
@@ -138,7 +138,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
     let agent = &mut cluster.agents[slot];
     agent.in_flight = false;
     if let Some(current) = step.registry.agents.get(&agent.id) {
-        agent.standing = current.standing.unwrap_or_default();
+        agent.drain_state = current.standing.unwrap_or_default();
     }
     if !agent.is_offered() {
         allocation::deactivate_agent(cluster, step, slot);
@@ -167,7 +167,7 @@ pub(crate) fn retry(cluster: &mut Cluster, slot: AgentSlot) {
 /// Kills the tasks of a draining agent. Called when the drain starts, and again after a reregistration or failover.
 pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.allocation.base.agents[slot];
-    let Some(drain) = agent.standing.drain else {
+    let Some(drain) = agent.drain_state.drain else {
         cluster.draining.remove(&slot);
         return;
     };
@@ -215,7 +215,7 @@ pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
         if retry_pending || agent.in_flight {
             continue;
         }
-        if agent.standing.drain.is_some_and(|drain| drain.drained()) {
+        if agent.drain_state.drain.is_some_and(|drain| drain.drained()) {
             let id = agent.id.clone();
             agents::mark_gone(cluster, step, &id, None);
             continue;
@@ -240,7 +240,7 @@ pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
             }
             continue;
         }
-        let mut drain_state = agent.standing;
+        let mut drain_state = agent.drain_state;
         if let Some(drain) = &mut drain_state.drain {
             drain.drained = Some(true);
         }

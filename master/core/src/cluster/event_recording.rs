@@ -48,7 +48,7 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             let agent = &cluster.agents[*slot];
             let message = match request {
                 Some(_) => "by an operator",
-                None if agent.standing.drain.is_some_and(|drain| drain.drained()) => "drained with mark_gone",
+                None if agent.drain_state.drain.is_some_and(|drain| drain.drained()) => "drained with mark_gone",
                 None => "its machine is down for maintenance",
             };
             agent_event(cluster, step, *slot, "agent-gone", message)
@@ -121,7 +121,7 @@ fn framework_event(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind
 
 /// Returns the event kind for a change of an agent's drain or deactivation state.
 fn drain_event_kind(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
-    let old = &agent.standing;
+    let old = &agent.drain_state;
     Some(match (&old.drain, &new.drain) {
         (_, Some(drain)) if drain.drained() => "agent-drained",
         (old, Some(new)) if old.as_ref() != Some(new) => "agent-draining",

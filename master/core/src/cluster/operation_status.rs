@@ -134,7 +134,7 @@ pub(crate) fn on_layout_applied(
     applied: link::LayoutApplied,
 ) {
     let agent = &mut cluster.agents[slot];
-    if applied.lineage != agent.lineage || applied.version > agent.layout.version {
+    if applied.lineage != agent.layout_epoch || applied.version > agent.layout.version {
         return;
     }
     let previous = agent.applied;

@@ -92,7 +92,7 @@ pub(crate) fn drop_tasks(
 ) {
     let state = cluster.frameworks[slot].compatible_state(TaskState::TaskDropped);
     for info in operations.iter().flat_map(tasks_of) {
-        let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
+        let mut status = scheduler_events::master_status(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone());
         send::event(cluster, step, slot, scheduler_events::update(status));
     }

@@ -69,7 +69,7 @@ fn staging_status(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: 
     let (state, reason) = (TaskState::TaskStaging, Some(Reason::Reconciliation));
     TaskStatus {
         agent_id: Some(cluster.agents[agent].id.clone()),
-        ..scheduler_events::by_master(step.now, task, state, reason, "the latest state of the task")
+        ..scheduler_events::master_status(step.now, task, state, reason, "the latest state of the task")
     }
 }
 
@@ -127,13 +127,14 @@ fn current_status(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskSta
 fn status_from_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStatus {
     let mut task = record.task();
     let reason = Some(Reason::Reconciliation);
-    let status = scheduler_events::by_master(step.now, &task.task_id, state, reason, "the latest state of the task");
+    let status =
+        scheduler_events::master_status(step.now, &task.task_id, state, reason, "the latest state of the task");
     let mut status = TaskStatus {
         agent_id: Some(task.agent_id),
         executor_id: task.executor_id,
         ..status
     };
-    task_record::complete(&mut status, task.statuses.pop().unwrap_or_default());
+    task_record::fill_missing(&mut status, task.statuses.pop().unwrap_or_default());
     status
 }
 
@@ -174,6 +175,6 @@ fn unknown_task_status(
     Some(TaskStatus {
         agent_id: agent_id.cloned(),
         unreachable_time: since.map(Timestamp::to_wire),
-        ..scheduler_events::by_master(step.now, task_id, state, Some(Reason::Reconciliation), message)
+        ..scheduler_events::master_status(step.now, task_id, state, Some(Reason::Reconciliation), message)
     })
 }

@@ -50,7 +50,7 @@ pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&
     let version = agent.layout.version + 1;
     let mut destroyed: Vec<_> = agent.layout.destroyed.clone();
     destroyed.retain(|destroyed| destroyed.version > agent.applied);
-    if step.config.plants(PlantedBug::VolumesDestroyed) {
+    if step.config.has_planted_bug(PlantedBug::VolumesDestroyed) {
         let all = converted
             .to_wire()
             .into_iter()
@@ -156,7 +156,7 @@ pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
         version: destroyed.version,
     });
     let layout = link::Layout {
-        lineage: agent.lineage,
+        lineage: agent.layout_epoch,
         version: agent.layout.version,
         resources: agent.layout.resources.clone(),
         destroyed: destroyed.collect(),

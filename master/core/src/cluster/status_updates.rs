@@ -43,7 +43,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let task = &mut cluster.tasks[slot];
     task.reported = true;
     task.advance(latest);
-    let preempted = task.preempted || task.lent == Some(BackfillState::Preempting);
+    let preempted = task.preempted || task.backfill == Some(BackfillState::Preempting);
     if preempted && status.state() == TaskState::TaskKilled {
         // The agent does not know that the kill was a preemption.
         status.reason = Some(Reason::ContainerPreempted as i32);
@@ -84,7 +84,8 @@ fn send_acknowledgement(
     uuid: Vec<u8>,
 ) {
     let connection = cluster.agents[agent].connection();
-    if let Some(connection) = connection.filter(|_| !step.config.plants(PlantedBug::AcknowledgementsKeptBack)) {
+    if let Some(connection) = connection.filter(|_| !step.config.has_planted_bug(PlantedBug::AcknowledgementsKeptBack))
+    {
         let acknowledge = link::Acknowledge {
             framework_id: cluster.frameworks[framework].id.clone(),
             task_id,

@@ -32,7 +32,7 @@ pub(crate) struct Termination {
 pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
     task_resources::release(cluster, slot);
     let Some(task) = cluster.tasks.remove(slot) else { return };
-    *cluster.made.ended_tasks.entry(task.state()).or_default() += 1;
+    *cluster.counters.ended_tasks.entry(task.state()).or_default() += 1;
     cluster.agents[task.agent].tasks.remove(&slot);
     let framework = &mut cluster.frameworks[task.framework];
     let id = task.record.id();
@@ -61,7 +61,7 @@ fn terminate(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, termina
     let state = base.frameworks[framework].compatible_state(termination.state);
     task.advance(state);
     if !was_terminal {
-        let mut status = scheduler_events::by_master(
+        let mut status = scheduler_events::master_status(
             step.now,
             &task.record.id(),
             state,
@@ -109,7 +109,7 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
     let mut status = TaskStatus {
         agent_id: Some(cluster.agents[task.agent].id.clone()),
         unreachable_time: Some(since.to_wire()),
-        ..scheduler_events::by_master(now, &task.record.id(), state, None, "the agent is unreachable")
+        ..scheduler_events::master_status(now, &task.record.id(), state, None, "the agent is unreachable")
     };
     task.record.describe(&mut status);
     status
@@ -198,7 +198,7 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
     let reason = Some(Reason::AgentReregistered);
-    let mut status = scheduler_events::by_master(
+    let mut status = scheduler_events::master_status(
         step.now,
         &task.record.id(),
         task.state(),
@@ -206,7 +206,7 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
         "the agent has reregistered",
     );
     status.agent_id = Some(base.agents[task.agent].id.clone());
-    task_record::complete(&mut status, reported);
+    task_record::fill_missing(&mut status, reported);
     task.record.describe(&mut status);
     let framework = task.framework;
     base.record(slot, &status);

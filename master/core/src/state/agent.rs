@@ -43,9 +43,9 @@ pub(crate) struct Agent {
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
     /// The deactivation and drain state that operators have set, as in the registry.
-    pub(crate) standing: wire::Standing,
+    pub(crate) drain_state: wire::Standing,
     /// The admission time, which distinguishes this agent's layouts from those of an earlier agent with the same id.
-    pub(crate) lineage: i64,
+    pub(crate) layout_epoch: i64,
     /// The reservations and volumes, as in the registry.
     pub(crate) layout: wire::Layout,
     /// The resources of the layout.
@@ -106,8 +106,8 @@ impl Agent {
             capabilities: Vec::new(),
             registered,
             reregistered: None,
-            standing: wire::Standing::default(),
-            lineage: registered.as_millis_i64(),
+            drain_state: wire::Standing::default(),
+            layout_epoch: registered.as_millis_i64(),
             layout: wire::Layout::default(),
             converted: Resources::new(),
             applied: 0,
@@ -133,7 +133,7 @@ impl Agent {
 
     /// Returns true unless an operator has deactivated the agent.
     pub(crate) fn is_offered(&self) -> bool {
-        !self.standing.deactivated()
+        !self.drain_state.deactivated()
     }
 
     /// Returns true if the agent is active and its disk is not full.

@@ -92,7 +92,7 @@ pub enum PlantedBug {
 
 impl Config {
     /// Returns true if the bug is enabled. Always false without the `planted-bugs` feature.
-    pub(crate) fn plants(&self, bug: PlantedBug) -> bool {
+    pub(crate) fn has_planted_bug(&self, bug: PlantedBug) -> bool {
         #[cfg(feature = "planted-bugs")]
         return self.planted == Some(bug);
         #[cfg(not(feature = "planted-bugs"))]

@@ -52,17 +52,17 @@ impl EventHistory {
         self.events.iter().map(|(_, event)| &**event)
     }
 
-    /// Responds to GET_EVENTS. `show` converts or hides each event.
+    /// Responds to GET_EVENTS. `convert` converts or hides each event.
     pub(crate) fn answer(
         &self,
         call: &GetEvents,
-        show: impl Fn(u64, &Event) -> Option<get_events::Event>,
+        convert: impl Fn(u64, &Event) -> Option<get_events::Event>,
     ) -> response::GetEvents {
-        let begin = self.events.partition_point(|(index, _)| *index <= call.after());
+        let start = self.events.partition_point(|(index, _)| *index <= call.after());
         let since = call.since.map_or(i64::MIN, |since| since.nanoseconds / 1_000_000);
-        let events = self.events.range(begin..).filter(|(_, event)| event.at_ms >= since);
+        let events = self.events.range(start..).filter(|(_, event)| event.at_ms >= since);
         response::GetEvents {
-            events: events.filter_map(|(index, event)| show(*index, event)).collect(),
+            events: events.filter_map(|(index, event)| convert(*index, event)).collect(),
             last: self.last().max(call.after()),
         }
     }

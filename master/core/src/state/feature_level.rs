@@ -3,22 +3,22 @@
 use crate::state::step::Step;
 
 /// Like `check_at`, for level 2.
-pub(crate) fn check(step: &Step<'_>, what: &str) -> Result<(), String> {
-    check_at(step, 2, what)
+pub(crate) fn check(step: &Step<'_>, feature: &str) -> Result<(), String> {
+    check_at(step, 2, feature)
 }
 
-/// Fails unless both this master and the registry are at level `wanted`. `what` is the start of the error message, such
+/// Fails unless both this master and the registry are at level `required`. `feature` is the start of the error message, such
 /// as "setting quotas".
-pub(crate) fn check_at(step: &Step<'_>, wanted: u32, what: &str) -> Result<(), String> {
-    let (own, level) = (step.config.level, step.registry.level());
-    if own < wanted {
+pub(crate) fn check_at(step: &Step<'_>, required: u32, feature: &str) -> Result<(), String> {
+    let (supported, level) = (step.config.level, step.registry.level());
+    if supported < required {
         return Err(format!(
-            "{what} requires registry level {wanted}, but this master is limited to level {own}"
+            "{feature} requires registry level {required}, but this master is limited to level {supported}"
         ));
     }
-    if level < wanted {
+    if level < required {
         return Err(format!(
-            "{what} requires registry level {wanted}, but the cluster stays at level {level} until all masters \
+            "{feature} requires registry level {required}, but the cluster stays at level {level} until all masters \
              support a higher one"
         ));
     }

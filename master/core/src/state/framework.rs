@@ -38,13 +38,13 @@ pub(crate) struct Framework {
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
     /// The time of its last disconnection from this master.
-    pub(crate) left: Timestamp,
+    pub(crate) disconnected_at: Timestamp,
     /// True if the scheduler disconnected, as opposed to being away because of a master failover.
     pub(crate) absence_recorded: bool,
     /// The rate limiter for reported events: the time at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,
     /// The workloads that its scheduler has published.
-    pub(crate) subjects: Arc<Workloads>,
+    pub(crate) workloads: Arc<Workloads>,
     /// True if its scheduler handles forwarded requests.
     pub(crate) takes_requests: bool,
 }
@@ -85,10 +85,10 @@ impl Framework {
             is_lagging: false,
             registered,
             reregistered: None,
-            left: Timestamp::default(),
+            disconnected_at: Timestamp::default(),
             absence_recorded: false,
             reports_idle_at: Timestamp::default(),
-            subjects: Arc::default(),
+            workloads: Arc::default(),
             takes_requests: false,
         }
     }
@@ -110,7 +110,7 @@ impl Framework {
             framework_roles: self.framework_roles.clone(),
             tasks: self.tasks.snapshot(),
             completed: self.completed.snapshot(),
-            subjects: self.subjects.clone(),
+            workloads: self.workloads.clone(),
             ..*self
         }
     }
@@ -119,11 +119,11 @@ impl Framework {
         self.info
             .capabilities
             .iter()
-            .any(|own| own.r#type == Some(capability as i32))
+            .any(|entry| entry.r#type == Some(capability as i32))
     }
 
     /// Returns true if the scheduler uses the Mesos v1 API and expects Mesos behaviour.
-    pub(crate) fn speaks_mesos(&self) -> bool {
+    pub(crate) fn uses_mesos_api(&self) -> bool {
         self.dialect == Dialect::Mesos
     }
 

@@ -7,7 +7,7 @@ use proffer_proto::{access, link, registry, state};
 
 use crate::state::caller::Caller;
 
-macro_rules! edge_id {
+macro_rules! id_type {
     ($(#[$doc:meta])* $name:ident, $letter:literal) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,29 +21,29 @@ macro_rules! edge_id {
     };
 }
 
-edge_id!(
+id_type!(
     /// Identifies an agent's link stream. Assigned by the driver and never reused.
     ConnectionId,
     "c"
 );
-edge_id!(
+id_type!(
     /// Identifies a scheduler's event stream or a watch of the framework state. Assigned by the driver and never
     /// reused. The driver maps it to the `mesos-stream-id` header.
     StreamId,
     "s"
 );
-edge_id!(
+id_type!(
     /// Identifies a call that awaits a response. Assigned by the driver and never reused.
     RequestId,
     "r"
 );
-edge_id!(
+id_type!(
     /// Identifies a proposed registry change. Assigned by the core and never reused by the same core.
     ProposalId,
     "p"
 );
 
-edge_id!(
+id_type!(
     /// Identifies a leadership check for linearizable reads. Assigned by the core and never reused by the same core.
     ReadId,
     "g"

@@ -47,7 +47,7 @@ use timers::Timers;
 pub(crate) struct BaseState {
     pub(crate) incarnation: String,
     pub(crate) elected: Timestamp,
-    pub(crate) made: Counters,
+    pub(crate) counters: Counters,
     pub(crate) agents: Slots<AgentSlot, Agent>,
     pub(crate) agent_ids: Lookup<v1::AgentId, AgentSlot>,
     /// The open link streams. The value is `None` while registration is in progress.
@@ -73,18 +73,21 @@ pub(crate) struct Counters {
 }
 
 impl BaseState {
-    /// Creates empty tables. `made` continues the id sequences of the incarnation.
-    pub(crate) fn new(incarnation: String, made: Counters, elected: Timestamp) -> Self {
+    /// Creates empty tables. `counters` continues the id sequences of the incarnation.
+    pub(crate) fn new(incarnation: String, counters: Counters, elected: Timestamp) -> Self {
         BaseState {
             incarnation,
             elected,
-            made,
+            counters,
             ..Self::default()
         }
     }
 
     /// Returns the roles of these frameworks that are subscribed and not suppressed.
-    pub(crate) fn wanting_offers<'a>(&self, frameworks: impl Iterator<Item = &'a Framework>) -> Vec<FrameworkRoleSlot> {
+    pub(crate) fn roles_wanting_offers<'a>(
+        &self,
+        frameworks: impl Iterator<Item = &'a Framework>,
+    ) -> Vec<FrameworkRoleSlot> {
         let slots = frameworks.flat_map(|framework| framework.framework_roles.values().copied());
         let wants = |role: &FrameworkRole| role.subscribed && !role.suppressed;
         slots.filter(|slot| wants(&self.framework_roles[*slot])).collect()

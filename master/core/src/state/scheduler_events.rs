@@ -6,7 +6,7 @@ use proffer_proto::v1::{self, TaskState, TaskStatus};
 
 use crate::state::time::Timestamp;
 
-fn of(kind: event::Type) -> Event {
+fn empty(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind as i32),
         ..Event::default()
@@ -106,11 +106,11 @@ pub(crate) fn ask(ask: event::Ask) -> Event {
 }
 
 pub(crate) fn heartbeat() -> Event {
-    of(event::Type::Heartbeat)
+    empty(event::Type::Heartbeat)
 }
 
 /// Builds a task status whose source is the master.
-pub(crate) fn by_master(
+pub(crate) fn master_status(
     now: Timestamp,
     task_id: &v1::TaskId,
     state: TaskState,

@@ -45,10 +45,10 @@ pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, ki
 
 /// Kills a preempted task. Its grace period is that of its kill policy, but at most [`PREEMPTION_GRACE_MAX`].
 pub(crate) fn kill_preempted(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot) {
-    let own = base.tasks[slot].record.task().kill_policy;
-    let most = PREEMPTION_GRACE_MAX.as_nanos() as i64;
-    let own = own.and_then(|policy| policy.grace_period);
-    let nanoseconds = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
+    let requested = base.tasks[slot].record.task().kill_policy;
+    let max_nanos = PREEMPTION_GRACE_MAX.as_nanos() as i64;
+    let requested = requested.and_then(|policy| policy.grace_period);
+    let nanoseconds = requested.map_or(max_nanos, |requested| requested.nanoseconds.clamp(0, max_nanos));
     let grace_period = Some(v1::DurationInfo { nanoseconds });
     kill(base, step, slot, Some(KillPolicy { grace_period }));
 }

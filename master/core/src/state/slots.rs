@@ -93,8 +93,8 @@ impl<T: Clone> Rows<T> {
         while self.0.len() <= index / CHUNK {
             self.0.push(Arc::new([const { None }; CHUNK]));
         }
-        let place = &mut Arc::make_mut(&mut self.0[index / CHUNK])[index % CHUNK];
-        std::mem::replace(place, row.map(Arc::new)).map(Arc::unwrap_or_clone)
+        let cell = &mut Arc::make_mut(&mut self.0[index / CHUNK])[index % CHUNK];
+        std::mem::replace(cell, row.map(Arc::new)).map(Arc::unwrap_or_clone)
     }
 }
 
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_stays_as_it_was_and_only_what_changes_is_copied() {
+    fn snapshots_are_isolated_and_copy_on_write() {
         let mut slots = Slots::<TaskSlot, String>::default();
         let keys: Vec<TaskSlot> = (0..100).map(|number| slots.insert(number.to_string())).collect();
         let snapshot = slots.snapshot();

@@ -30,7 +30,7 @@ pub(crate) struct Task {
     /// A kill that was requested while the agent was disconnected.
     pub(crate) kill: Option<Box<Option<KillPolicy>>>,
     /// Set if the task runs on backfill.
-    pub(crate) lent: Option<BackfillState>,
+    pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,
     /// The gang with `together` that the task belongs to.
@@ -58,7 +58,7 @@ impl Task {
 
     /// Returns true if this uuid was the last to be acknowledged.
     pub(crate) fn is_acknowledged(&self, uuid: &[u8]) -> bool {
-        self.acknowledged.as_ref().is_some_and(|own| own == uuid)
+        self.acknowledged.as_ref().is_some_and(|last| last == uuid)
     }
 }
 

@@ -133,8 +133,8 @@ impl TaskRecord {
 
     /// Returns the id of the task's executor, or the task id if it has none.
     pub(crate) fn executor(&self) -> String {
-        let named = TaskIds::decode(self.encoded.as_slice()).unwrap_or_default();
-        named.executor_id.map_or(named.task_id.value, |id| id.value)
+        let ids = TaskIds::decode(self.encoded.as_slice()).unwrap_or_default();
+        ids.executor_id.map_or(ids.task_id.value, |id| id.value)
     }
 
     pub(crate) fn state(&self) -> TaskState {
@@ -170,7 +170,7 @@ impl TaskRecord {
         let mut task = self.task();
         let latest = task.statuses.pop().unwrap_or_default();
         status.executor_id = status.executor_id.take().or(task.executor_id);
-        complete(status, latest);
+        fill_missing(status, latest);
     }
 
     /// Adds a status to the history. Returns false for a duplicate.
@@ -193,9 +193,9 @@ impl TaskRecord {
         if length <= STATUS_BYTES_MAX {
             self.append(status, length);
         } else {
-            let mut short = status.clone();
-            abridge::status(&mut short);
-            self.append(&short, short.encoded_len());
+            let mut abridged = status.clone();
+            abridge::status(&mut abridged);
+            self.append(&abridged, abridged.encoded_len());
         }
         true
     }
@@ -210,11 +210,11 @@ impl TaskRecord {
 }
 
 /// Fills in a status's missing health, check status, container status and labels from another status.
-pub(crate) fn complete(status: &mut TaskStatus, known: TaskStatus) {
-    status.healthy = status.healthy.or(known.healthy);
-    status.check_status = status.check_status.or(known.check_status);
-    status.container_status = status.container_status.take().or(known.container_status);
-    status.labels = status.labels.take().or(known.labels);
+pub(crate) fn fill_missing(status: &mut TaskStatus, source: TaskStatus) {
+    status.healthy = status.healthy.or(source.healthy);
+    status.check_status = status.check_status.or(source.check_status);
+    status.container_status = status.container_status.take().or(source.container_status);
+    status.labels = status.labels.take().or(source.labels);
 }
 
 /// The field numbers of `state`, `statuses`, `status_update_state` and `status_update_uuid` in `Task`
@@ -244,12 +244,12 @@ struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
     /// Consumes and returns the leading fields whose numbers match.
-    fn while_tag(&mut self, is_contended: impl Fn(u32) -> bool) -> &'a [u8] {
-        let all = self.0;
-        while let Some((_, length)) = self.first().filter(|(tag, _)| is_contended(*tag)) {
+    fn while_tag(&mut self, predicate: impl Fn(u32) -> bool) -> &'a [u8] {
+        let start = self.0;
+        while let Some((_, length)) = self.first().filter(|(tag, _)| predicate(*tag)) {
             self.0 = &self.0[length..];
         }
-        &all[..all.len() - self.0.len()]
+        &start[..start.len() - self.0.len()]
     }
 
     /// Returns the number and the encoded length of the first field.
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_comes_out() {
+    fn records_round_trip() {
         let task = Task {
             name: "web".to_owned(),
             task_id: "t".into(),

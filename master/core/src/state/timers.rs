@@ -54,7 +54,7 @@ impl Timer {
 
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    due: BTreeSet<(Timestamp, Timer)>,
+    queue: BTreeSet<(Timestamp, Timer)>,
     /// Indexed by [`Timer::table`].
     set: [BTreeMap<Timer, Timestamp>; 2],
     /// The current setting of the driver's timer.
@@ -64,20 +64,20 @@ pub(crate) struct Timers {
 impl Timers {
     /// Sets or reschedules a timer.
     pub(crate) fn set(&mut self, timer: Timer, at: Timestamp) {
-        if let Some(before) = self.set[timer.table()].insert(timer, at) {
-            self.ready_continuations.remove(&(before, timer));
+        if let Some(previous) = self.set[timer.table()].insert(timer, at) {
+            self.queue.remove(&(previous, timer));
         }
-        self.ready_continuations.insert((at, timer));
+        self.queue.insert((at, timer));
     }
 
     pub(crate) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.set[timer.table()].remove(&timer) {
-            self.ready_continuations.remove(&(at, timer));
+            self.queue.remove(&(at, timer));
         }
     }
 
     fn next(&self) -> Option<Timestamp> {
-        self.ready_continuations.first().map(|(at, _)| *at)
+        self.queue.first().map(|(at, _)| *at)
     }
 
     /// Returns the new time for the driver's timer if it must fire earlier. A timer that fires too early is set again
@@ -103,11 +103,11 @@ impl Timers {
 
     /// Removes and returns the first due timer.
     pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<Timer> {
-        let (at, timer) = *self.ready_continuations.first()?;
+        let (at, timer) = *self.queue.first()?;
         if at > now {
             return None;
         }
-        self.ready_continuations.pop_first();
+        self.queue.pop_first();
         self.set[timer.table()].remove(&timer);
         Some(timer)
     }

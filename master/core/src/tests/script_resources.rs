@@ -194,7 +194,7 @@ impl World {
         let id = v1::AgentId::from(self.id(agent));
         let leading = self.master.leader.as_ref().expect("a leader");
         let agent = leading.agent_ids.get(&id).map(|slot| &leading.agents[*slot]);
-        let (lineage, version) = agent.map_or((0, 0), |agent| (agent.lineage, agent.layout.version));
+        let (lineage, version) = agent.map_or((0, 0), |agent| (agent.layout_epoch, agent.layout.version));
         let failures = failed.iter().map(|volume| {
             let (role, id) = volume.rsplit_once('/').expect("role/id");
             proffer_proto::link::VolumeFailure {

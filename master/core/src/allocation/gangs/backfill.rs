@@ -50,7 +50,7 @@ pub(super) fn lent_resources(allocation: &Allocation, agent: AgentSlot) -> Resou
         .sum();
     let tasks = state.tasks.iter().map(|task| &allocation.tasks[*task]);
     let used: Resources = tasks
-        .filter(|task| task.lent.is_some() && task.held)
+        .filter(|task| task.backfill.is_some() && task.held)
         .map(|task| &task.resources)
         .sum();
     offered + &used
@@ -124,7 +124,7 @@ fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
     let capable = frameworks
         .filter(|framework| framework.stream().is_some() && !framework.removing && framework.has(Capability::Backfill));
-    allocation.wanting_offers(capable)
+    allocation.roles_wanting_offers(capable)
 }
 
 fn lend_on(
@@ -211,7 +211,9 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
     let mut tasks: Vec<(BackfillState, TaskSlot)> = tasks
         .filter_map(|slot| {
             Some((
-                allocation.tasks[slot].lent.filter(|_| allocation.tasks[slot].held)?,
+                allocation.tasks[slot]
+                    .backfill
+                    .filter(|_| allocation.tasks[slot].held)?,
                 slot,
             ))
         })
@@ -231,7 +233,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         }
         missing = subtract_common(missing, &task.resources);
         if lent == BackfillState::Running {
-            allocation.tasks[slot].lent = Some(BackfillState::Preempting);
+            allocation.tasks[slot].backfill = Some(BackfillState::Preempting);
             send::kill_preempted(allocation, step, slot);
         }
     }

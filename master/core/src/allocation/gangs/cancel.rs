@@ -99,7 +99,7 @@ pub(crate) fn kill_member(
             .extend(member.placement.map(|placement| placement.agent));
         allocation.gangs.changed.extend(member.accumulating_on);
         let message = "the task was killed while its gang was waiting";
-        let status = scheduler_events::by_master(
+        let status = scheduler_events::master_status(
             step.now,
             task,
             TaskState::TaskKilled,

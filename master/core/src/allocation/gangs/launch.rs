@@ -35,7 +35,7 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     }
     if let Some(mut infos) = launched
         .first_entry()
-        .filter(|_| step.config.plants(PlantedBug::GangsInPart))
+        .filter(|_| step.config.has_planted_bug(PlantedBug::GangsInPart))
     {
         infos.get_mut().pop();
     }
@@ -74,7 +74,7 @@ pub(super) fn report_dropped(
 ) {
     let state = allocation.frameworks[framework].compatible_state(TaskState::TaskDropped);
     for info in infos {
-        let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
+        let mut status = scheduler_events::master_status(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone()).filter(|id| !id.value.is_empty());
         send::event(allocation, step, framework, scheduler_events::update(status));
     }

@@ -26,7 +26,7 @@ pub(crate) fn status(
         gang.minimum
     );
     let state = TaskState::TaskStaging;
-    Some(scheduler_events::by_master(
+    Some(scheduler_events::master_status(
         step.now,
         task,
         state,

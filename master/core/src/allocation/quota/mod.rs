@@ -94,7 +94,7 @@ pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &st
     let roles = &step.registry.roles;
     allocation.allocator.set_weight(role, Some(roles.weight(role)));
     match roles.quota(role) {
-        Some(quota) if step.config.plants(PlantedBug::LimitsIgnored) => {
+        Some(quota) if step.config.has_planted_bug(PlantedBug::LimitsIgnored) => {
             let limits = Default::default();
             set_quota(
                 allocation,

@@ -71,11 +71,11 @@ fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<Framew
         let disconnected_at = match framework.phase {
             Phase::Connected(_) => return false,
             Phase::Away { recovered: true } => allocation.elected,
-            Phase::Away { recovered: false } => framework.left,
+            Phase::Away { recovered: false } => framework.disconnected_at,
         };
         !framework.removing && step.now < disconnected_at.plus(step.config.idle_after)
     });
-    allocation.wanting_offers(disconnected)
+    allocation.roles_wanting_offers(disconnected)
 }
 
 fn lend_on(

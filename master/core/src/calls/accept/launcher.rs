@@ -266,7 +266,7 @@ impl Launcher {
 
     fn reject(&self, leader: &LeaderState, step: &mut Step<'_>, info: &v1::TaskInfo, reason: Reason, message: &str) {
         let state = TaskState::TaskError;
-        let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
+        let mut status = scheduler_events::master_status(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone());
         send::event(leader, step, self.framework, scheduler_events::update(status));
     }
@@ -302,7 +302,7 @@ fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo
     let state = &leader.frameworks[framework];
     // Mesos frameworks may use one id per instance, and reuse it once the task has terminated.
     let is_used = state.tasks.contains(&info.task_id)
-        || (!state.speaks_mesos() && state.completed.contains(&info.task_id))
+        || (!state.uses_mesos_api() && state.completed.contains(&info.task_id))
         || leader.gangs.gang_of_task(framework, &info.task_id).is_some();
     if is_used {
         let problem = format!("is {:?}, which the framework has used before", info.task_id.value);

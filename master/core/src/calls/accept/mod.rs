@@ -61,7 +61,7 @@ pub(crate) fn accept(
     if let Some(gang) = call.gang.take() {
         return gang::accept(leader, step, slot, request, &call, &gang, redeemed);
     }
-    if leader.frameworks[slot].speaks_mesos() {
+    if leader.frameworks[slot].uses_mesos_api() {
         drop_malformed(leader, step, slot, &mut call.operations);
     }
     let checked = match check(leader, slot, &call) {
@@ -192,7 +192,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Val
             stale,
         }),
         // As in Mesos, the tasks get a status update and the offers are freed.
-        Err(rejection) if leader.frameworks[slot].speaks_mesos() => Ok(ValidatedAccept {
+        Err(rejection) if leader.frameworks[slot].uses_mesos_api() => Ok(ValidatedAccept {
             filter_duration: Duration::ZERO,
             offers: open_offers(leader, slot, call),
             stale: Some(rejection.within("accept").to_string()),

@@ -21,7 +21,7 @@ pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]
             return None;
         };
         let connected = framework.stream().is_some();
-        let last_seen = if connected { now } else { framework.left };
+        let last_seen = if connected { now } else { framework.disconnected_at };
         (now.since(last_seen) < RETENTION).then(|| UnknownCaller {
             name: format!("framework {}", framework.info.name),
             address: address.map(|address| address.to_string()),

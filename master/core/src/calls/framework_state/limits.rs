@@ -26,7 +26,7 @@ pub(super) fn check_namespace(registry: &Registry, namespace: &str) -> Result<()
         format!("is {} bytes long", namespace.len())
     } else if let Some(invalid) = namespace.chars().find(|c| !u8::try_from(*c).is_ok_and(is_allowed)) {
         format!("contains {invalid:?}")
-    } else if !registry.is_open(namespace) {
+    } else if !registry.is_namespace_usable(namespace) {
         let problem = format!("is {namespace:?}, but no framework with this id is registered");
         let accepted = "`framework/` followed by the id of a registered framework, or a name without that prefix";
         return Err(Rejection::new("namespace", problem, accepted));

@@ -148,7 +148,7 @@ pub(crate) fn on_applied(leader: &mut LeaderState, step: &mut Step<'_>, write: &
             super::respond(step, write.request, done);
         }
         // The namespace was removed with its framework while the write was pending.
-        Applied::Refused | Applied::Other | Applied::Cleared { .. } => {
+        Applied::NoNamespace | Applied::Other | Applied::Cleared { .. } => {
             let checked = limits::check_namespace(step.registry, namespace);
             let answer = checked.map_or_else(Answer::Rejected, |()| Answer::NotLeader);
             step.effects.answer(write.request, answer);

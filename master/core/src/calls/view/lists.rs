@@ -52,7 +52,7 @@ pub(super) fn subjects(view: &View) -> GetSubjects {
     let mut subjects = Vec::new();
     for (_, framework) in view.allocation.frameworks.iter() {
         let role = framework.framework_roles.keys().next();
-        subjects.extend(framework.subjects.iter().map(|published| {
+        subjects.extend(framework.workloads.iter().map(|published| {
             let mut subject = (*published.subject).clone();
             subject.role = subject.role.or_else(|| role.cloned());
             get_subjects::Published {

@@ -68,11 +68,11 @@ pub(crate) fn live_framework_message(allocation: &Allocation, slot: FrameworkSlo
 fn build_agent(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get_agents::Agent {
     let agent = &allocation.agents[slot];
     let usage = RoleUsage::for_agent(allocation, slot, agent, held);
-    let drain = drain::info(&agent.standing);
+    let drain = drain::info(&agent.drain_state);
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
         active: agent.connection().is_some() && agent.is_offered(),
-        deactivated: Some(agent.standing.deactivated()),
+        deactivated: Some(agent.drain_state.deactivated()),
         disk_full: agent.disk_full.then_some(true),
         drain_info: drain.as_ref().map(|(info, _)| *info),
         estimated_drain_start_time: drain.map(|(_, started)| started.to_wire()),

@@ -155,7 +155,7 @@ impl<'a> Agent<'a> {
 
     /// The drain state and its start time.
     pub fn drain(self) -> Option<(v1::DrainInfo, Timestamp)> {
-        drain::info(&self.agent.standing)
+        drain::info(&self.agent.drain_state)
     }
 
     /// The admission time, as far as this master knows it.
@@ -225,7 +225,7 @@ impl<'a> Framework<'a> {
 
     /// The time of disconnection, if the framework is disconnected and this master saw it happen.
     pub fn left(self) -> Option<Timestamp> {
-        let left = self.framework.left;
+        let left = self.framework.disconnected_at;
         (!self.is_connected() && left != Timestamp::default()).then_some(left)
     }
 

@@ -17,7 +17,7 @@ pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, remo
     let access = Access {
         closed: step.registry.access.is_closed(),
         now_ms: step.now.as_millis_i64(),
-        figures: step.registry.access.figures_tokens().collect(),
+        figures: step.registry.access.metrics_tokens().collect(),
         removed: removed.to_vec(),
     };
     step.effects

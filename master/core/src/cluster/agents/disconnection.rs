@@ -42,7 +42,7 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     start_timeout(cluster, step, slot);
     allocation::deactivate_agent(cluster, step, slot);
     pending_accept::abandon_queued(cluster, step, slot);
-    if step.config.plants(PlantedBug::WrittenOffAtOnce) {
+    if step.config.has_planted_bug(PlantedBug::WrittenOffAtOnce) {
         let termination = tasks::Termination {
             state: TaskState::TaskGone,
             reason: Reason::AgentDisconnected,

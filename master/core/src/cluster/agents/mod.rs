@@ -58,7 +58,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         let is_recovered = phase == Phase::Recovered;
         let admitted = Timestamp::from_millis_i64(stored.admitted_ms);
         let mut agent = Agent::new(id.clone(), SharedAgentInfo::from(stored.clone()), phase, admitted);
-        agent.standing = stored.standing.unwrap_or_default();
+        agent.drain_state = stored.standing.unwrap_or_default();
         agent.set_layout(stored.layout.as_ref());
         let slot = allocation::add_agent(cluster, agent);
         if is_recovered {

@@ -145,8 +145,8 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         return;
     }
     let Some(id) = registration.register.agent.id.clone() else {
-        cluster.made.agents += 1;
-        let id = v1::AgentId::from(format!("{}-A{:04}", cluster.incarnation, cluster.made.agents));
+        cluster.counters.agents += 1;
+        let id = v1::AgentId::from(format!("{}-A{:04}", cluster.incarnation, cluster.counters.agents));
         registration.register.agent.id = Some(id.clone());
         admit(cluster, step, id, registration);
         return;
@@ -180,7 +180,7 @@ fn send_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::
 }
 
 fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registration: Box<Registration>) {
-    if step.config.plants(PlantedBug::AdmittedTooEarly) {
+    if step.config.has_planted_bug(PlantedBug::AdmittedTooEarly) {
         send_registered(step, registration.connection, id.clone());
     }
     cluster.admitting.insert(id);
@@ -208,7 +208,7 @@ pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registrati
         step.now,
     );
     if let Some(stored) = step.registry.agents.get(&id) {
-        agent.lineage = stored.admitted_ms;
+        agent.layout_epoch = stored.admitted_ms;
     }
     let slot = allocation::add_agent(cluster, agent);
     if cluster.connections.contains_key(&registration.connection) {

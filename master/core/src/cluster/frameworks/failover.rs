@@ -30,7 +30,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream
     cluster.changes.track(|| TrackedChange::FrameworkUpdated(id));
     cluster.frameworks[slot].phase = Phase::Away { recovered: false };
     cluster.frameworks[slot].is_lagging = false;
-    cluster.frameworks[slot].left = step.now;
+    cluster.frameworks[slot].disconnected_at = step.now;
     cluster.frameworks[slot].absence_recorded = true;
     cluster.replays.remove(&slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
@@ -45,7 +45,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream
 pub(super) fn start_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let timeout = cluster.frameworks[slot].failover_timeout();
     let deadline = step.now.plus(timeout).max(cluster.timeouts_resume_at);
-    if step.config.plants(PlantedBug::RemovedAtOnce) || deadline == step.now {
+    if step.config.has_planted_bug(PlantedBug::RemovedAtOnce) || deadline == step.now {
         removal::remove(cluster, step, slot, Removal::Timeout);
     } else {
         propose_deadline(cluster, step, slot, deadline);

@@ -162,8 +162,8 @@ fn is_claimed_by_another(cluster: &Cluster, info: &v1::FrameworkInfo) -> bool {
 /// Generates an unused id. A framework that chose its own id may have taken the next one.
 fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
     loop {
-        cluster.made.frameworks += 1;
-        let id = format!("{}-F{:04}", cluster.incarnation, cluster.made.frameworks).into();
+        cluster.counters.frameworks += 1;
+        let id = format!("{}-F{:04}", cluster.incarnation, cluster.counters.frameworks).into();
         if !cluster.framework_ids.contains_key(&id) {
             return id;
         }
@@ -245,7 +245,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework.is_lagging = false;
     framework.absence_recorded = false;
     // The new scheduler publishes its workloads again.
-    framework.subjects = Arc::default();
+    framework.workloads = Arc::default();
     framework.takes_requests = false;
     let id = framework.id.clone();
     if framework.reregistered.is_some() {

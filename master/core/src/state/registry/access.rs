@@ -20,7 +20,7 @@ pub struct Access {
     closed: bool,
     principals: SharedMap<String, Arc<Principal>>,
     /// Principal names by token id.
-    owners: SharedMap<Vec<u8>, Arc<str>>,
+    token_owners: SharedMap<Vec<u8>, Arc<str>>,
     /// The principals whose only permission is to read metrics.
     metrics_readers: SharedMap<String, ()>,
     spent: SharedMap<Vec<u8>, wire::SpentToken>,
@@ -28,8 +28,8 @@ pub struct Access {
 }
 
 /// Returns a join token's record after one more use or a revocation, or `None` if the token may not be used.
-pub fn spend(known: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
-    let mut token = known.unwrap_or_else(|| wire::SpentToken {
+pub fn spend(access: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
+    let mut token = access.unwrap_or_else(|| wire::SpentToken {
         id: spend.id.clone(),
         ends_ms: spend.ends_ms,
         ..wire::SpentToken::default()
@@ -92,14 +92,14 @@ impl Access {
 
     /// Looks up a token and its principal. Does not check expiry.
     pub fn token(&self, id: &[u8]) -> Option<(&Principal, &Token)> {
-        let principal = self.principal(self.owners.get(id)?)?;
+        let principal = self.principal(self.token_owners.get(id)?)?;
         let token = principal.tokens.iter().find(|token| token.id == id)?;
         Some((principal, token))
     }
 
     /// Returns the tokens of metrics-only principals. Agents get them directly, because scrapers do not request scoped
     /// tokens.
-    pub(crate) fn figures_tokens(&self) -> impl Iterator<Item = FiguresToken> {
+    pub(crate) fn metrics_tokens(&self) -> impl Iterator<Item = FiguresToken> {
         let metrics_readers = self
             .metrics_readers
             .iter()
@@ -115,7 +115,7 @@ impl Access {
     }
 
     /// Returns true if the caller's tasks must not run as root, under any user name.
-    pub(crate) fn is_kept_from_root(&self, caller: Option<&Caller>) -> bool {
+    pub(crate) fn denies_root(&self, caller: Option<&Caller>) -> bool {
         let Some(Caller::Principal(name)) = caller else {
             return false;
         };
@@ -158,9 +158,9 @@ impl Access {
 
     /// Counts one use of a join token, unless it is used up.
     pub(super) fn spend(&mut self, change: &wire::SpendToken) {
-        let forgotten = self.spent.values().filter(|token| is_forgotten(token, change.at_ms));
-        let forgotten: Vec<_> = forgotten.map(|token| token.id.clone()).collect();
-        for id in forgotten {
+        let expired = self.spent.values().filter(|token| is_forgotten(token, change.at_ms));
+        let expired: Vec<_> = expired.map(|token| token.id.clone()).collect();
+        for id in expired {
             self.spent.remove(&id[..]);
         }
         if let Some(token) = spend(self.spent.get(&change.id[..]).cloned(), change) {
@@ -176,7 +176,7 @@ impl Access {
         self.remove(&principal.name);
         let name: Arc<str> = principal.name.as_str().into();
         for token in &principal.tokens {
-            self.owners.insert(token.id.clone(), name.clone());
+            self.token_owners.insert(token.id.clone(), name.clone());
         }
         if matches!(&principal.grants.rights[..], [only] if only.right() == Right::Metrics) {
             self.metrics_readers.insert(principal.name.clone(), ());
@@ -188,7 +188,7 @@ impl Access {
         self.metrics_readers.remove(name);
         let principal = self.principals.remove(name);
         for token in principal.iter().flat_map(|principal| &principal.tokens) {
-            self.owners.remove(&token.id);
+            self.token_owners.remove(&token.id);
         }
     }
 }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_token_is_used_as_often_as_it_may_and_forgotten_after_its_end() {
+    fn join_tokens_have_a_use_limit_and_expire() {
         let mut access = Access::default();
         let mut uses = |id: &str, uses_max: u32| {
             access.spend(&use_of(id, uses_max, 0));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_found_as_long_as_its_owner_has_it() {
+    fn a_token_is_found_until_it_is_removed() {
         let mut access = Access::default();
         let principal = |tokens: &[&str]| Principal {
             name: "anna".to_owned(),

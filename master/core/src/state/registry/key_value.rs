@@ -95,18 +95,18 @@ impl KeyValueStore {
 
     /// Applies a write of the log entry `index`.
     pub(crate) fn write(&mut self, index: u64, write: &wire::WriteState) -> WriteResult {
-        let present = self.get(&write.namespace, &write.key);
+        let existing = self.get(&write.namespace, &write.key);
         if let Some(expected) = write.expected_version
-            && present.map_or(0, |entry| entry.version) != expected
+            && existing.map_or(0, |entry| entry.version) != expected
         {
-            return WriteResult::Conflict(present.cloned());
+            return WriteResult::Conflict(existing.cloned());
         }
         match &write.value {
             Some(value) => {
                 self.put(&write.namespace, &write.key, value, index);
                 WriteResult::Put
             }
-            None if present.is_some() => {
+            None if existing.is_some() => {
                 self.delete(&write.namespace, &write.key);
                 WriteResult::Deleted
             }
@@ -127,9 +127,9 @@ impl KeyValueStore {
         let Some(keys) = self.namespaces.get_mut(namespace) else {
             return;
         };
-        if let Some(present) = keys.get_mut(key) {
-            self.bytes -= cost(namespace, key, &present.value);
-            *present = entry;
+        if let Some(existing) = keys.get_mut(key) {
+            self.bytes -= cost(namespace, key, &existing.value);
+            *existing = entry;
         } else {
             keys.insert(key.into(), entry);
         }

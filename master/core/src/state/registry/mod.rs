@@ -58,7 +58,7 @@ pub(crate) enum Applied {
     Other,
     WriteResult(WriteResult),
     /// The namespace of the write belongs to a framework that is not registered.
-    Refused,
+    NoNamespace,
     /// A framework was removed, together with these keys of its namespace.
     Cleared {
         namespace: String,
@@ -81,10 +81,10 @@ impl Registry {
             }
         }
         for completed in snapshot.completed_frameworks {
-            registry.remember_completed(completed);
+            registry.add_completed(completed);
         }
         for gone in snapshot.gone_agents {
-            registry.remember_gone(gone);
+            registry.add_gone(gone);
         }
         registry.members = Members::from_wire(snapshot.members, snapshot.removed_members);
         registry.level = snapshot.level.unwrap_or_default();
@@ -122,7 +122,7 @@ impl Registry {
     }
 
     /// Returns true if a namespace may be used. A framework's own namespace is usable only while it is registered.
-    pub(crate) fn is_open(&self, namespace: &str) -> bool {
+    pub(crate) fn is_namespace_usable(&self, namespace: &str) -> bool {
         let owner = namespace.strip_prefix(OWNED_PREFIX);
         owner.is_none_or(|id| self.frameworks.contains_key(&v1::FrameworkId::from(id)))
     }
@@ -137,8 +137,8 @@ impl Registry {
 
     /// Returns the last `FrameworkInfo` of a removed framework, if it is still retained.
     pub(crate) fn completed_info(&self, framework: &v1::FrameworkId) -> Option<&v1::FrameworkInfo> {
-        let mut all = self.completed.iter().map(|completed| &completed.info);
-        all.rfind(|info| info.id.as_ref() == Some(framework))
+        let mut infos = self.completed.iter().map(|completed| &completed.info);
+        infos.rfind(|info| info.id.as_ref() == Some(framework))
     }
 
     /// Returns the change that evicts the entries beyond the limits, if any.
@@ -162,10 +162,10 @@ impl Registry {
     /// Applies the committed change of the log entry `index`.
     pub(crate) fn apply(&mut self, index: u64, change: &wire::Change) -> Applied {
         match &change.body {
-            Some(Body::WriteState(write)) if self.is_open(&write.namespace) => {
+            Some(Body::WriteState(write)) if self.is_namespace_usable(&write.namespace) => {
                 return Applied::WriteResult(self.state.write(index, write));
             }
-            Some(Body::WriteState(_)) => return Applied::Refused,
+            Some(Body::WriteState(_)) => return Applied::NoNamespace,
             Some(Body::RemoveFramework(remove)) => return self.remove_framework(remove),
             Some(Body::PutMember(put)) => self.members.put(&put.member),
             Some(Body::RemoveMember(remove)) => self.members.remove(remove.id),
@@ -217,7 +217,7 @@ impl Registry {
                 let agent = self.agents.remove(&mark.agent_id);
                 let credential = agent.and_then(|agent| agent.credential.clone());
                 self.revoke(credential.filter(|_| !mark.may_return()));
-                self.remember_gone(wire::Gone {
+                self.add_gone(wire::Gone {
                     agent_id: mark.agent_id.clone(),
                     at_ms: mark.at_ms,
                 });
@@ -238,7 +238,7 @@ impl Registry {
                     framework.failover_deadline_ms = None;
                 }
             }
-            Some(Body::ForgetCompleted(forget)) => self.forget(forget),
+            Some(Body::ForgetCompleted(forget)) => self.evict(forget),
             None => {}
         }
         Applied::Other
@@ -256,7 +256,7 @@ impl Registry {
         let Some(framework) = self.frameworks.remove(&remove.framework_id) else {
             return Applied::Other;
         };
-        self.remember_completed(wire::Completed {
+        self.add_completed(wire::Completed {
             info: framework.info.clone(),
             removed_ms: remove.at_ms,
         });
@@ -287,7 +287,10 @@ impl Registry {
         if self.completed_ids.contains(&id) {
             return;
         }
-        let registered_ms = self.frameworks.get(&id).map_or(put.at_ms, |known| known.registered_ms);
+        let registered_ms = self
+            .frameworks
+            .get(&id)
+            .map_or(put.at_ms, |existing| existing.registered_ms);
         let framework = wire::Framework {
             info: put.framework.clone(),
             registered_ms,
@@ -296,20 +299,20 @@ impl Registry {
         self.frameworks.insert(id, Arc::new(framework));
     }
 
-    fn remember_completed(&mut self, completed: wire::Completed) {
+    fn add_completed(&mut self, completed: wire::Completed) {
         let Some(id) = completed.info.id.clone() else { return };
         if self.completed_ids.insert(id) {
             Arc::make_mut(&mut self.completed).push_back(completed);
         }
     }
 
-    fn remember_gone(&mut self, gone: wire::Gone) {
+    fn add_gone(&mut self, gone: wire::Gone) {
         if self.gone_ids.insert(gone.agent_id.clone()) {
             Arc::make_mut(&mut self.gone).push_back(gone);
         }
     }
 
-    fn forget(&mut self, forget: &wire::ForgetCompleted) {
+    fn evict(&mut self, forget: &wire::ForgetCompleted) {
         for id in &forget.framework_ids {
             self.completed_ids.remove(id);
         }

@@ -49,7 +49,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        chunk.binary_search_by(|(known, _)| known.borrow().cmp(key))
+        chunk.binary_search_by(|(entry_key, _)| entry_key.borrow().cmp(key))
     }
 
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -176,38 +176,38 @@ mod tests {
         (*random >> 16) % bound
     }
 
-    fn agree(map: &SharedMap<u64, u64>, twin: &BTreeMap<u64, u64>) {
-        assert!(map.iter().eq(twin.iter()));
-        assert_eq!(map.len(), twin.len());
+    fn agree(map: &SharedMap<u64, u64>, model: &BTreeMap<u64, u64>) {
+        assert!(map.iter().eq(model.iter()));
+        assert_eq!(map.len(), model.len());
         assert!(map.chunks.iter().all(|chunk| (1..=CHUNK_MAX).contains(&chunk.len())));
     }
 
     #[test]
-    fn it_behaves_as_a_plain_map_does_and_copies_stay_as_they_were() {
+    fn it_matches_a_btree_map_and_clones_are_isolated() {
         for seed in 1..40 {
             let mut random = seed * 0x9e37_79b9;
             let keys = 10 + below(&mut random, 1000);
-            let (mut map, mut twin) = (SharedMap::default(), BTreeMap::new());
+            let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for step in 0..2000 {
                 let key = below(&mut random, keys);
                 match below(&mut random, 16) {
-                    0..8 => assert_eq!(map.insert(key, step), twin.insert(key, step)),
-                    8..13 => assert_eq!(map.remove(&key), twin.remove(&key)),
-                    13 => assert_eq!(map.get_mut(&key), twin.get_mut(&key)),
+                    0..8 => assert_eq!(map.insert(key, step), model.insert(key, step)),
+                    8..13 => assert_eq!(map.remove(&key), model.remove(&key)),
+                    13 => assert_eq!(map.get_mut(&key), model.get_mut(&key)),
                     14 => {
                         let from = [Bound::Included(&key), Bound::Excluded(&key), Bound::Unbounded];
                         for from in from {
-                            assert!(map.range(from).eq(twin.range((from, Bound::Unbounded))));
+                            assert!(map.range(from).eq(model.range((from, Bound::Unbounded))));
                         }
                     }
-                    _ if step % 8 == 0 => copies.push((map.clone(), twin.clone())),
-                    _ => assert_eq!(map.get(&key), twin.get(&key)),
+                    _ if step % 8 == 0 => copies.push((map.clone(), model.clone())),
+                    _ => assert_eq!(map.get(&key), model.get(&key)),
                 }
             }
-            agree(&map, &twin);
-            for (map, twin) in &copies {
-                agree(map, twin);
+            agree(&map, &model);
+            for (map, model) in &copies {
+                agree(map, model);
             }
         }
     }

@@ -44,7 +44,7 @@ impl RegistrySnapshot {
             weights: self.roles.weights().collect(),
             principals: self.access.principals().cloned().collect(),
             state: self.state.to_wire().collect(),
-            ..self.small()
+            ..self.small_fields()
         }
     }
 
@@ -77,7 +77,7 @@ impl RegistrySnapshot {
         });
         agents
             .chain(frameworks)
-            .chain([self.small()])
+            .chain([self.small_fields()])
             .chain(state)
             .chain(quotas)
             .chain(weights)
@@ -105,7 +105,7 @@ impl RegistrySnapshot {
     }
 
     /// Returns the fields that are always small.
-    fn small(&self) -> wire::Registry {
+    fn small_fields(&self) -> wire::Registry {
         wire::Registry {
             completed_frameworks: self.completed.iter().cloned().collect(),
             gone_agents: self.gone.iter().cloned().collect(),
