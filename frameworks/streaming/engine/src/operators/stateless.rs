@@ -20,18 +20,18 @@ pub struct Filter(pub Expr);
 
 impl Operator for Filter {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        let chosen = self.0.evaluate(&batch);
-        let chosen = chosen
+        let mask = self.0.evaluate(&batch);
+        let mask = mask
             .as_boolean_opt()
             .ok_or_else(|| OperatorError(format!("filter {} is not BOOLEAN", self.0)))?;
         // A NULL is not TRUE; the kernel drops its row.
-        if chosen.true_count() == batch.num_rows() {
+        if mask.true_count() == batch.num_rows() {
             output.emit(batch);
         } else {
             if let Some(message) = self.0.failed_assertion(&batch) {
                 return Err(OperatorError(message.to_owned()));
             }
-            output.emit(filter_record_batch(&batch, chosen).map_err(OperatorError::arrow)?);
+            output.emit(filter_record_batch(&batch, mask).map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -70,13 +70,13 @@ pub struct Compute {
 impl Compute {
     /// Creates the operator. The expressions compute the last columns of `schema`.
     pub fn new(exprs: Vec<Expr>, schema: &SchemaRef) -> Compute {
-        let before = schema.fields().len() - exprs.len();
+        let input_width = schema.fields().len() - exprs.len();
         let first = |count: usize| {
             let columns: Vec<usize> = (0..count).collect();
             Arc::new(schema.project(&columns).expect("the indices are within the schema"))
         };
         Compute {
-            schemas: (0..exprs.len()).map(|place| first(before + place + 1)).collect(),
+            schemas: (0..exprs.len()).map(|index| first(input_width + index + 1)).collect(),
             exprs,
         }
     }

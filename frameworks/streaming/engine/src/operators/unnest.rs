@@ -36,16 +36,16 @@ impl Unnest {
     /// Builds the output for `elements`: (input row, (index in the child array, position)).
     fn rows(&self, batch: &RecordBatch, elements: &[(u32, Option<(u32, i64)>)]) -> Result<RecordBatch, ArrowError> {
         let rows: UInt32Array = elements.iter().map(|(row, _)| Some(*row)).collect();
-        let places: UInt32Array = elements.iter().map(|(_, element)| Some(element.as_ref()?.0)).collect();
+        let indices: UInt32Array = elements.iter().map(|(_, element)| Some(element.as_ref()?.0)).collect();
         let kept = self.kept.iter().map(|column| take(batch.column(*column), &rows, None));
         let mut columns = kept.collect::<Result<Vec<_>, _>>()?;
-        let values = take(batch.column(self.column).as_list::<i32>().values(), &places, None)?;
+        let values = take(batch.column(self.column).as_list::<i32>().values(), &indices, None)?;
         match values.as_struct_opt() {
             Some(row) => {
-                let there = (0..row.len()).map(|place| row.is_valid(place).then_some(place as u32));
-                let there: UInt32Array = there.collect();
+                let valid = (0..row.len()).map(|index| row.is_valid(index).then_some(index as u32));
+                let valid: UInt32Array = valid.collect();
                 for field in row.columns() {
-                    columns.push(take(field, &there, None)?);
+                    columns.push(take(field, &valid, None)?);
                 }
             }
             None => columns.push(values),
@@ -72,10 +72,10 @@ impl Operator for Unnest {
             if range.is_empty() && self.outer {
                 elements.push((row as u32, None));
             }
-            let of_row = (1..)
+            let row_elements = (1..)
                 .zip(range)
-                .map(|(number, place)| (row as u32, Some((place as u32, number))));
-            elements.extend(of_row);
+                .map(|(number, index)| (row as u32, Some((index as u32, number))));
+            elements.extend(row_elements);
         }
         for elements in elements.chunks(ROWS_MAX) {
             let rows = self.rows(&batch, elements);

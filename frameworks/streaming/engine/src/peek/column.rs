@@ -56,24 +56,24 @@ pub(super) struct Notation {
 
 impl Notation {
     /// Infers the notation from all columns.
-    pub(super) fn of(columns: &[Vec<&str>]) -> Notation {
+    pub(super) fn infer(columns: &[Vec<&str>]) -> Notation {
         let count = |test: fn(&str) -> bool| {
             let values = columns.iter().flatten().map(|value| value.trim());
             values.filter(|value| test(value) && !may_be_thousands(value)).count()
         };
-        let (commas, points) = (count(has_comma), count(has_point));
-        let style = Notation {
+        let (commas, points) = (count(has_decimal_comma), count(has_decimal_point));
+        let notation = Notation {
             comma: commas > points,
             null: None,
         };
         let missing = |token: &&&'static str| {
-            let with = Notation {
+            let candidate = Notation {
                 null: Some(token),
-                ..style.clone()
+                ..notation.clone()
             };
-            let helped = columns.iter().filter(|values| values.contains(*token));
-            helped
-                .filter(|values| with.infer_column("", values).data_type != "VARCHAR")
+            let columns_with_marker = columns.iter().filter(|values| values.contains(*token));
+            columns_with_marker
+                .filter(|values| candidate.infer_column("", values).data_type != "VARCHAR")
                 .count()
         };
         let best = NULL_MARKERS
@@ -82,7 +82,7 @@ impl Notation {
             .filter(|token| missing(token) > 0);
         Notation {
             null: best.copied(),
-            ..style
+            ..notation
         }
     }
 
@@ -99,11 +99,11 @@ impl Notation {
         const VALUES_MAX: usize = 200;
         let mut column = self.infer_column(name, values);
         if column.data_type == "VARCHAR" && column.comment.is_none() && column.computed.is_empty() {
-            let there = values.iter().map(|value| value.trim());
-            let there = there.filter(|value| !value.is_empty() && Some(*value) != self.null);
+            let present = values.iter().map(|value| value.trim());
+            let present = present.filter(|value| !value.is_empty() && Some(*value) != self.null);
             let is_text = |value: &&str| self.infer_column("", &[value]).data_type == "VARCHAR";
             let has_digits = |value: &&str| value.bytes().any(|byte| byte.is_ascii_digit());
-            let (texts, others): (Vec<_>, Vec<_>) = there
+            let (texts, others): (Vec<_>, Vec<_>) = present
                 .take(VALUES_MAX)
                 .partition(|value| !has_digits(value) || is_text(value));
             let data_type = self.infer_column("", &others).data_type;
@@ -120,30 +120,31 @@ impl Notation {
 
     /// Infers a column from its values.
     pub(super) fn infer_column(&self, name: &str, values: &[&str]) -> InferredColumn {
-        let there: Vec<&str> = values
+        let present: Vec<&str> = values
             .iter()
             .map(|value| value.trim())
             .filter(|value| !value.is_empty() && Some(*value) != self.null)
             .collect();
-        let all = |is: &dyn Fn(&str) -> bool| !there.is_empty() && there.iter().all(|value| is(value));
+        let all =
+            |predicate: &dyn Fn(&str) -> bool| !present.is_empty() && present.iter().all(|value| predicate(value));
         let declared = |data_type: &str| InferredColumn::new(name, data_type);
         // A number with a leading zero or plus sign is an identifier, such as a postal code or a phone number.
-        let is_plain = |value: &str| {
+        let is_canonical = |value: &str| {
             let digits = value.trim_start_matches('-');
             !value.starts_with('+') && (digits.len() == 1 || !digits.starts_with('0') || digits.starts_with("0."))
         };
         if all(&|value| ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word))) {
             return declared("BOOLEAN");
         }
-        if all(&|value| is_plain(value) && text::integer(value.as_bytes()).is_some()) {
+        if all(&|value| is_canonical(value) && text::integer(value.as_bytes()).is_some()) {
             return declared("BIGINT");
         }
-        if all(&|value| is_plain(value) && is_long_integer(value)) {
+        if all(&|value| is_canonical(value) && is_long_integer(value)) {
             return declared("DECIMAL(38, 0)");
         }
         let is_number = |value: &str| {
             let number = self.number(value);
-            is_plain(&number)
+            is_canonical(&number)
                 && number.bytes().any(|byte| byte.is_ascii_digit())
                 && !value.starts_with(['e', 'E'])
                 && text::double(number.as_bytes()).is_some()
@@ -163,7 +164,7 @@ impl Notation {
         if all(&|value| value.matches(':').count() == 2 && text::time(value.as_bytes()).is_some()) {
             return declared("TIME");
         }
-        if let Some(found) = by_pattern(&there) {
+        if let Some(found) = infer_by_pattern(&present) {
             return InferredColumn {
                 name: name.to_owned(),
                 ..found
@@ -177,10 +178,10 @@ impl Notation {
             );
             let ambiguous = format!(
                 "{} is read as thousands; if the comma is a decimal one, use DOUBLE and decimal = ','",
-                there[0]
+                present[0]
             );
             return InferredColumn {
-                comment: there
+                comment: present
                     .iter()
                     .all(|value| may_be_thousands(value) || !value.contains(['.', ',', '$']))
                     .then_some(ambiguous),
@@ -197,7 +198,7 @@ pub(super) fn is_missing(value: &str) -> bool {
     NULL_MARKERS.contains(&value)
 }
 
-fn has_comma(value: &str) -> bool {
+fn has_decimal_comma(value: &str) -> bool {
     let (whole, fraction) = value.rsplit_once(',').unwrap_or(("", ""));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     digits(fraction) && digits(&whole.trim_start_matches('-').replace('.', ""))
@@ -212,7 +213,7 @@ fn may_be_thousands(value: &str) -> bool {
     parts.is_some_and(|(whole, rest)| digits(whole, 1..=3) && !whole.starts_with('0') && digits(rest, 3..=3))
 }
 
-fn has_point(value: &str) -> bool {
+fn has_decimal_point(value: &str) -> bool {
     value.matches('.').count() == 1 && !value.contains(',') && text::double(value.as_bytes()).is_some()
 }
 
@@ -224,8 +225,8 @@ fn is_money(value: &str) -> bool {
     (sign > 0 || number.contains(',')) && value.len() < number.len() + 5 && text::double(plain.as_bytes()).is_some()
 }
 
-fn by_pattern(values: &[&str]) -> Option<InferredColumn> {
-    let reads = |pattern: &str| {
+fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
+    let parses_all = |pattern: &str| {
         let fits =
             |pattern: &TimePattern, value: &str| pattern.read(value).is_some_and(|time| PLAUSIBLE.contains(&time));
         !values.is_empty()
@@ -234,12 +235,15 @@ fn by_pattern(values: &[&str]) -> Option<InferredColumn> {
     for (pattern, other) in PATTERNS {
         // Also try two-digit years, which mean this century.
         let short = pattern.replace("yyyy", "yy");
-        let Some(pattern) = [pattern.to_owned(), short].into_iter().find(|pattern| reads(pattern)) else {
+        let Some(pattern) = [pattern.to_owned(), short]
+            .into_iter()
+            .find(|pattern| parses_all(pattern))
+        else {
             continue;
         };
-        let like = |other: &str| reads(other) || reads(&other.replace("yyyy", "yy"));
+        let also_parses = |other: &str| parses_all(other) || parses_all(&other.replace("yyyy", "yy"));
         if let Some(other) = other
-            && like(other)
+            && also_parses(other)
         {
             let comment = format!(
                 "{} is ambiguous between day first and month first: set pattern.COLUMN = '{pattern}' or '{other}'",
@@ -322,11 +326,11 @@ pub(super) fn is_reserved(name: &str) -> bool {
 /// Quotes a name if SQL requires it.
 pub(super) fn quoted(name: &str) -> String {
     let plain = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let is_plain = !name.is_empty()
+    let is_canonical = !name.is_empty()
         && name.chars().all(plain)
         && !name.starts_with(|first: char| first.is_ascii_digit())
         && !is_reserved(name);
-    match is_plain {
+    match is_canonical {
         true => name.to_owned(),
         false => format!("\"{}\"", name.replace('"', "\"\"")),
     }

@@ -127,7 +127,7 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
     let count = header.map_or(count, |header| width.max(header.width()).min(header.fields.len()));
     let names = Columns::header_names((0..count).map(|column| header.map_or("", |header| header.field(column))));
     let columns: Vec<Vec<&str>> = (0..count).map(|column| values(&rows, column)).collect();
-    let style = Notation::of(&columns);
+    let style = Notation::infer(&columns);
     let mut options = vec![("format", "csv".to_owned())];
     match delimiter {
         ',' => {}
@@ -172,7 +172,7 @@ fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
     // A header recurs in files that were concatenated.
     let rows: Vec<&Record> = rows.iter().copied().filter(|row| row.fields != record.fields).collect();
     let columns: Vec<Vec<&str>> = (0..names.len()).map(|column| values(&rows, column)).collect();
-    let style = Notation::of(&columns);
+    let style = Notation::infer(&columns);
     let is_text = |values: &[&str]| style.infer_column("", values).data_type == "VARCHAR";
     let is_word = |name: &str| name.contains(char::is_alphabetic) && !is_missing(name) && is_text(&[name]);
     let named = || names.iter().zip(&columns);

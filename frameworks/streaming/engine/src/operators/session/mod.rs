@@ -45,9 +45,9 @@ pub struct SessionAggregate {
     /// Indexed by session slot.
     accumulators: Vec<Box<dyn Accumulator>>,
     /// The serialized accumulators of an empty session.
-    blank: Vec<u8>,
+    empty_state: Vec<u8>,
     /// Scratch accumulators for merging sessions.
-    spare: Vec<Box<dyn Accumulator>>,
+    scratch: Vec<Box<dyn Accumulator>>,
     /// Sessions whose last millisecond is at or before this have fired.
     watermark: EventTime,
     restored_watermarks: Option<RestoredWatermarks>,
@@ -73,11 +73,11 @@ impl SessionAggregate {
         let accumulator =
             |aggregate: &Aggregate| accumulator::new(aggregate, aggregate.argument.map(data_type).as_ref());
         let key_types: Vec<_> = keys.iter().map(|&key| data_type(key)).collect();
-        let mut spare: Vec<_> = aggregates.iter().map(accumulator).collect();
-        let mut blank = Vec::new();
-        for accumulator in &mut spare {
+        let mut scratch: Vec<_> = aggregates.iter().map(accumulator).collect();
+        let mut empty_state = Vec::new();
+        for accumulator in &mut scratch {
             accumulator.resize(1);
-            accumulator.put(0, &mut blank);
+            accumulator.put(0, &mut empty_state);
         }
         SessionAggregate {
             schema,
@@ -88,8 +88,8 @@ impl SessionAggregate {
             time,
             open: OpenSessions::new(gap_ms),
             accumulators: aggregates.iter().map(accumulator).collect(),
-            blank,
-            spare,
+            empty_state,
+            scratch,
             watermark: BEGINNING,
             restored_watermarks: None,
             hashes: Vec::new(),
@@ -113,7 +113,7 @@ impl SessionAggregate {
         for (row, &key) in self.key_slots.iter().enumerate() {
             let effective_watermark = self.effective_watermark(self.hashes[row]);
             let time = times.is_valid(row).then(|| times.value(row));
-            match time.and_then(|time| self.open.take(key, time, effective_watermark)) {
+            match time.and_then(|time| self.open.add_row(key, time, effective_watermark)) {
                 Some(slot) => slots.push(slot),
                 None => late.push(row as u32),
             }
@@ -142,17 +142,17 @@ impl SessionAggregate {
 
     /// Merges the accumulators of session `from` into `into`.
     fn merge(&mut self, into: u32, from: u32) {
-        for (accumulator, spare) in self.accumulators.iter_mut().zip(&mut self.spare) {
+        for (accumulator, scratch) in self.accumulators.iter_mut().zip(&mut self.scratch) {
             let mut bytes = Vec::new();
             accumulator.put(from as usize, &mut bytes);
-            spare.get(0, &mut Reader(&bytes));
-            accumulator.merge(into as usize, &**spare, 0);
+            scratch.get(0, &mut Reader(&bytes));
+            accumulator.merge(into as usize, &**scratch, 0);
         }
     }
 
     /// Resets a slot for reuse.
     fn clear(&mut self, slot: u32) {
-        let mut reader = Reader(&self.blank);
+        let mut reader = Reader(&self.empty_state);
         for accumulator in &mut self.accumulators {
             accumulator.get(slot as usize, &mut reader);
         }
@@ -177,9 +177,9 @@ impl SessionAggregate {
         if self.groups.len() < 2 * self.open.keys_in_use() + ROWS_MAX {
             return;
         }
-        let before = std::mem::replace(&mut self.groups, Groups::new(&self.key_types));
+        let old_groups = std::mem::replace(&mut self.groups, Groups::new(&self.key_types));
         self.open
-            .renumber_keys(|key| self.groups.insert_from(&before, key as usize));
+            .renumber_keys(|key| self.groups.insert_from(&old_groups, key as usize));
     }
 
     fn put(&self, key: u32, bytes: &mut Vec<u8>) {
@@ -196,8 +196,8 @@ impl SessionAggregate {
     /// Deserializes a key, replacing its current sessions.
     fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = self.groups.get(reader)?;
-        let known: Vec<u32> = self.open.sessions(key).collect();
-        for slot in known {
+        let existing: Vec<u32> = self.open.sessions(key).collect();
+        for slot in existing {
             self.open.close(slot);
             self.clear(slot);
         }
@@ -249,17 +249,17 @@ impl Operator for SessionAggregate {
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let watermark = firing_threshold(watermark);
         self.watermark = watermark;
-        let over = self.open.take_due(watermark);
-        if !over.is_empty() {
-            let mut given = over.clone();
+        let due = self.open.take_due(watermark);
+        if !due.is_empty() {
+            let mut to_emit = due.clone();
             if let Some(restored_watermarks) = &self.restored_watermarks {
-                given.retain(|&slot| {
+                to_emit.retain(|&slot| {
                     let hash = self.groups.hash(self.open.key_of(slot) as usize);
                     restored_watermarks.for_hash(hash) < self.open.last_millisecond(slot)
                 });
             }
-            self.emit(&given, output);
-            for slot in over {
+            self.emit(&to_emit, output);
+            for slot in due {
                 self.open.close(slot);
                 self.clear(slot);
             }

@@ -75,23 +75,24 @@ impl OpenSessions {
     }
 
     pub(super) fn sessions(&self, key: u32) -> impl Iterator<Item = u32> + '_ {
-        let some = |slot: u32| (slot != NONE).then_some(slot);
-        let head = self.heads.get(key as usize).copied().and_then(some);
-        std::iter::successors(head, move |&slot| some(self.sessions[slot as usize].next))
+        let non_empty = |slot: u32| (slot != NONE).then_some(slot);
+        let head = self.heads.get(key as usize).copied().and_then(non_empty);
+        std::iter::successors(head, move |&slot| non_empty(self.sessions[slot as usize].next))
     }
 
     /// Adds a row to a new or existing session, and returns its slot. Returns `None` if the row is late, because its
     /// session would have fired at `effective_watermark`.
-    pub(super) fn take(&mut self, key: u32, time: EventTime, effective_watermark: EventTime) -> Option<u32> {
+    pub(super) fn add_row(&mut self, key: u32, time: EventTime, effective_watermark: EventTime) -> Option<u32> {
         let mut found = None;
         let mut slot = self.heads.get(key as usize).copied().unwrap_or(NONE);
         while slot != NONE {
             let session = self.sessions[slot as usize];
-            let near = time <= session.last.saturating_add(self.gap) && session.first <= time.saturating_add(self.gap);
-            if near && self.last_millisecond(slot) > effective_watermark {
+            let is_within_gap =
+                time <= session.last.saturating_add(self.gap) && session.first <= time.saturating_add(self.gap);
+            if is_within_gap && self.last_millisecond(slot) > effective_watermark {
                 match found {
                     None => found = Some(slot),
-                    Some(into) => self.join(into, slot),
+                    Some(into) => self.merge(into, slot),
                 }
             }
             slot = session.next;
@@ -100,13 +101,13 @@ impl OpenSessions {
             let session = &mut self.sessions[slot as usize];
             session.first = session.first.min(time);
             session.last = session.last.max(time);
-            self.change(key);
+            self.mark_changed(key);
             return Some(slot);
         }
-        (time.saturating_add(self.gap) - 1 > effective_watermark).then(|| self.begin(key, time, time))
+        (time.saturating_add(self.gap) - 1 > effective_watermark).then(|| self.open_session(key, time, time))
     }
 
-    fn join(&mut self, into: u32, from: u32) {
+    fn merge(&mut self, into: u32, from: u32) {
         let Session { first, last, .. } = self.sessions[from as usize];
         let session = &mut self.sessions[into as usize];
         session.first = session.first.min(first);
@@ -115,7 +116,7 @@ impl OpenSessions {
         self.merges.push((into, from));
     }
 
-    fn begin(&mut self, key: u32, first: EventTime, last: EventTime) -> u32 {
+    fn open_session(&mut self, key: u32, first: EventTime, last: EventTime) -> u32 {
         let keys = key as usize + 1;
         if self.heads.len() < keys {
             self.heads.resize(keys, NONE);
@@ -132,8 +133,8 @@ impl OpenSessions {
         };
         let slot = match self.free.pop() {
             Some(slot) => {
-                let place = &mut self.sessions[slot as usize];
-                *place = session(place.generation);
+                let reused = &mut self.sessions[slot as usize];
+                *reused = session(reused.generation);
                 slot
             }
             None => {
@@ -143,7 +144,7 @@ impl OpenSessions {
         };
         self.heads[key as usize] = slot;
         self.set_timer(slot);
-        self.change(key);
+        self.mark_changed(key);
         slot
     }
 
@@ -153,7 +154,7 @@ impl OpenSessions {
             .push(Reverse((self.last_millisecond(slot), slot, generation)));
     }
 
-    fn change(&mut self, key: u32) {
+    fn mark_changed(&mut self, key: u32) {
         if !std::mem::replace(&mut self.changed[key as usize], true) {
             self.changed_keys.push(key);
         }
@@ -172,11 +173,11 @@ impl OpenSessions {
             *head = next;
             self.keys_in_use -= usize::from(next == NONE);
         } else {
-            let before = self
+            let previous = self
                 .sessions(key)
                 .find(|&other| self.sessions[other as usize].next == slot);
-            if let Some(before) = before {
-                self.sessions[before as usize].next = next;
+            if let Some(previous) = previous {
+                self.sessions[previous as usize].next = next;
             }
         }
         self.sessions[slot as usize].generation += 1;
@@ -189,7 +190,7 @@ impl OpenSessions {
 
     /// Returns the sessions whose last millisecond the watermark has reached. The caller closes them.
     pub(super) fn take_due(&mut self, watermark: EventTime) -> Vec<u32> {
-        let mut over = Vec::new();
+        let mut fired = Vec::new();
         while let Some(&Reverse((due, slot, generation))) = self.timers.peek() {
             if due > watermark {
                 break;
@@ -201,10 +202,10 @@ impl OpenSessions {
             if self.last_millisecond(slot) > watermark {
                 self.set_timer(slot);
             } else {
-                over.push(slot);
+                fired.push(slot);
             }
         }
-        over
+        fired
     }
 
     /// Returns the keys to snapshot (all with sessions, or the changed ones), and clears the marks.
@@ -223,17 +224,17 @@ impl OpenSessions {
         let heads = std::mem::take(&mut self.heads);
         let changed = std::mem::take(&mut self.changed);
         self.changed_keys.clear();
-        for (before, head) in heads.into_iter().enumerate() {
+        for (previous, head) in heads.into_iter().enumerate() {
             if head == NONE {
                 continue;
             }
-            let key = number(before as u32);
+            let key = number(previous as u32);
             let keys = self.heads.len().max(key as usize + 1);
             self.heads.resize(keys, NONE);
             self.changed.resize(keys, false);
             self.heads[key as usize] = head;
-            if changed[before] {
-                self.change(key);
+            if changed[previous] {
+                self.mark_changed(key);
             }
             let slots: Vec<u32> = self.sessions(key).collect();
             slots
@@ -252,7 +253,7 @@ impl OpenSessions {
     /// Deserializes a session of `key`, and returns its slot.
     pub(super) fn get(&mut self, key: u32, reader: &mut Reader<'_>) -> Option<u32> {
         let (first, last) = (reader.i64()?, reader.i64()?);
-        Some(self.begin(key, first, last))
+        Some(self.open_session(key, first, last))
     }
 
     /// The approximate memory size.

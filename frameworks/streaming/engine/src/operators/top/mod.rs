@@ -34,7 +34,7 @@ type Window = (EventTime, EventTime);
 
 const NO_WINDOW: Window = (END, BEGINNING);
 /// The window of rows with NULL bounds. It counts as already fired.
-const NEVER: Window = (BEGINNING, BEGINNING);
+const NULL_WINDOW: Window = (BEGINNING, BEGINNING);
 
 /// Keeps the first N rows of each partition.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl Pane {
     }
 
     /// Stores a row if it is among the first `n`. Without a limit, rows are sorted only when they are emitted.
-    fn take(&mut self, slot: usize, row: &[u8], n: usize) {
+    fn add_row(&mut self, slot: usize, row: &[u8], n: usize) {
         let rows = &mut self.rows[slot];
         if n == usize::MAX {
             self.bytes += row.len();
@@ -92,19 +92,19 @@ impl Pane {
             self.changed[slot] = true;
             return;
         }
-        let mut kept = Vec::new();
+        let mut buffer = Vec::new();
         if rows.len() == n {
             match rows.pop_if(|last| &**last > row) {
-                Some(last) => kept = last,
+                Some(last) => buffer = last,
                 None => return,
             }
-            self.bytes -= kept.len();
+            self.bytes -= buffer.len();
         }
-        kept.clear();
-        kept.extend_from_slice(row);
-        self.bytes += kept.len();
-        let place = rows.partition_point(|other| &**other <= row);
-        rows.insert(place, kept);
+        buffer.clear();
+        buffer.extend_from_slice(row);
+        self.bytes += buffer.len();
+        let index = rows.partition_point(|other| &**other <= row);
+        rows.insert(index, buffer);
         self.changed[slot] = true;
     }
 }
@@ -158,7 +158,7 @@ impl TopN {
     }
 
     /// Processes rows that all belong to `window`.
-    fn take(&mut self, window: Window, batch: &RecordBatch, output: &mut Output) {
+    fn process_window(&mut self, window: Window, batch: &RecordBatch, output: &mut Output) {
         if window.0 <= self.watermark {
             return output.emit_to(LATE, batch.clone());
         }
@@ -174,7 +174,7 @@ impl TopN {
         pane.grow();
         let rows = self.format.rows(&columns);
         for (row, slot) in rows.iter().zip(&self.slots) {
-            pane.take(*slot as usize, row.as_ref(), self.n);
+            pane.add_row(*slot as usize, row.as_ref(), self.n);
         }
     }
 
@@ -189,15 +189,15 @@ impl TopN {
         let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
         for (row, (start, end)) in timestamps(start).iter().zip(timestamps(end).iter()).enumerate() {
             let window = end.zip(start).map(|(end, start)| (end.saturating_sub(1), start));
-            rows.entry(window.unwrap_or(NEVER)).or_default().push(row as u32);
+            rows.entry(window.unwrap_or(NULL_WINDOW)).or_default().push(row as u32);
         }
         for (window, rows) in rows {
             if rows.len() == batch.num_rows() {
-                self.take(window, batch, output);
+                self.process_window(window, batch, output);
                 continue;
             }
             let part = take_record_batch(batch, &UInt32Array::from(rows));
-            self.take(window, &part.map_err(OperatorError::arrow)?, output);
+            self.process_window(window, &part.map_err(OperatorError::arrow)?, output);
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ impl Operator for TopN {
             _ if batch.num_rows() == 0 => Ok(()),
             Some(window) => self.by_window(window, &batch, output),
             None => {
-                self.take(NO_WINDOW, &batch, output);
+                self.process_window(NO_WINDOW, &batch, output);
                 Ok(())
             }
         }

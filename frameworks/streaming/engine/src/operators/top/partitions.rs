@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 /// Rows in the row format, whose bytes sort in the requested order.
 #[derive(Debug)]
 pub(super) enum SortedPartitions {
-    /// Only the first `most` rows.
+    /// Only the first `limit` rows.
     First {
-        most: usize,
+        limit: usize,
         rows: Vec<Vec<Box<[u8]>>>,
         bytes: usize,
     },
@@ -20,9 +20,9 @@ pub(super) enum SortedPartitions {
 }
 
 impl SortedPartitions {
-    pub(super) fn first(most: usize) -> SortedPartitions {
+    pub(super) fn first(limit: usize) -> SortedPartitions {
         SortedPartitions::First {
-            most,
+            limit,
             rows: Vec::new(),
             bytes: 0,
         }
@@ -44,41 +44,41 @@ impl SortedPartitions {
     }
 
     /// Returns true if adding `row` may change the first rows of its partition.
-    pub(super) fn wants(&self, slot: usize, row: &[u8]) -> bool {
+    pub(super) fn admits(&self, slot: usize, row: &[u8]) -> bool {
         match self {
-            SortedPartitions::First { most, rows, .. } => {
+            SortedPartitions::First { limit, rows, .. } => {
                 let rows = &rows[slot];
-                rows.len() < *most || rows.last().is_some_and(|last| &**last > row)
+                rows.len() < *limit || rows.last().is_some_and(|last| &**last > row)
             }
             SortedPartitions::All { .. } => true,
         }
     }
 
-    /// Adds `more` to the count of a row. For `First`, `more` is 1 and [`SortedPartitions::wants`] must hold.
-    pub(super) fn add(&mut self, slot: usize, row: &[u8], more: i32) {
+    /// Adds `delta` to the count of a row. For `First`, `delta` is 1 and [`SortedPartitions::admits`] must hold.
+    pub(super) fn add(&mut self, slot: usize, row: &[u8], delta: i32) {
         match self {
-            SortedPartitions::First { most, rows, bytes } => {
+            SortedPartitions::First { limit, rows, bytes } => {
                 let rows = &mut rows[slot];
-                if rows.len() == *most
+                if rows.len() == *limit
                     && let Some(last) = rows.pop()
                 {
                     *bytes -= last.len();
                 }
                 *bytes += row.len();
-                let place = rows.partition_point(|other| &**other <= row);
-                rows.insert(place, row.into());
+                let index = rows.partition_point(|other| &**other <= row);
+                rows.insert(index, row.into());
             }
             SortedPartitions::All { rows, count, bytes } => match rows[slot].get_mut(row) {
-                Some(times) => {
-                    *times += more;
-                    if *times == 0 {
+                Some(multiplicity) => {
+                    *multiplicity += delta;
+                    if *multiplicity == 0 {
                         rows[slot].remove(row);
                         *bytes -= row.len();
                         *count -= 1;
                     }
                 }
                 None => {
-                    rows[slot].insert(row.into(), more);
+                    rows[slot].insert(row.into(), delta);
                     *bytes += row.len();
                     *count += 1;
                 }
@@ -97,21 +97,22 @@ impl SortedPartitions {
         }
     }
 
-    pub(super) fn times(&self, slot: usize, row: &[u8]) -> i32 {
+    pub(super) fn multiplicity(&self, slot: usize, row: &[u8]) -> i32 {
         match self {
-            SortedPartitions::First { rows, .. } => rows[slot].iter().filter(|known| ***known == *row).count() as i32,
+            SortedPartitions::First { rows, .. } => rows[slot].iter().filter(|stored| ***stored == *row).count() as i32,
             SortedPartitions::All { rows, .. } => rows[slot].get(row).copied().unwrap_or(0),
         }
     }
 
-    /// The first `most` rows of a partition.
-    pub(super) fn leading(&self, slot: usize, most: usize) -> Vec<&[u8]> {
+    /// The first `limit` rows of a partition.
+    pub(super) fn first_rows(&self, slot: usize, limit: usize) -> Vec<&[u8]> {
         match self {
-            SortedPartitions::First { rows, .. } => rows[slot].iter().take(most).map(|row| &**row).collect(),
+            SortedPartitions::First { rows, .. } => rows[slot].iter().take(limit).map(|row| &**row).collect(),
             SortedPartitions::All { rows, .. } => {
-                let each = rows[slot].iter();
-                let each = each.flat_map(|(row, times)| std::iter::repeat_n(&**row, (*times).max(0) as usize));
-                each.take(most).collect()
+                let entries = rows[slot].iter();
+                let entries = entries
+                    .flat_map(|(row, multiplicity)| std::iter::repeat_n(&**row, (*multiplicity).max(0) as usize));
+                entries.take(limit).collect()
             }
         }
     }
@@ -120,13 +121,18 @@ impl SortedPartitions {
     pub(super) fn rows(&self) -> Vec<(u32, &[u8], i32)> {
         match self {
             SortedPartitions::First { rows, .. } => {
-                let each = (0..).zip(rows);
-                each.flat_map(|(slot, rows)| rows.iter().map(move |row| (slot, &**row, 1)))
+                let entries = (0..).zip(rows);
+                entries
+                    .flat_map(|(slot, rows)| rows.iter().map(move |row| (slot, &**row, 1)))
                     .collect()
             }
             SortedPartitions::All { rows, .. } => {
-                let each = (0..).zip(rows);
-                each.flat_map(|(slot, rows)| rows.iter().map(move |(row, times)| (slot, &**row, *times)))
+                let entries = (0..).zip(rows);
+                entries
+                    .flat_map(|(slot, rows)| {
+                        rows.iter()
+                            .map(move |(row, multiplicity)| (slot, &**row, *multiplicity))
+                    })
                     .collect()
             }
         }
@@ -136,8 +142,8 @@ impl SortedPartitions {
     pub(super) fn bytes(&self) -> usize {
         match self {
             SortedPartitions::First { rows, bytes, .. } => {
-                let places: usize = rows.iter().map(Vec::capacity).sum();
-                rows.capacity() * 24 + places * 16 + bytes
+                let indices: usize = rows.iter().map(Vec::capacity).sum();
+                rows.capacity() * 24 + indices * 16 + bytes
             }
             SortedPartitions::All { rows, count, bytes } => rows.capacity() * 24 + count * 32 + bytes,
         }

@@ -31,7 +31,7 @@ use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// The number of rows to emit before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
@@ -49,7 +49,7 @@ pub enum TopSelection {
 pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
-    most: usize,
+    limit: usize,
     /// The delegate for [`TopSelection::Last`].
     upserts: Option<Box<UpsertMaterializer>>,
     number: bool,
@@ -59,7 +59,7 @@ pub struct UpdatingTop {
     /// The column order of `format`.
     columns: Vec<usize>,
     groups: Groups,
-    kept: SortedPartitions,
+    sorted: SortedPartitions,
     /// The partitions that changed since the last snapshot.
     changed: Vec<bool>,
     /// The changed partitions, with their previously emitted rows.
@@ -69,7 +69,7 @@ pub struct UpdatingTop {
     /// True if the restored partitions were never emitted.
     has_unemitted: bool,
     expiry: Option<Expiry>,
-    touched: Vec<u32>,
+    updated_at: Vec<u32>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -86,7 +86,7 @@ impl UpdatingTop {
         schema: SchemaRef,
         partition: &[usize],
         order: &[(usize, Descending)],
-        which: TopSelection,
+        selection: TopSelection,
         number: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingTop {
@@ -99,8 +99,8 @@ impl UpdatingTop {
             .map(|&(column, descending)| (data_type(column), descending));
         let format = RowFormat::new(types);
         let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
-        let (most, upserts) = match which {
-            TopSelection::First(most) => (most, None),
+        let (limit, upserts) = match selection {
+            TopSelection::First(limit) => (limit, None),
             TopSelection::Last => (
                 1,
                 Some(Box::new(UpsertMaterializer::new(Arc::clone(&schema), partition))),
@@ -110,12 +110,12 @@ impl UpdatingTop {
             schema,
             partition: partition.to_vec(),
             groups: Groups::new(&key_types),
-            most,
+            limit,
             upserts,
             number,
-            kept: match operation {
+            sorted: match operation {
                 Some(_) => SortedPartitions::all(),
-                None => SortedPartitions::first(most),
+                None => SortedPartitions::first(limit),
             },
             operation,
             format,
@@ -125,23 +125,23 @@ impl UpdatingTop {
             unwritten: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
-            touched: Vec::new(),
+            updated_at: Vec::new(),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
     }
 
     fn keeps_all(&self) -> bool {
-        matches!(self.kept, SortedPartitions::All { .. })
+        matches!(self.sorted, SortedPartitions::All { .. })
     }
 
     fn grow(&mut self) {
         let partitions = self.groups.len();
         if partitions > self.changed.len() {
             self.changed.resize(partitions, false);
-            self.kept.resize(partitions);
+            self.sorted.resize(partitions);
             if self.expiry.is_some() {
-                self.touched.resize(partitions, DELETED);
+                self.updated_at.resize(partitions, DELETED);
             }
         }
     }
@@ -149,34 +149,34 @@ impl UpdatingTop {
     /// Saves the previously emitted rows of a partition, at its first change in this epoch.
     fn save_previous(&mut self, slot: u32) {
         if !std::mem::replace(&mut self.changed[slot as usize], true) {
-            let before = self.kept.leading(slot as usize, self.most);
+            let before = self.sorted.first_rows(slot as usize, self.limit);
             let before = before.into_iter().map(Into::into).collect();
             self.previous_results.push((slot, before));
         }
     }
 
-    fn take(&mut self, slot: u32, row: &[u8], sign: i32) {
+    fn add_row(&mut self, slot: u32, row: &[u8], sign: i32) {
         if self.keeps_all() {
             self.save_previous(slot);
-            self.kept.add(slot as usize, row, sign);
+            self.sorted.add(slot as usize, row, sign);
             self.unwritten.push((slot, row.into()));
-        } else if self.kept.wants(slot as usize, row) {
+        } else if self.sorted.admits(slot as usize, row) {
             self.save_previous(slot);
-            self.kept.add(slot as usize, row, 1);
+            self.sorted.add(slot as usize, row, 1);
         }
     }
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.cutoff() else { return };
+        let Some(cutoff) = expiry.cutoff() else { return };
         let now = expiry.now();
-        for slot in 0..self.touched.len() {
-            match self.touched[slot] {
-                UNKNOWN => self.touched[slot] = now,
-                at if at != DELETED && at <= over => {
-                    self.touched[slot] = DELETED;
+        for slot in 0..self.updated_at.len() {
+            match self.updated_at[slot] {
+                UNKNOWN => self.updated_at[slot] = now,
+                at if at != DELETED && at <= cutoff => {
+                    self.updated_at[slot] = DELETED;
                     self.save_previous(slot as u32);
-                    self.kept.replace(slot, None);
+                    self.sorted.replace(slot, None);
                 }
                 _ => {}
             }
@@ -199,12 +199,12 @@ impl UpdatingTop {
     /// Looks up the partition of each encoded row.
     fn slots_of(&mut self, rows: &[&[u8]]) -> Result<Vec<u32>, OperatorError> {
         let columns = self.format.columns(rows.iter().copied());
-        let place = |column: &usize| self.columns.iter().position(|known| known == column);
+        let index = |column: &usize| self.columns.iter().position(|stored| stored == column);
         let keys: Vec<ArrayRef> = self
             .partition
             .iter()
-            .filter_map(place)
-            .map(|place| Arc::clone(&columns[place]))
+            .filter_map(index)
+            .map(|index| Arc::clone(&columns[index]))
             .collect();
         key::hashes_of(&keys, rows.len(), &mut self.hashes);
         let mut slots = Vec::new();
@@ -214,18 +214,18 @@ impl UpdatingTop {
     }
 
     /// Deserializes a partition, replacing its current state.
-    fn get(&mut self, reader: &mut Reader<'_>, is_old: bool) -> Option<()> {
+    fn get(&mut self, reader: &mut Reader<'_>, is_old_format: bool) -> Option<()> {
         let slot = self.groups.get(reader)? as usize;
         self.grow();
-        let touched = if is_old { UNKNOWN } else { reader.u32()? };
-        if let Some(known) = self.touched.get_mut(slot) {
-            *known = touched;
+        let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
+        if let Some(stored) = self.updated_at.get_mut(slot) {
+            *stored = updated_at;
         }
-        self.kept.replace(slot, None);
+        self.sorted.replace(slot, None);
         for _ in 0..reader.u32()? {
             let row = reader.bytes()?;
-            if self.kept.wants(slot, row) {
-                self.kept.add(slot, row, 1);
+            if self.sorted.admits(slot, row) {
+                self.sorted.add(slot, row, 1);
             }
         }
         Some(())
@@ -234,12 +234,12 @@ impl UpdatingTop {
     fn write_all_rows(&mut self, writer: &mut Writer) {
         let unwritten = std::mem::take(&mut self.unwritten);
         let mut rows: Vec<(u32, &[u8], i32)> = match writer.is_base() {
-            true => self.kept.rows(),
+            true => self.sorted.rows(),
             false => {
-                let times = |slot: u32, row: &[u8]| self.kept.times(slot as usize, row);
+                let multiplicity = |slot: u32, row: &[u8]| self.sorted.multiplicity(slot as usize, row);
                 unwritten
                     .iter()
-                    .map(|(slot, row)| (*slot, &**row, times(*slot, row)))
+                    .map(|(slot, row)| (*slot, &**row, multiplicity(*slot, row)))
                     .collect()
             }
         };
@@ -248,15 +248,15 @@ impl UpdatingTop {
         let group = |slot: u32| key::group(self.groups.hash(slot as usize));
         let mut order: Vec<(u16, u32)> = (0..)
             .zip(&rows)
-            .map(|(place, (slot, ..))| (group(*slot), place))
+            .map(|(index, (slot, ..))| (group(*slot), index))
             .collect();
         sort_by_group(&mut order);
-        for places in order.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(places[0].0, |bytes| {
-                for (_, place) in places {
-                    let (_, row, times) = rows[*place as usize];
+        for indices in order.chunk_by(|(one, _), (other, _)| one == other) {
+            writer.block(indices[0].0, |bytes| {
+                for (_, index) in indices {
+                    let (_, row, multiplicity) = rows[*index as usize];
                     put_bytes(bytes, row);
-                    bytes.extend_from_slice(&times.to_le_bytes());
+                    bytes.extend_from_slice(&multiplicity.to_le_bytes());
                 }
             });
         }
@@ -271,10 +271,10 @@ impl UpdatingTop {
         }
         for read in read.chunks(ROWS_MAX) {
             let rows: Vec<&[u8]> = read.iter().map(|(row, _)| *row).collect();
-            for (slot, (row, times)) in self.slots_of(&rows)?.into_iter().zip(read) {
-                let more = *times as i32 - self.kept.times(slot as usize, row);
-                if more != 0 {
-                    self.kept.add(slot as usize, row, more);
+            for (slot, (row, multiplicity)) in self.slots_of(&rows)?.into_iter().zip(read) {
+                let delta = *multiplicity as i32 - self.sorted.multiplicity(slot as usize, row);
+                if delta != 0 {
+                    self.sorted.add(slot as usize, row, delta);
                 }
             }
         }
@@ -284,13 +284,13 @@ impl UpdatingTop {
 
 /// Computes the changelog between two results of a partition. With row numbers, a row that moves is retracted and
 /// inserted again.
-fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, into: &mut Vec<(&'a [u8], i64, i8)>) {
+fn diff_results<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, into: &mut Vec<(&'a [u8], i64, i8)>) {
     if number {
-        for place in 0..before.len().max(after.len()) {
-            let (old, new) = (before.get(place).map(|row| &**row), after.get(place).copied());
+        for index in 0..before.len().max(after.len()) {
+            let (old, new) = (before.get(index).map(|row| &**row), after.get(index).copied());
             if old != new {
-                into.extend(old.map(|row| (row, place as i64 + 1, DELETE)));
-                into.extend(new.map(|row| (row, place as i64 + 1, INSERT)));
+                into.extend(old.map(|row| (row, index as i64 + 1, DELETE)));
+                into.extend(new.map(|row| (row, index as i64 + 1, INSERT)));
             }
         }
         return;
@@ -299,21 +299,21 @@ fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, int
         before.iter().map(|row| &**row).peekable(),
         after.iter().copied().peekable(),
     );
-    let mut come = Vec::new();
+    let mut insertions = Vec::new();
     loop {
         match (old.peek(), new.peek()) {
             (None, None) => break,
-            (Some(gone), Some(there)) if gone == there => {
+            (Some(old_row), Some(new_row)) if old_row == new_row => {
                 old.next();
                 new.next();
             }
-            (Some(gone), there) if there.is_none_or(|there| gone < there) => {
+            (Some(old_row), new_row) if new_row.is_none_or(|new_row| old_row < new_row) => {
                 into.extend(old.next().map(|row| (row, 0, DELETE)));
             }
-            _ => come.extend(new.next().map(|row| (row, 0, INSERT))),
+            _ => insertions.extend(new.next().map(|row| (row, 0, INSERT))),
         }
     }
-    into.append(&mut come);
+    into.append(&mut insertions);
 }
 
 impl Operator for UpdatingTop {
@@ -321,7 +321,7 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.batch(0, batch, output);
         }
-        if batch.num_rows() == 0 || self.most == 0 {
+        if batch.num_rows() == 0 || self.limit == 0 {
             return Ok(());
         }
         key::hashes(&batch, &self.partition, &mut self.hashes);
@@ -335,13 +335,13 @@ impl Operator for UpdatingTop {
         self.groups.slots(&keys, &self.hashes, &mut slots);
         self.grow();
         let rows = self.format.rows(&columns);
-        for (place, (row, &slot)) in rows.iter().zip(&slots).enumerate() {
-            let sign = operations.map_or(1, |operations| i32::from(operations.value(place).signum()));
-            self.take(slot, row.as_ref(), sign);
+        for (index, (row, &slot)) in rows.iter().zip(&slots).enumerate() {
+            let sign = operations.map_or(1, |operations| i32::from(operations.value(index).signum()));
+            self.add_row(slot, row.as_ref(), sign);
         }
         if let Some(expiry) = &self.expiry {
             let now = expiry.now();
-            slots.iter().for_each(|&slot| self.touched[slot as usize] = now);
+            slots.iter().for_each(|&slot| self.updated_at[slot as usize] = now);
         }
         self.slots = slots;
         Ok(())
@@ -359,16 +359,16 @@ impl Operator for UpdatingTop {
         if std::mem::take(&mut self.has_unemitted) {
             self.previous_results = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
         }
-        let mut given = 0;
-        while given < ROWS_PER_CALL && !self.previous_results.is_empty() {
-            let from = self.previous_results.len() - self.previous_results.len().min(ROWS_MAX.div_ceil(self.most));
+        let mut emitted = 0;
+        while emitted < ROWS_PER_CALL && !self.previous_results.is_empty() {
+            let from = self.previous_results.len() - self.previous_results.len().min(ROWS_MAX.div_ceil(self.limit));
             let previous_results = self.previous_results.split_off(from);
             let mut rows = Vec::new();
             for (slot, before) in &previous_results {
-                let after = self.kept.leading(*slot as usize, self.most);
-                changes_of(before, &after, self.number, &mut rows);
+                let after = self.sorted.first_rows(*slot as usize, self.limit);
+                diff_results(before, &after, self.number, &mut rows);
             }
-            given += rows.len().max(previous_results.len());
+            emitted += rows.len().max(previous_results.len());
             if !rows.is_empty() {
                 self.emit(&rows, output)?;
             }
@@ -396,7 +396,7 @@ impl Operator for UpdatingTop {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT));
+        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
         if self.keeps_all() {
             self.write_all_rows(writer);
             return Ok(());
@@ -406,10 +406,10 @@ impl Operator for UpdatingTop {
             writer.block(slots[0].0, |bytes| {
                 for &(_, slot) in slots {
                     let slot = slot as usize;
-                    let rows = self.kept.leading(slot, usize::MAX);
+                    let rows = self.sorted.first_rows(slot, usize::MAX);
                     self.groups.put(slot, bytes);
-                    let touched = self.touched.get(slot).copied().unwrap_or(UNKNOWN);
-                    bytes.extend_from_slice(&touched.to_le_bytes());
+                    let updated_at = self.updated_at.get(slot).copied().unwrap_or(UNKNOWN);
+                    bytes.extend_from_slice(&updated_at.to_le_bytes());
                     bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
                     rows.into_iter().for_each(|row| put_bytes(bytes, row));
                 }
@@ -422,23 +422,27 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.restore(part);
         }
-        let is_old = part.common.iter().any(|block| block.len() != 1);
-        if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
+        let is_old_format = part.common.iter().any(|block| block.len() != 1);
+        if part
+            .common
+            .iter()
+            .any(|block| block.len() == 1 && block[0] != FORMAT_VERSION)
+        {
             return Err(crate::operators::restore::newer_version());
         }
-        self.has_unemitted |= is_old;
+        self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
             if self.keeps_all() {
                 self.read_all_rows(block)?;
                 continue;
             }
             let mut reader = Reader(block);
-            if is_old {
+            if is_old_format {
                 // Skip the bounds of the only window.
                 reader.take(16).ok_or_else(corrupt_state)?;
             }
             while !reader.is_empty() {
-                self.get(&mut reader, is_old).ok_or_else(corrupt_state)?;
+                self.get(&mut reader, is_old_format).ok_or_else(corrupt_state)?;
             }
         }
         Ok(())
@@ -446,7 +450,7 @@ impl Operator for UpdatingTop {
 
     fn state_bytes(&self) -> usize {
         let upserts = self.upserts.as_ref().map_or(0, |upserts| upserts.state_bytes());
-        upserts + self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
+        upserts + self.groups.bytes() + self.sorted.bytes() + self.changed.capacity() + self.updated_at.capacity() * 4
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct LastRows {
     records: RowBuffer,
     deleted: usize,
     /// The number of deleted keys whose deletion is in a snapshot.
-    forgettable: usize,
+    evictable: usize,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -45,7 +45,7 @@ impl Entry {
         is_unsaved: false,
     };
 
-    fn is_forgettable(self) -> bool {
+    fn is_evictable(self) -> bool {
         self.is_deleted && !self.is_unsaved
     }
 }
@@ -61,25 +61,25 @@ impl LastRows {
             entries: Vec::new(),
             records: RowBuffer::new(0),
             deleted: 0,
-            forgettable: 0,
+            evictable: 0,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
     }
 
-    /// Applies records. Calls `before` with the slot of each, and the record that its key had before the batch.
+    /// Applies records. Calls `on_previous` with the slot of each, and the record that its key had before the batch.
     pub(crate) fn apply(
         &mut self,
         mut records: Upserts,
         output: &mut Output,
-        mut before: impl FnMut(u32, Option<u32>),
+        mut on_previous: impl FnMut(u32, Option<u32>),
     ) -> Result<(), OperatorError> {
         if records.rows.num_rows() == 0 {
             return Ok(());
         }
         self.locate(&records.rows);
         records.resolve(&self.key_columns, &self.slots, self, output)?;
-        self.slots.iter().for_each(|&slot| before(slot, self.row_of(slot)));
+        self.slots.iter().for_each(|&slot| on_previous(slot, self.row_of(slot)));
         self.store(records.rows.clone(), |row| records.is_deletion(row));
         Ok(())
     }
@@ -94,12 +94,12 @@ impl LastRows {
     pub(super) fn restore_key(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.keys.get(reader)?;
         self.grow();
-        self.forget(slot);
+        self.evict(slot);
         Some(())
     }
 
     /// Removes the row of a key without recording a deletion in the next snapshot.
-    pub(super) fn forget(&mut self, slot: u32) {
+    pub(super) fn evict(&mut self, slot: u32) {
         self.set(slot, Entry::NONE);
     }
 
@@ -119,10 +119,10 @@ impl LastRows {
     }
 
     fn grow(&mut self) {
-        let more = self.keys.len() - self.entries.len();
+        let added = self.keys.len() - self.entries.len();
         self.entries.resize(self.keys.len(), Entry::NONE);
-        self.deleted += more;
-        self.forgettable += more;
+        self.deleted += added;
+        self.evictable += added;
     }
 
     fn store(&mut self, rows: RecordBatch, is_deletion: impl Fn(usize) -> bool) {
@@ -140,16 +140,16 @@ impl LastRows {
     fn set(&mut self, slot: u32, entry: Entry) {
         let old = std::mem::replace(&mut self.entries[slot as usize], entry);
         self.deleted = self.deleted + usize::from(entry.is_deleted) - usize::from(old.is_deleted);
-        self.forgettable = self.forgettable + usize::from(entry.is_forgettable()) - usize::from(old.is_forgettable());
+        self.evictable = self.evictable + usize::from(entry.is_evictable()) - usize::from(old.is_evictable());
     }
 
     /// Frees replaced records and deleted keys, once they outnumber the rest.
     pub(crate) fn compact(&mut self) -> Result<(), OperatorError> {
-        if self.records.end() as usize <= 2 * (self.entries.len() - self.forgettable) + 4 * ROWS_MAX {
+        if self.records.end() as usize <= 2 * (self.entries.len() - self.evictable) + 4 * ROWS_MAX {
             return Ok(());
         }
         let mut slots: Vec<u32> = self.all_slots().collect();
-        slots.retain(|slot| !self.entries[*slot as usize].is_forgettable());
+        slots.retain(|slot| !self.entries[*slot as usize].is_evictable());
         let mut compacted = LastRows::new(&self.schema, &self.key_columns);
         for slots in slots.chunks(ROWS_MAX) {
             let rows = self.batch(slots)?;
@@ -189,8 +189,8 @@ impl LastRows {
 
     /// Gathers the columns of `records`, which must not be empty.
     pub(super) fn columns(&self, records: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
-        let places: Vec<(u32, u32)> = records.map(|record| (self.records.chunk_of(record), record)).collect();
-        self.records.columns(&places)
+        let locations: Vec<(u32, u32)> = records.map(|record| (self.records.chunk_of(record), record)).collect();
+        self.records.columns(&locations)
     }
 
     /// The last records of `slots`: rows, or unsaved deletions.
@@ -211,7 +211,7 @@ impl LastRows {
 
     pub(crate) fn mark_saved(&mut self) {
         self.entries.iter_mut().for_each(|entry| entry.is_unsaved = false);
-        self.forgettable = self.deleted;
+        self.evictable = self.deleted;
     }
 
     /// The approximate memory size.

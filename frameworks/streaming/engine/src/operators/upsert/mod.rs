@@ -34,7 +34,7 @@ use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// The version of the state format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// The number of batches to emit before yielding to other operators.
 const BATCHES_PER_CALL: usize = 32;
 
@@ -56,11 +56,16 @@ pub(crate) struct UpsertMaterializer {
 impl UpsertMaterializer {
     /// Creates the operator. It emits a changelog if `schema` has [`changes::OPERATION`].
     pub(crate) fn new(schema: SchemaRef, keys: &[usize]) -> UpsertMaterializer {
-        let plain = changes::without(&schema);
+        let row_schema = changes::without(&schema);
         UpsertMaterializer {
             schema,
-            format: RowFormat::new(plain.fields().iter().map(|field| (field.data_type().clone(), false))),
-            rows: LastRows::new(&plain, keys),
+            format: RowFormat::new(
+                row_schema
+                    .fields()
+                    .iter()
+                    .map(|field| (field.data_type().clone(), false)),
+            ),
+            rows: LastRows::new(&row_schema, keys),
             pending: Vec::new(),
             is_pending: Vec::new(),
             is_unsent: false,
@@ -108,12 +113,12 @@ impl UpsertMaterializer {
     /// Reads a snapshot block: removes the current rows of its keys, and returns their stored rows.
     fn read_block<'a>(&mut self, block: &'a [u8], is_top_n_format: bool) -> Option<Vec<&'a [u8]>> {
         // The top-N format has window bounds before the keys, and no unused field after each key.
-        let (before_all, behind_each) = if is_top_n_format { (16, 0) } else { (0, 4) };
+        let (header_bytes, key_padding) = if is_top_n_format { (16, 0) } else { (0, 4) };
         let (mut reader, mut rows) = (Reader(block), Vec::new());
-        reader.take(before_all)?;
+        reader.take(header_bytes)?;
         while !reader.is_empty() {
             self.rows.restore_key(&mut reader)?;
-            reader.take(behind_each)?;
+            reader.take(key_padding)?;
             for _ in 0..reader.u32()? {
                 rows.push(reader.bytes()?);
             }
@@ -122,13 +127,13 @@ impl UpsertMaterializer {
     }
 
     /// Removes the rows that an earlier release emitted at the end of the input, but kept in its state.
-    fn forget_emitted(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
+    fn evict_emitted(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let mut restored_watermarks = None;
         RestoredWatermarks::restore(&mut restored_watermarks, part)?;
         if let Some(restored_watermarks) = restored_watermarks.filter(|restored| restored.highest() == END) {
             for slot in self.rows.all_slots() {
                 if restored_watermarks.for_hash(self.rows.keys().hash(slot as usize)) == END {
-                    self.rows.forget(slot);
+                    self.rows.evict(slot);
                 }
             }
         }
@@ -202,7 +207,7 @@ impl Operator for UpsertMaterializer {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT));
+        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunks(ROWS_MAX) {
             let numbers: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let rows = self.format.rows(&self.rows.newest(&numbers));
@@ -226,7 +231,7 @@ impl Operator for UpsertMaterializer {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let is_top_n_format = part.common.iter().any(|block| block.len() != 1);
-        if !is_top_n_format && part.common.iter().any(|block| **block != [FORMAT]) {
+        if !is_top_n_format && part.common.iter().any(|block| **block != [FORMAT_VERSION]) {
             return Err(crate::operators::restore::newer_version());
         }
         for (_, block) in &part.blocks {
@@ -240,7 +245,7 @@ impl Operator for UpsertMaterializer {
         if is_top_n_format && self.retracts() {
             self.is_unsent = true;
         } else if is_top_n_format {
-            self.forget_emitted(part)?;
+            self.evict_emitted(part)?;
         }
         self.rows.compact()
     }

@@ -66,17 +66,20 @@ impl Upserts {
         if marked.is_empty() {
             return Ok(());
         }
-        let wanted = marked
+        let stored_slots = marked
             .iter()
             .flat_map(|(_, rows)| rows.set_indices())
             .map(|row| slots[row]);
-        let wanted: BTreeSet<u32> = wanted.filter(|slot| stored.has_row(*slot)).collect();
-        let wanted: Vec<u32> = wanted.into_iter().collect();
-        let previous = (!wanted.is_empty()).then(|| stored.newest(&wanted));
+        let stored_slots: BTreeSet<u32> = stored_slots.filter(|slot| stored.has_row(*slot)).collect();
+        let stored_slots: Vec<u32> = stored_slots.into_iter().collect();
+        let previous = (!stored_slots.is_empty()).then(|| stored.newest(&stored_slots));
         let (mut columns, mut unknown) = (self.rows.columns().to_vec(), BTreeSet::new());
         for (column, placeholders) in marked {
-            let mut last: HashMap<u32, (usize, usize)> =
-                wanted.iter().zip(0..).map(|(slot, at)| (*slot, (STORED, at))).collect();
+            let mut last: HashMap<u32, (usize, usize)> = stored_slots
+                .iter()
+                .zip(0..)
+                .map(|(slot, index)| (*slot, (STORED, index)))
+                .collect();
             let mut picks = Vec::with_capacity(slots.len());
             for (row, slot) in slots.iter().enumerate() {
                 let mut pick = (BATCH, row);
