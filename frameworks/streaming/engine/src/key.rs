@@ -102,14 +102,14 @@ pub(crate) fn can_be_key(data_type: &DataType) -> bool {
 }
 
 #[inline]
-fn accumulate(hash: &mut u64, value: u64, combine: bool) {
-    *hash = if combine {
-        mix(hash.rotate_left(21) ^ value)
-    } else {
-        value
-    };
+fn hash_values<T>(values: impl Iterator<Item = Option<T>>, combine: bool, hashes: &mut [u64], hash: impl Fn(T) -> u64) {
+    for (value, row) in values.zip(hashes) {
+        let next = value.map_or(NULL, &hash);
+        *row = if combine { mix(row.rotate_left(21) ^ next) } else { next };
+    }
 }
 
+/// With `combine`, mixes the column into the hashes of the preceding key columns.
 fn hash_column(array: &dyn Array, combine: bool, hashes: &mut [u64]) {
     match array.data_type() {
         DataType::Int64 => hash_primitives::<Int64Type>(array.as_primitive(), combine, hashes, |value| value as u64),
@@ -137,32 +137,14 @@ fn hash_column(array: &dyn Array, combine: bool, hashes: &mut [u64]) {
             value as u64 ^ ((value >> 64) as u64).rotate_left(32)
         }),
         DataType::Boolean => {
-            let array = array.as_boolean();
-            for (row, hash) in hashes.iter_mut().enumerate() {
-                let value = if array.is_null(row) {
-                    NULL
-                } else {
-                    hash_number(u64::from(array.value(row)))
-                };
-                accumulate(hash, value, combine);
-            }
+            let values = array.as_boolean().iter();
+            hash_values(values, combine, hashes, |value| hash_number(u64::from(value)));
         }
         DataType::Utf8 => {
-            let array = array.as_string::<i32>();
-            for (row, hash) in hashes.iter_mut().enumerate() {
-                let value = if array.is_null(row) {
-                    NULL
-                } else {
-                    hash_bytes(array.value(row).as_bytes())
-                };
-                accumulate(hash, value, combine);
-            }
+            let values = array.as_string::<i32>().iter();
+            hash_values(values, combine, hashes, |value| hash_bytes(value.as_bytes()));
         }
-        DataType::Binary => {
-            for (value, hash) in array.as_binary::<i32>().iter().zip(hashes) {
-                accumulate(hash, value.map_or(NULL, hash_bytes), combine);
-            }
-        }
+        DataType::Binary => hash_values(array.as_binary::<i32>().iter(), combine, hashes, hash_bytes),
         other => panic!("{other} is not a supported key type"),
     }
 }
@@ -179,14 +161,7 @@ fn hash_primitives<T: ArrowPrimitiveType>(
         }
         return;
     }
-    for (row, hash) in hashes.iter_mut().enumerate() {
-        let value = if array.is_null(row) {
-            NULL
-        } else {
-            hash_number(bits(array.value(row)))
-        };
-        accumulate(hash, value, combine);
-    }
+    hash_values(array.iter(), combine, hashes, |value| hash_number(bits(value)));
 }
 
 #[cfg(test)]

@@ -248,15 +248,9 @@ impl Lowering<'_> {
     }
 
     fn add(&mut self, index: usize, vertex: Vertex) {
-        let number = self.vertices.len();
         self.vertices.push(vertex);
-        self.outputs_by_node.insert(
-            index,
-            OutputPort {
-                vertex: number,
-                port: 0,
-            },
-        );
+        let vertex = self.vertices.len() - 1;
+        self.outputs_by_node.insert(index, OutputPort { vertex, port: 0 });
     }
 
     /// Returns the join operator, and the partitioning columns of each side.
@@ -330,11 +324,7 @@ impl Lowering<'_> {
             Some(_) => deletions::records(spec, &node.schema),
             None => (columns, Arc::clone(&node.schema), Vec::new()),
         };
-        let exprs: Vec<_> = spec
-            .computed
-            .iter()
-            .map(|(_, expr)| expr.remap_columns(&shift))
-            .collect();
+        let exprs: Vec<_> = spec.computed.iter().map(|(_, expr)| expr.remap(&shift)).collect();
         if !exprs.is_empty() {
             head.push(Box::new(Compute::new(exprs, &schema)));
         }

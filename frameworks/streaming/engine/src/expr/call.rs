@@ -217,12 +217,7 @@ fn bind_special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let (left, right) = comparable(first.clone(), next())?;
             let data_type = first.data_type.clone();
             // The original first argument, then both arguments in their common type.
-            Ok(Expr::new_call(
-                Function::NullIf,
-                vec![first, left, right],
-                data_type,
-                true,
-            ))
+            Ok(Function::NullIf.apply(vec![first, left, right], data_type))
         }
         "LOG" => {
             let first = next();

@@ -160,6 +160,11 @@ pub enum Function {
 }
 
 impl Function {
+    /// Builds a call whose result may be NULL. The arguments must already have the expected types.
+    pub(super) fn apply(self, arguments: Vec<super::Expr>, data_type: crate::batch::DataType) -> super::Expr {
+        super::Expr::new_call(self, arguments, data_type, true)
+    }
+
     /// An estimate of the memory that its constant parameters take.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {

@@ -148,7 +148,10 @@ fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     };
     budget::retain(limit);
     regex.map(Arc::new).map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => "the pattern is too large".to_owned(),
+        regex::Error::CompiledTooBig(_) => {
+            "the pattern is too large: it compiles to more than 1 MiB; shorten it or use smaller repeat counts"
+                .to_owned()
+        }
         // The first lines repeat the pattern with a caret under the position.
         error => {
             let text = error.to_string();

@@ -32,6 +32,7 @@ pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, St
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
 pub use self::types::common_type;
+pub(crate) use self::types::is_number;
 pub use self::value::{INTERVAL, Value, type_name};
 pub use self::zone::Zone;
 use crate::batch::{DataType, RecordBatch, Schema};
@@ -188,7 +189,7 @@ impl Expr {
     }
 
     /// Returns the expression with its column indexes remapped.
-    pub(crate) fn remap_columns(&self, remap: &impl Fn(usize) -> usize) -> Expr {
+    pub(crate) fn remap(&self, remap: &impl Fn(usize) -> usize) -> Expr {
         self.transform(&mut |expr| match &expr.kind {
             Kind::Column { index, name } => Some(Expr::column_of(
                 remap(*index),

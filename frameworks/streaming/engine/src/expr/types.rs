@@ -47,7 +47,7 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     }
 }
 
-pub(super) fn is_number(data_type: &DataType) -> bool {
+pub(crate) fn is_number(data_type: &DataType) -> bool {
     matches!(
         data_type,
         DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..)

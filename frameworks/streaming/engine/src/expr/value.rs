@@ -3,6 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use arrow_array::cast::AsArray;
+use arrow_array::types::{
+    Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
+    TimestampMillisecondType,
+};
 use arrow_array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DurationMillisecondArray, Float64Array,
     Int32Array, Int64Array, StringArray, Time64MicrosecondArray, TimestampMillisecondArray, new_null_array,
@@ -103,39 +108,32 @@ impl Value {
         if row >= array.len() || array.is_null(row) {
             return Value::Null;
         }
-        let any = array.as_any();
-        match array.data_type() {
-            DataType::Boolean => any.downcast_ref::<BooleanArray>().map(|a| Value::Boolean(a.value(row))),
-            DataType::Int32 => any.downcast_ref::<Int32Array>().map(|a| Value::Int(a.value(row))),
-            DataType::Int64 => any.downcast_ref::<Int64Array>().map(|a| Value::BigInt(a.value(row))),
-            DataType::Float64 => any.downcast_ref::<Float64Array>().map(|a| Value::Double(a.value(row))),
-            DataType::Utf8 => any
-                .downcast_ref::<StringArray>()
-                .map(|a| Value::Text(a.value(row).to_owned())),
-            DataType::Timestamp(TimeUnit::Millisecond, None) => any
-                .downcast_ref::<TimestampMillisecondArray>()
-                .map(|a| Value::Timestamp(a.value(row))),
-            DataType::Duration(TimeUnit::Millisecond) => any
-                .downcast_ref::<DurationMillisecondArray>()
-                .map(|a| Value::Interval(a.value(row))),
-            DataType::Decimal128(precision, scale) => {
-                any.downcast_ref::<Decimal128Array>().map(|array| Value::Decimal {
-                    digits: array.value(row),
-                    precision: *precision,
-                    scale: *scale,
-                })
-            }
-            DataType::Date32 => any.downcast_ref::<Date32Array>().map(|a| Value::Date(a.value(row))),
-            &TIME => any
-                .downcast_ref::<Time64MicrosecondArray>()
-                .map(|a| Value::Time(a.value(row))),
-            DataType::Binary => any
-                .downcast_ref::<BinaryArray>()
-                .map(|a| Value::Bytes(a.value(row).to_vec())),
-            DataType::List(_) | DataType::Struct(_) => Some(Value::Nested(array.slice(row, 1))),
-            _ => None,
+        match *array.data_type() {
+            DataType::Boolean => Value::Boolean(array.as_boolean().value(row)),
+            DataType::Int32 => Value::Int(array.as_primitive::<Int32Type>().value(row)),
+            DataType::Int64 => Value::BigInt(array.as_primitive::<Int64Type>().value(row)),
+            DataType::Float64 => Value::Double(array.as_primitive::<Float64Type>().value(row)),
+            DataType::Utf8 => Value::Text(array.as_string::<i32>().value(row).to_owned()),
+            EVENT_TIME => Value::Timestamp(array.as_primitive::<TimestampMillisecondType>().value(row)),
+            INTERVAL => Value::Interval(array.as_primitive::<DurationMillisecondType>().value(row)),
+            DataType::Decimal128(precision, scale) => Value::Decimal {
+                digits: array.as_primitive::<Decimal128Type>().value(row),
+                precision,
+                scale,
+            },
+            DataType::Date32 => Value::Date(array.as_primitive::<Date32Type>().value(row)),
+            TIME => Value::Time(array.as_primitive::<Time64MicrosecondType>().value(row)),
+            DataType::Binary => Value::Bytes(array.as_binary::<i32>().value(row).to_vec()),
+            DataType::List(_) | DataType::Struct(_) => Value::Nested(array.slice(row, 1)),
+            _ => Value::Null,
         }
-        .unwrap_or(Value::Null)
+    }
+
+    fn arrow_text(&self, timestamp_format: Option<&str>) -> Option<String> {
+        let array = self.to_array(&self.data_type()?);
+        let options = FormatOptions::new().with_timestamp_format(timestamp_format);
+        let formatter = ArrayFormatter::try_new(array.as_ref(), &options).ok()?;
+        formatter.value(0).try_to_string().ok()
     }
 
     /// The type of the value, unless it is NULL.
@@ -168,26 +166,14 @@ impl fmt::Display for Value {
             Value::BigInt(value) => write!(f, "{value}"),
             Value::Double(value) => write!(f, "{value:?}"),
             Value::Text(value) => write!(f, "'{}'", value.replace('\'', "''")),
-            Value::Timestamp(_) => {
-                let array = self.to_array(&EVENT_TIME);
-                let options = FormatOptions::new().with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.3f"));
-                match ArrayFormatter::try_new(array.as_ref(), &options).map(|texts| texts.value(0).try_to_string()) {
-                    Ok(Ok(text)) => write!(f, "TIMESTAMP '{text}'"),
-                    _ => f.write_str("TIMESTAMP"),
-                }
-            }
-            Value::Decimal { scale, .. } => {
-                let array = self.data_type().map(|data_type| self.to_array(&data_type));
-                let options = FormatOptions::new();
-                let text = array.and_then(|array| {
-                    let text = ArrayFormatter::try_new(array.as_ref(), &options).ok()?;
-                    text.value(0).try_to_string().ok()
-                });
-                match text {
-                    Some(text) => f.write_str(&text),
-                    None => write!(f, "DECIMAL with {scale} places"),
-                }
-            }
+            Value::Timestamp(_) => match self.arrow_text(Some("%Y-%m-%d %H:%M:%S%.3f")) {
+                Some(text) => write!(f, "TIMESTAMP '{text}'"),
+                None => f.write_str("TIMESTAMP"),
+            },
+            Value::Decimal { scale, .. } => match self.arrow_text(None) {
+                Some(text) => f.write_str(&text),
+                None => write!(f, "DECIMAL with {scale} places"),
+            },
             Value::Interval(ms) => write!(f, "INTERVAL '{}' SECOND", Seconds(*ms)),
             Value::Time(micros) => write!(f, "TIME '{}'", time_text(*micros)),
             Value::Bytes(bytes) => write!(f, "X'{}'", hex(bytes)),

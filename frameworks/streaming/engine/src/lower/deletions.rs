@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Lowering, OutputPort};
+use super::Lowering;
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::changes::{BEFORE, DELETES};
 use crate::dataflow::{Body, Edge, Vertex};
@@ -70,19 +70,14 @@ impl Lowering<'_> {
         if self.consumer_count(node.inputs[0]) == 1 {
             return self.stateless(index, node, operator);
         }
-        let number = self.vertices.len();
-        self.vertices.push(Vertex {
+        let vertex = Vertex {
             name: node.name.clone(),
             inputs: vec![Edge::here(table)],
             outputs: vec![Arc::clone(&node.schema)],
             body: Body::Operator {
                 operators: vec![operator],
             },
-        });
-        let at = OutputPort {
-            vertex: number,
-            port: 0,
         };
-        self.outputs_by_node.insert(index, at);
+        self.add(index, vertex);
     }
 }

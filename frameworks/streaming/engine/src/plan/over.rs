@@ -160,7 +160,7 @@ impl OverFunction {
 
 impl OverCall {
     /// Returns the call with its columns remapped.
-    pub(crate) fn remap_columns(&self, remap: &impl Fn(usize) -> usize) -> OverCall {
+    pub(crate) fn remap(&self, remap: &impl Fn(usize) -> usize) -> OverCall {
         let mut call = self.clone();
         call.argument = call.argument.map(remap);
         call.default = call.default.map(remap);

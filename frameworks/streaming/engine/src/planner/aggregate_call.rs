@@ -9,7 +9,7 @@ use sqlparser::ast::{
 use super::aggregate_function::{self, AggregateCall};
 use super::binder::{Binder, is_star};
 use super::call_modifiers::null_treatment;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::relation::AGGREGATES;
 use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, compat, list_of, percentile, type_name};
@@ -32,11 +32,11 @@ impl Binder<'_> {
     pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Some(registered) = self.aggregates.take() else {
-            let message = format!(
+            return plan_err!(
+                span,
                 "aggregate function {name} is only allowed in SELECT and HAVING, and cannot be nested in another \
              aggregate"
             );
-            return Err(PlanError::new(span, message));
         };
         // Identical aggregates are computed once.
         let mut column = |aggregate: AggregateCall| {
@@ -62,19 +62,14 @@ impl Binder<'_> {
         };
         let result = self.bind_arguments(name, call).and_then(|arguments| {
             let result = rewrite_call(name, arguments, &mut column);
-            result.map_err(|error| PlanError::new(span, error.message))
+            result.at(span)
         });
         self.aggregates = Some(registered);
         result
     }
 
     pub(super) fn bind_arguments(&mut self, name: &str, call: &Call) -> Result<CallArguments, PlanError> {
-        let unsupported = |feature: &str| {
-            Err(PlanError::new(
-                call.name.span(),
-                format!("{} does not support {feature}", call.name),
-            ))
-        };
+        let unsupported = |feature: &str| plan_err!(call.name.span(), "{} does not support {feature}", call.name);
         let (mut values, mut by): (Vec<Expr>, Vec<&OrderByExpr>) = (Vec::new(), call.within_group.iter().collect());
         let mut distinct = false;
         if let FunctionArguments::List(list) = &call.args {

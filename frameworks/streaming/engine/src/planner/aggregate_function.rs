@@ -203,10 +203,7 @@ fn supports_decimals(function: Function, precision: u8) -> bool {
 /// Returns the coerced argument and the result type.
 fn coerce_argument(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>, DataType), String> {
     let input_type = argument.data_type().clone();
-    let is_numeric = matches!(
-        input_type,
-        DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..)
-    );
+    let is_numeric = crate::expr::is_number(&input_type);
     let argument = match input_type {
         DataType::Null => Expr::null(DataType::Int64),
         DataType::Decimal128(precision, _) if !supports_decimals(function, precision) => {

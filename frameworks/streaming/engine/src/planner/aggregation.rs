@@ -102,9 +102,10 @@ impl Planner {
         scope: &str,
     ) -> Result<Grouped, PlanError> {
         if inputs(calls).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
-            let message =
-                "window_start and window_end cannot be used inside an aggregate function; select them directly";
-            return Err(PlanError::new(Span::empty(), message));
+            return plan_err!(
+                Span::empty(),
+                "window_start and window_end cannot be used inside an aggregate function; select them directly"
+            );
         }
         let mut keys: Vec<Expr> = Vec::new();
         let default_window = match group_by.is_some() || calls.is_empty() {
@@ -123,9 +124,10 @@ impl Planner {
             keys.push(Expr::literal(Value::Boolean(true)));
         }
         if keys.iter().any(|key| uses(key, |column| column >= WINDOW_START)) {
-            let message =
-                "cannot group by an expression over window_start or window_end; group by these columns directly";
-            return Err(PlanError::new(Span::empty(), message));
+            return plan_err!(
+                Span::empty(),
+                "cannot group by an expression over window_start or window_end; group by these columns directly"
+            );
         }
         // Only event-time windows read the event time themselves. In planner version 1, all others use arrival order.
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
@@ -138,7 +140,7 @@ impl Planner {
                 .for_each(|(_, call)| *call = call.ordered_by_time(&time));
         }
         let exprs: Vec<Expr> = keys.iter().chain(inputs(&calls)).cloned().collect();
-        let (node, indices) = self.materialize_columns(node, &exprs, scope)?;
+        let (node, indices) = self.materialize(node, &exprs, scope)?;
         let (key_indices, mut argument_indices) =
             (indices[..keys.len()].to_vec(), indices[keys.len()..].iter().copied());
         let aggregates = calls.iter().map(|(_, call)| Aggregate {
@@ -195,7 +197,7 @@ impl Planner {
                     return Ok(None);
                 }
                 // Regroup by the last millisecond, which lies in this window and not in the next.
-                let (projection, indices) = self.materialize_columns(*node, &[last_millisecond(end.clone())], scope)?;
+                let (projection, indices) = self.materialize(*node, &[last_millisecond(end.clone())], scope)?;
                 *node = projection;
                 let (size_ms, offset_ms) = match bounds.shape {
                     Shape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
@@ -348,8 +350,7 @@ impl Planner {
         let group_by = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let grouped = self.group(relation, Some(group_by), &[], scope)?;
         for column in &mut relation.columns {
-            let expr = grouped.rewrite_expr(&column.expr);
-            column.expr = expr.map_err(|message| PlanError::new(Span::empty(), message))?;
+            column.expr = grouped.rewrite_expr(&column.expr)?;
         }
         relation.node = grouped.node;
         relation.windows = grouped.windows;

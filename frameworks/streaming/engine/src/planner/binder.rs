@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregate_function::{self, AggregateCall};
 use super::column_type::data_type;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::literal::{Length, interval_length, literal, unknown_unit};
 use super::over::{Overs, requires_over};
 use super::relation::{self, Column, Ranking};
@@ -50,10 +50,7 @@ impl<'a> Binder<'a> {
             DataType::Null => Ok(Expr::null(DataType::Boolean)),
             other => {
                 let found = crate::expr::type_name(other);
-                Err(PlanError::new(
-                    ast.span(),
-                    format!("expected a BOOLEAN condition, found {found}"),
-                ))
+                plan_err!(ast.span(), "expected a BOOLEAN condition, found {found}")
             }
         }
     }
@@ -72,26 +69,24 @@ impl<'a> Binder<'a> {
                 let data_type = match text.data_type {
                     // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::day`].
                     SqlType::Date if compat::is_version_1() => EVENT_TIME,
-                    ref other => self::data_type(other).map_err(|message| PlanError::new(text.value.span, message))?,
+                    ref other => self::data_type(other).at(text.value.span)?,
                 };
-                let cast = value
-                    .cast(&data_type)
-                    .map_err(|error| PlanError::new(text.value.span, error.message))?;
+                let cast = value.cast(&data_type).at(text.value.span)?;
                 match cast.as_literal() {
                     Some(Value::Null) => {
                         let name = crate::expr::type_name(&data_type);
-                        Err(PlanError::new(text.value.span, format!("invalid {name} literal")))
+                        plan_err!(text.value.span, "invalid {name} literal")
                     }
                     _ => Ok(cast),
                 }
             }
             Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
-                Length::Months(_) => Err(PlanError::new(
+                Length::Months(_) => plan_err!(
                     ast.span(),
                     "an interval of months or years can only be added to or subtracted from a TIMESTAMP, \
-                     because its length varies",
-                )),
+                     because its length varies"
+                ),
             },
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
             Ast::UnaryOp { op, expr } => self.unary(op, expr),
@@ -221,8 +216,7 @@ impl<'a> Binder<'a> {
             let others = match row {
                 Ast::Tuple(others) if others.len() == values.len() => others,
                 _ => {
-                    let message = format!("each row in this IN list must have {} values", values.len());
-                    return Err(PlanError::new(row.span(), message));
+                    return plan_err!(row.span(), "each row in this IN list must have {} values", values.len());
                 }
             };
             let mut is_row = Expr::literal(Value::Boolean(true));
@@ -244,10 +238,7 @@ impl<'a> Binder<'a> {
                 let part = Part::ALL.iter().find(|(supported, _)| *supported == name);
                 let Some((_, part)) = part else {
                     let names = super::error::listed(Part::ALL.map(|(name, _)| name));
-                    return Err(PlanError::new(
-                        expr.span(),
-                        format!("unknown date part {name}; supported parts: {names}"),
-                    ));
+                    return plan_err!(expr.span(), "unknown date part {name}; supported parts: {names}");
                 };
                 self.bind(expr)?.part(*part).or_at(&[expr])
             }
@@ -265,10 +256,10 @@ impl<'a> Binder<'a> {
                             .truncate_to(unit)
                             .map_err(|error| PlanError::new(expr.span(), error.message))
                     }
-                    _ => Err(PlanError::new(
+                    _ => plan_err!(
                         expr.span(),
-                        "CEIL and FLOOR expect one number; to truncate a timestamp, use FLOOR(ts TO HOUR)",
-                    )),
+                        "CEIL and FLOOR expect one number; to truncate a timestamp, use FLOOR(ts TO HOUR)"
+                    ),
                 }
             }
             Ast::Position { expr, r#in } => {
@@ -316,8 +307,7 @@ impl<'a> Binder<'a> {
             } => {
                 let (text, found) = (self.bind(expr)?, self.bind(pattern)?);
                 let Some(Value::Text(similar)) = found.as_literal() else {
-                    let message = "the pattern of SIMILAR TO must be a string literal";
-                    return Err(PlanError::new(pattern.span(), message));
+                    return plan_err!(pattern.span(), "the pattern of SIMILAR TO must be a string literal");
                 };
                 let regex = Expr::literal(Value::Text(similar_to_regex(similar)));
                 negate(
@@ -338,13 +328,13 @@ impl<'a> Binder<'a> {
             Ast::Subquery(query) => self.scalar_subquery(query),
             Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
             Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => {
-                Err(PlanError::new(ast.span(), "* is not allowed in an expression"))
+                plan_err!(ast.span(), "* is not allowed in an expression")
             }
-            _ => Err(PlanError::new(
+            _ => plan_err!(
                 ast.span(),
                 "unsupported expression; supported: + - * / % || = <> < <= > >= AND OR NOT, IS, IN, BETWEEN, \
-                 LIKE, CASE, CAST, EXTRACT and function calls",
-            )),
+                 LIKE, CASE, CAST, EXTRACT and function calls"
+            ),
         }
     }
 
@@ -370,11 +360,11 @@ impl<'a> Binder<'a> {
         let supported = match row.data_type() {
             DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
             other => {
-                let message = format!(
+                return plan_err!(
+                    name.span,
                     "cannot access a field of {row}, which has type {}",
                     crate::expr::type_name(other)
                 );
-                return Err(PlanError::new(name.span, message));
             }
         };
         let message = format!("{row} has no field `{name}`; available fields: {supported}");
@@ -388,8 +378,7 @@ impl<'a> Binder<'a> {
             AccessExpr::Dot(Ast::Identifier(name)) => return self.field(value, name),
             AccessExpr::Subscript(Subscript::Index { index }) => index,
             _ => {
-                let message = "unsupported subscript; use a[1], m['key'] or r.name";
-                return Err(PlanError::new(root.span(), message));
+                return plan_err!(root.span(), "unsupported subscript; use a[1], m['key'] or r.name");
             }
         };
         let key = self.bind(position)?;
@@ -442,10 +431,10 @@ impl<'a> Binder<'a> {
                     BinaryOperator::Modulo => Function::Modulo,
                     _ => {
                         let supported = "+ - * / % || = <> < <= > >= AND OR";
-                        return Err(PlanError::new(
+                        return plan_err!(
                             right.span(),
-                            format!("unsupported operator {op}; supported operators: {supported}"),
-                        ));
+                            "unsupported operator {op}; supported operators: {supported}"
+                        );
                     }
                 };
                 return Expr::arithmetic(function, lhs, rhs).or_at(&[left, right]);
@@ -465,10 +454,10 @@ impl<'a> Binder<'a> {
             Some(Value::Text(name)) => format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\"")),
             Some(Value::Int(position @ 0..)) => format!("$[{position}]"),
             _ => {
-                return Err(PlanError::new(
+                return plan_err!(
                     right.span(),
-                    "expected a member name in single quotes, or an array index",
-                ));
+                    "-> and ->> require a member name in single quotes, or an array index"
+                );
             }
         };
         let path = Expr::literal(Value::Text(path));
@@ -487,10 +476,10 @@ impl<'a> Binder<'a> {
             UnaryOperator::Not => self.bind(inner)?.opposite().or_at(&[inner]),
             UnaryOperator::Plus => self.bind(inner),
             UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
-            _ => Err(PlanError::new(
+            _ => plan_err!(
                 inner.span(),
-                format!("unsupported unary operator {op}; supported operators: - + NOT"),
-            )),
+                "unsupported unary operator {op}; supported operators: - + NOT"
+            ),
         }
     }
 
@@ -507,10 +496,7 @@ impl<'a> Binder<'a> {
             Some(ast) => match self.bind(ast)?.as_literal() {
                 Some(Value::Text(text)) if text.chars().count() == 1 => text.chars().next(),
                 _ => {
-                    return Err(PlanError::new(
-                        ast.span(),
-                        "ESCAPE must be a single character in single quotes",
-                    ));
+                    return plan_err!(ast.span(), "ESCAPE must be a single character in single quotes");
                 }
             },
         };
@@ -536,8 +522,10 @@ impl<'a> Binder<'a> {
             };
         }
         if requires_over(&name) {
-            let message = format!("{name} requires an OVER clause: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "{name} requires an OVER clause: {name}(...) OVER (PARTITION BY ... ORDER BY ...)"
+            );
         }
         if let Some(bound) = window::bound(&name) {
             return Ok(bound);
@@ -546,10 +534,10 @@ impl<'a> Binder<'a> {
             return self.aggregate(&name, call);
         }
         if window::is_window(&name) {
-            let message = format!(
+            return plan_err!(
+                span,
                 "{name} is only allowed in FROM and GROUP BY; select its bounds with {name}_START and {name}_END"
             );
-            return Err(PlanError::new(span, message));
         }
         let arguments = arguments(call)?;
         let mut values = Vec::with_capacity(arguments.len());
@@ -590,10 +578,10 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
         with_fill,
     } = by;
     let descending = match sort {
-        _ if with_fill.is_some() => return Err(PlanError::new(by.expr.span(), "WITH FILL is not supported")),
+        _ if with_fill.is_some() => return plan_err!(by.expr.span(), "WITH FILL is not supported"),
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
-        Some(_) => return Err(PlanError::new(by.expr.span(), "expected ASC or DESC")),
+        Some(_) => return plan_err!(by.expr.span(), "expected ASC or DESC"),
     };
     if let Some(first) = nulls_first.filter(|first| *first != descending) {
         order.push((expr.clone().is_null(), Descending(first)));
@@ -664,18 +652,12 @@ pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, PlanError> {
         FunctionArguments::None => return Ok(Vec::new()),
         FunctionArguments::List(list) if list.clauses.is_empty() => &list.args,
         _ => {
-            return Err(PlanError::new(
-                span,
-                "function arguments must be a comma-separated list of expressions",
-            ));
+            return plan_err!(span, "function arguments must be a comma-separated list of expressions");
         }
     };
     let positional = list.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        _ => Err(PlanError::new(
-            span,
-            format!("{} does not support named or wildcard arguments", call.name),
-        )),
+        _ => plan_err!(span, "{} does not support named or wildcard arguments", call.name),
     });
     positional.collect()
 }

@@ -102,10 +102,7 @@ impl Planner {
                 _ => continue,
             };
             if !self.names.insert(validated_name(name)?) {
-                return Err(PlanError::new(
-                    name.span,
-                    format!("the name `{name}` is already in use"),
-                ));
+                return plan_err!(name.span, "the name `{name}` is already in use");
             }
         }
         // Other engines declare sinks with CREATE TABLE, so a table that is inserted into is a sink.
@@ -178,16 +175,16 @@ impl Planner {
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
             Statement::Set(setting) => self.set_state_ttl(None, setting),
-            Statement::Query(_, at) if sinkless == SinklessQuery::Rejected => Err(PlanError::new(
+            Statement::Query(_, at) if sinkless == SinklessQuery::Rejected => plan_err!(
                 *at,
-                "query has no sink; use INSERT INTO, or print its rows with `proffer stream try`",
-            )),
+                "query has no sink; use INSERT INTO, or print its rows with `proffer stream try`"
+            ),
             Statement::Query(query, at) if sinkless == SinklessQuery::Printed => self.print(query, *at),
             Statement::Query(query, _) => {
                 let relation = self.query(query, &[], "query")?;
                 let relation = self.materialize_deferred(relation, "query")?;
                 let exprs = relation
-                    .visible_columns()
+                    .visible()
                     .map(|column| (column.name.clone(), column.expr.clone()))
                     .collect();
                 let root = self.project(relation.node, exprs, "query.select")?;
@@ -200,8 +197,11 @@ impl Planner {
     /// Sets the state TTL of one sink or view, or of the whole job if `statement` is `None`.
     pub(super) fn set_state_ttl(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), PlanError> {
         if ![STATE_TTL, flink_options::STATE_TTL].contains(&&*setting.key) {
-            let message = format!("unknown setting `{}`; supported here: {STATE_TTL}", setting.key);
-            return Err(PlanError::new(setting.at, message));
+            return plan_err!(
+                setting.at,
+                "unknown setting `{}`; supported here: {STATE_TTL}",
+                setting.key
+            );
         }
         let ttl_ms = time_to_live(&setting.value);
         let message = format!("{STATE_TTL}: expected a duration such as '1 day', '12 hours' or '30 minutes'");
@@ -218,10 +218,10 @@ impl Planner {
         self.selects += 1;
         match self.selects <= SELECTS_MAX {
             true => Ok(()),
-            false => Err(PlanError::new(
+            false => plan_err!(
                 at,
-                "too many nested subqueries; move some of them into views with CREATE VIEW",
-            )),
+                "too many nested subqueries; move some of them into views with CREATE VIEW"
+            ),
         }
     }
 
@@ -271,8 +271,10 @@ impl Planner {
         kind: Kind,
     ) -> Result<usize, PlanError> {
         if self.nodes.len() >= NODES_MAX {
-            let message = format!("script is too large: its plan has more than {NODES_MAX} operators");
-            return Err(PlanError::new(Location::new(1, 1), message));
+            return plan_err!(
+                Location::new(1, 1),
+                "script is too large: its plan has more than {NODES_MAX} operators"
+            );
         }
         let mut unique_name = name.to_owned();
         for number in 2.. {
@@ -331,7 +333,7 @@ impl Planner {
         let repeated = common_subexpressions(exprs.iter().map(|(_, expr)| expr));
         if !repeated.is_empty() {
             // Common subexpressions are computed once, in an earlier projection.
-            let (node, indices) = self.materialize_columns(node, &repeated, name)?;
+            let (node, indices) = self.materialize(node, &repeated, name)?;
             let schema = self.schema(node);
             let column = |part: &Expr| {
                 let existing = repeated.iter().position(|other| other == part)?;
@@ -358,7 +360,7 @@ impl Planner {
 
     /// Materializes expressions as columns. Returns a node that starts with the columns of `node`, and the index of
     /// each expression in it.
-    pub(super) fn materialize_columns(
+    pub(super) fn materialize(
         &mut self,
         node: usize,
         exprs: &[Expr],
@@ -366,8 +368,10 @@ impl Planner {
     ) -> Result<(usize, Vec<usize>), PlanError> {
         if let Some(expr) = exprs.iter().find(|expr| !is_storable(expr.data_type())) {
             let found = type_name(expr.data_type());
-            let message = format!("cannot group, join or order by {expr}, which has type {found}");
-            return Err(PlanError::new(Span::empty(), message));
+            return plan_err!(
+                Span::empty(),
+                "cannot group, join or order by {expr}, which has type {found}"
+            );
         }
         let schema = self.schema(node);
         let count = schema.fields().len();
@@ -424,12 +428,16 @@ impl Planner {
         let pending = pending.as_ref().clone();
         let at = Location::new(0, 0);
         if matches!(pending.window, Window::Session { .. } | Window::Processing { .. }) {
-            let message = "session and processing-time windows require GROUP BY window_start, window_end";
-            return Err(PlanError::new(at, message));
+            return plan_err!(
+                at,
+                "session and processing-time windows require GROUP BY window_start, window_end"
+            );
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
-            let message = "window options for late rows require GROUP BY window_start, window_end";
-            return Err(PlanError::new(at, message));
+            return plan_err!(
+                at,
+                "window options for late rows require GROUP BY window_start, window_end"
+            );
         }
         let schema = self.schema(relation.node);
         let (start, end) = (schema.fields().len(), schema.fields().len() + 1);
@@ -477,7 +485,7 @@ impl Planner {
         if exprs.is_empty() {
             return Ok(relation);
         }
-        let (node, indices) = self.materialize_columns(relation.node, &exprs, scope)?;
+        let (node, indices) = self.materialize(relation.node, &exprs, scope)?;
         let schema = self.schema(node);
         relation.node = node;
         relation.replace(|expr| {
@@ -489,13 +497,13 @@ impl Planner {
 
     /// Applies column aliases, if there are any, to the visible columns.
     pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), PlanError> {
-        let shown = relation.visible_columns().count();
+        let shown = relation.visible().count();
         if let (Some(first), true) = (names.first(), names.len() != shown) {
-            let message = format!(
+            return plan_err!(
+                first.span,
                 "{} column names are given, but the query has {shown} columns",
                 names.len()
             );
-            return Err(PlanError::new(first.span, message));
         }
         let columns = relation.columns.iter_mut().filter(|column| !column.hidden);
         for (column, name) in columns.zip(names) {
@@ -509,8 +517,10 @@ impl Planner {
         let has_name = |existing: &str| existing.eq_ignore_ascii_case(&name.value);
         let existing = ctes.iter().chain(&self.tables).any(|(existing, _)| has_name(existing));
         if !existing && self.sinks.iter().any(|sink| has_name(&sink.spec.name)) {
-            let message = format!("cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query");
-            return Err(PlanError::new(name.span, message));
+            return plan_err!(
+                name.span,
+                "cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query"
+            );
         }
         let existing = ctes.iter().rev().chain(&self.tables);
         find(
@@ -525,10 +535,7 @@ impl Planner {
 pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), PlanError> {
     match count <= COLUMNS_MAX {
         true => Ok(()),
-        false => Err(PlanError::new(
-            at,
-            format!("too many columns: {count}, the maximum is {COLUMNS_MAX}"),
-        )),
+        false => plan_err!(at, "too many columns: {count}, the maximum is {COLUMNS_MAX}"),
     }
 }
 

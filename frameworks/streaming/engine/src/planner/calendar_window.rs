@@ -6,7 +6,7 @@ use sqlparser::ast::{Expr as Ast, FunctionArg, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::literal::{Length, interval_length};
 use super::relation::{Bounds, Relation, Shape, Windows};
 use super::window::{STEPS_MAX, WindowArguments, time_column};
@@ -39,13 +39,13 @@ impl Planner {
             };
             args.finish(CUMULATE_USAGE)?;
             if step_ms == 0 || size_ms % step_ms != 0 || size_ms / step_ms > STEPS_MAX {
-                let message = format!(
+                return plan_err!(
+                    span,
                     "the size of a CUMULATE window must be a multiple of its step, and at most {STEPS_MAX} steps"
                 );
-                return Err(PlanError::new(span, message));
             }
             let (start, ends) = time.cumulate_windows(size_ms, step_ms);
-            let (node, indices) = self.materialize_columns(relation.node, &[start, ends], scope)?;
+            let (node, indices) = self.materialize(relation.node, &[start, ends], scope)?;
             let mut fields: Vec<_> = self.schema(node).fields().iter().cloned().collect();
             fields.push(Arc::new(Field::new("window_end", EVENT_TIME, true)));
             let (end, schema, event_time) = (
@@ -74,17 +74,14 @@ impl Planner {
             },
             Some(other) => Err(PlanError::new(other.span(), CALENDAR_USAGE)),
         };
-        let zone = Zone::new(&zone?).map_err(|message| PlanError::new(span, message))?;
+        let zone = Zone::new(&zone?).at(span)?;
         let time = self.time_argument(&mut args, relation, CALENDAR_USAGE)?;
         args.next("size");
         args.finish(CALENDAR_USAGE)?;
-        let window_bounds = window(&time, unit, &zone).map_err(|error| PlanError::new(span, error.message))?;
-        let has_time = time
-            .is_null()
-            .opposite()
-            .map_err(|error| PlanError::new(span, error.message))?;
+        let window_bounds = window(&time, unit, &zone).at(span)?;
+        let has_time = time.is_null().opposite().at(span)?;
         relation.node = self.filter(relation.node, vec![has_time], scope)?;
-        let (node, indices) = self.materialize_columns(relation.node, &window_bounds, scope)?;
+        let (node, indices) = self.materialize(relation.node, &window_bounds, scope)?;
         relation.node = node;
         relation.windows = bounds(indices[0], indices[1]);
         Ok(true)
@@ -100,10 +97,10 @@ impl Planner {
         let node = &self.nodes[relation.node];
         let is_window_end = node.event_time.is_some() && self.window_ends.contains(&relation.node);
         let Some(column) = time_column(ast, &relation.columns, node, is_window_end)? else {
-            return Err(PlanError::new(
+            return plan_err!(
                 ast.span(),
-                "CUMULATE and calendar windows do not support processing time",
-            ));
+                "CUMULATE and calendar windows do not support processing time"
+            );
         };
         let time = Expr::column(&node.schema, column);
         Ok(match is_window_end {

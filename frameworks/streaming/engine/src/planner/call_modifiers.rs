@@ -84,10 +84,9 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         ),
     ];
     match unsupported.iter().find(|(is_present, _)| *is_present) {
-        Some((_, modifier)) if !compat::is_stored_v1_job() => Err(PlanError::new(
-            call.name.span(),
-            format!("{name} does not support {modifier}"),
-        )),
+        Some((_, modifier)) if !compat::is_stored_v1_job() => {
+            plan_err!(call.name.span(), "{name} does not support {modifier}")
+        }
         _ => Ok(()),
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
 
-use super::error::{PlanError, listed};
+use super::error::{AtPosition, PlanError, listed};
 use super::volatile::is_volatile;
 use crate::batch::Schema;
 use crate::capabilities::{self, Accepts};
@@ -355,11 +355,11 @@ impl<'a> ChangelogPlanner<'a> {
         match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
             Some(expr) => {
-                let message = format!(
+                plan_err!(
+                    self.script_position(index),
                     "{expr} is non-deterministic and cannot be applied to updating rows; compute it on the \
                      source rows, before grouping or joining"
-                );
-                Err(PlanError::new(self.script_position(index), message))
+                )
             }
         }
     }
@@ -382,12 +382,12 @@ impl<'a> ChangelogPlanner<'a> {
             unreachable!("the caller matched an aggregate")
         };
         if changes && let Some(unsupported) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
-            let message = format!(
+            return plan_err!(
+                self.script_position(index),
                 "{} without an event time depends on arrival order and cannot be applied to updating rows; use \
                  MIN_BY(x, by) or MAX_BY(x, by)",
                 unsupported.function.name()
             );
-            return Err(PlanError::new(self.script_position(index), message));
         }
         if aggregates.is_empty() && !changes {
             let step = Step::First {
@@ -568,8 +568,7 @@ impl<'a> ChangelogPlanner<'a> {
                     return Err(PlanError::new(at, message));
                 }
                 (Accepts::Keys(keys), _) => {
-                    self.check_unique_key(input, keys, &spec.name)
-                        .map_err(|message| PlanError::new(at, message))?;
+                    self.check_unique_key(input, keys, &spec.name).at(at)?;
                     let adjacent_key = self.properties[input].adjacent_key.as_ref();
                     let in_order =
                         adjacent_key.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));

@@ -172,7 +172,7 @@ impl Pruning {
         let Some(&first) = node.inputs.first() else {
             return self.source(index, node);
         };
-        let expr = |pruning: &Pruning, expr: &Expr| expr.remap_columns(&|column| pruning.remap(first, column));
+        let expr = |pruning: &Pruning, expr: &Expr| expr.remap(&|column| pruning.remap(first, column));
         let window = |pruning: &Pruning, mut window: Window| {
             if let Some(time) = window.time_mut() {
                 *time = pruning.remap(first, *time);
@@ -340,7 +340,7 @@ impl Pruning {
                 partition.iter_mut().for_each(remap);
                 order.iter_mut().for_each(|(column, _)| remap(column));
                 due.column().into_iter().for_each(remap);
-                *calls = calls.iter().map(|call| call.remap_columns(&new_position)).collect();
+                *calls = calls.iter().map(|call| call.remap(&new_position)).collect();
                 width - plan.nodes[input].schema.fields().len()
             }
             Kind::Latest { keys } => {
@@ -398,7 +398,7 @@ impl Pruning {
             all(0, left_keys);
             all(1, right_keys);
             let moved = |column: usize| index_of(&retained, column);
-            *condition = condition.as_ref().map(|condition| condition.remap_columns(&moved));
+            *condition = condition.as_ref().map(|condition| condition.remap(&moved));
         }
         self.add(index, node, select_columns(node, &retained), retained, kind);
         self.nodes.last_mut().expect("a node was just added").inputs = inputs;
@@ -450,7 +450,7 @@ impl Pruning {
                 .filter(|column| *column < physical_count)
                 .collect(),
             computed: computed
-                .map(|(_, (name, expr))| (name.clone(), expr.remap_columns(&new_position)))
+                .map(|(_, (name, expr))| (name.clone(), expr.remap(&new_position)))
                 .collect(),
             watermark: watermark.map(|watermark| Watermark {
                 column: new_position(watermark.column),

@@ -9,7 +9,7 @@ use sqlparser::tokenizer::{Location, Span};
 use super::binder::Binder;
 use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
 use super::column_type::{data_type, is_storable};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::parse::{ColumnKind, Declaration, Setting, find, validated_name};
 use super::relation::{Column, Relation, Windows};
 use super::{flink_options, volatile};
@@ -34,7 +34,7 @@ impl Planner {
                 at,
             } = &column.kind
             {
-                let data_type = data_type(sql_type).map_err(|message| PlanError::new(*at, message))?;
+                let data_type = data_type(sql_type).at(*at)?;
                 let (index, name) = (fields.len(), &column.name.value);
                 let expr = Expr::column_of(index, name, data_type.clone(), !not_null);
                 columns.push(Column {
@@ -45,10 +45,10 @@ impl Planner {
             }
         }
         if fields.is_empty() {
-            return Err(PlanError::new(
+            return plan_err!(
                 declaration.name.span,
-                "a source must declare its columns: (name TYPE, ...)",
-            ));
+                "a source must declare its columns: (name TYPE, ...)"
+            );
         }
         // A computed column may use all physical columns and the computed columns before it.
         let mut all_columns = Vec::new();
@@ -61,7 +61,7 @@ impl Planner {
                     let computed = Column::new(&column.name.value, Binder::new(&in_scope).bind(ast)?);
                     if !is_storable(computed.expr.data_type()) {
                         let found = type_name(computed.expr.data_type());
-                        return Err(PlanError::new(ast.span(), format!("a column cannot have type {found}")));
+                        return plan_err!(ast.span(), "a column cannot have type {found}");
                     }
                     in_scope.push(computed.clone());
                     computed
@@ -113,8 +113,10 @@ impl Planner {
             spec.primary_key.push(column);
         }
         if !declaration.is_table && !spec.primary_key.is_empty() {
-            let message = "a SOURCE cannot have a primary key; use CREATE TABLE";
-            return Err(PlanError::new(declaration.name.span, message));
+            return plan_err!(
+                declaration.name.span,
+                "a SOURCE cannot have a primary key; use CREATE TABLE"
+            );
         }
         let (options, dead_letter) = options(declaration, &["dead_letter"])?;
         spec.options = options;
@@ -161,25 +163,22 @@ impl Planner {
                     not_null,
                     at,
                 } => {
-                    let data_type = data_type(sql_type).map_err(|message| PlanError::new(*at, message))?;
+                    let data_type = data_type(sql_type).at(*at)?;
                     fields.push(Field::new(&column.name.value, data_type, !not_null));
                 }
                 ColumnKind::Computed(ast) => {
-                    return Err(PlanError::new(
+                    return plan_err!(
                         ast.span(),
-                        "a sink cannot have computed columns; compute the value in the query that inserts into it",
-                    ));
+                        "a sink cannot have computed columns; compute the value in the query that inserts into it"
+                    );
                 }
             }
         }
         if let Some(watermark) = &declaration.watermark {
-            return Err(PlanError::new(
-                watermark.at,
-                "a sink cannot have a watermark; declare it on the source",
-            ));
+            return plan_err!(watermark.at, "a sink cannot have a watermark; declare it on the source");
         }
         if let Some(key) = declaration.primary_key.first() {
-            return Err(PlanError::new(key.span, "a sink cannot have a primary key"));
+            return plan_err!(key.span, "a sink cannot have a primary key");
         }
         let (options, ttl) = options(declaration, &[STATE_TTL])?;
         if let Some((value, at)) = ttl {
@@ -210,29 +209,28 @@ impl Planner {
 /// Checks that a Debezium source can represent deletes, which may carry only the primary key.
 fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), PlanError> {
     if !declaration.is_table {
-        let message = "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY";
-        return Err(PlanError::new(declaration.name.span, message));
+        return plan_err!(
+            declaration.name.span,
+            "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY"
+        );
     }
     let fields = spec.schema.fields().iter().enumerate();
     let mut not_null_fields = fields.filter(|(index, field)| !field.is_nullable() && !spec.primary_key.contains(index));
     match not_null_fields.next() {
         None => Ok(()),
         Some((_, field)) => {
-            let message = format!(
+            plan_err!(
+                declaration.name.span,
                 "column `{}` cannot be NOT NULL, because a Debezium delete may carry only the primary key",
                 field.name()
-            );
-            Err(PlanError::new(declaration.name.span, message))
+            )
         }
     }
 }
 
 fn check_unique_column<'a>(name: &Ident, mut earlier: impl Iterator<Item = &'a str>) -> Result<(), PlanError> {
     match earlier.any(|other| other == name.value) {
-        true => Err(PlanError::new(
-            name.span,
-            format!("column `{name}` is declared more than once"),
-        )),
+        true => plan_err!(name.span, "column `{name}` is declared more than once"),
         false => Ok(()),
     }
 }
@@ -250,10 +248,7 @@ fn options(
         if planner_keys.contains(&setting.key.as_str()) {
             planner_option = Some((setting.value.clone(), setting.at));
         } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
-            return Err(PlanError::new(
-                setting.at,
-                format!("option `{}` is specified more than once", setting.key),
-            ));
+            return plan_err!(setting.at, "option `{}` is specified more than once", setting.key);
         }
     }
     Ok((options, planner_option))
@@ -289,11 +284,11 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let index = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
     let time = &columns[index].expr;
     if *time.data_type() != EVENT_TIME {
-        let message = format!(
+        return plan_err!(
+            watermark.column.span,
             "the watermark column must be a TIMESTAMP, found {}",
             type_name(time.data_type())
         );
-        return Err(PlanError::new(watermark.column.span, message));
     }
     let expr = Binder::new(columns).bind(&watermark.expr)?;
     let delay = match expr.as_call() {

@@ -305,9 +305,10 @@ impl Planner {
             GroupByExpr::Expressions(group_keys_ast, _)
                 if partitions && group_keys_ast.iter().any(is_grouping_sets) =>
             {
-                let message =
-                    "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL";
-                return Err(PlanError::new(select.span(), message));
+                return plan_err!(
+                    select.span(),
+                    "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL"
+                );
             }
             _ => false,
         };

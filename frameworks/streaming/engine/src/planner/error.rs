@@ -124,3 +124,21 @@ pub(super) fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> Strin
     }
     text
 }
+
+impl From<String> for PlanError {
+    /// The result has no position: see [`PlanError::or_at`].
+    fn from(message: String) -> PlanError {
+        PlanError::new(Span::empty(), message)
+    }
+}
+
+/// Converts the error of a result to a [`PlanError`] at a position, unless it already has one.
+pub(super) trait AtPosition<T> {
+    fn at(self, at: impl Into<Position>) -> Result<T, PlanError>;
+}
+
+impl<T, E: Into<PlanError>> AtPosition<T> for Result<T, E> {
+    fn at(self, at: impl Into<Position>) -> Result<T, PlanError> {
+        self.map_err(|error| error.into().or_at(at))
+    }
+}

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::decorrelation::{self, Usage};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::join::Joined;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
@@ -181,8 +181,10 @@ impl Planner {
             (JoinKind::Left, None) if is_on => {}
             _ if compat::is_stored_v1_job() => {}
             _ => {
-                let message = "UNNEST only supports CROSS JOIN, JOIN ... ON, and LEFT JOIN ... ON TRUE";
-                return Err(PlanError::new(span, message));
+                return plan_err!(
+                    span,
+                    "UNNEST only supports CROSS JOIN, JOIN ... ON, and LEFT JOIN ... ON TRUE"
+                );
             }
         }
         tables.items.push(FromItem::listed(relation, span));
@@ -237,8 +239,7 @@ impl Planner {
                 self.join_all(items, early_filter.as_ref(), scope)?
             }
         };
-        self.materialize_deferred(joined, scope)
-            .map_err(|error| error.or_at(span))
+        self.materialize_deferred(joined, scope).at(span)
     }
 
     fn filter_single(
@@ -295,7 +296,7 @@ impl Planner {
             rewrite_along(&mut relation, &mut on_bounds, |relation| {
                 self.assign_windows(relation, scope)
             })
-            .map_err(|error| error.or_at(span))?;
+            .at(span)?;
             relation.node = self.filter(relation.node, on_bounds, scope)?;
         }
         Ok(relation)
@@ -339,7 +340,7 @@ impl Planner {
             .chain(order.iter().map(|(expr, _)| expr))
             .cloned()
             .collect();
-        let (input, indices) = self.materialize_columns(relation.node, &exprs, scope)?;
+        let (input, indices) = self.materialize(relation.node, &exprs, scope)?;
         let (partition, sort_keys) = indices.split_at(partition.len());
         let sort_keys = sort_keys
             .iter()
@@ -390,7 +391,7 @@ impl Planner {
         };
         let end = Expr::column(&self.schema(node), bounds.end);
         let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)))?;
-        let (node, indices) = self.materialize_columns(node, &[start], scope)?;
+        let (node, indices) = self.materialize(node, &[start], scope)?;
         Ok((node, indices[0]))
     }
 
@@ -413,8 +414,10 @@ impl Planner {
     ) -> Result<Relation, PlanError> {
         let name = name.to_ascii_uppercase();
         if !window::is_window(&name) && name != "CUMULATE" {
-            let message = format!("unknown table function {name}; supported: TUMBLE, HOP, SESSION, CUMULATE, UNNEST");
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "unknown table function {name}; supported: TUMBLE, HOP, SESSION, CUMULATE, UNNEST"
+            );
         }
         let relation = match arguments.first() {
             Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Identifier(table)))) => self.table(table, ctes)?,
@@ -422,20 +425,17 @@ impl Planner {
                 self.query(query, ctes, scope)?
             }
             _ => {
-                return Err(PlanError::new(
-                    span,
-                    format!("the first argument of {name} must be a table name or a subquery"),
-                ));
+                return plan_err!(span, "the first argument of {name} must be a table name or a subquery");
             }
         };
         let mut relation = self.materialize_deferred(relation, scope)?;
         let is_changelog = self
             .changelog_windows(&name, &arguments[1..], &mut relation, span, scope)
-            .map_err(|error| error.or_at(span))?;
+            .at(span)?;
         let has_bound_columns = is_changelog
             || self
                 .variable_length_windows(&name, &arguments[1..], &mut relation, span, scope)
-                .map_err(|error| error.or_at(span))?;
+                .at(span)?;
         let (start, end) = match &relation.windows {
             Windows::Columns(bounds) if has_bound_columns => {
                 let schema = self.schema(relation.node);
@@ -535,11 +535,11 @@ fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Optio
         Some((Function::Now, _)) => Ok(None),
         _ if compat::is_stored_v1_job() => Ok(None),
         _ if !table.primary_key.is_empty() && !preceding.is_empty() => Ok(Some(time)),
-        _ => Err(PlanError::new(
+        _ => plan_err!(
             time_ast.span(),
             "FOR SYSTEM_TIME AS OF an event time requires a TABLE with a primary key and a WATERMARK, on the \
-             right side of a JOIN",
-        )),
+             right side of a JOIN"
+        ),
     }
 }
 

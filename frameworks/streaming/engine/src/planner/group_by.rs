@@ -112,13 +112,10 @@ impl Planner {
         let mut bounds = Vec::new();
         for call in set.keys.iter().filter_map(as_window) {
             if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
-                return Err(PlanError::new(call.span(), "GROUP BY supports only one window"));
+                return plan_err!(call.span(), "GROUP BY supports only one window");
             }
             let FunctionArguments::List(list) = &call.args else {
-                return Err(PlanError::new(
-                    call.span(),
-                    "a window requires a time column and a size",
-                ));
+                return plan_err!(call.span(), "a window requires a time column and a size");
             };
             let name = call.name.to_string().to_ascii_uppercase();
             let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
@@ -191,15 +188,15 @@ impl Planner {
         calls: Vec<AggregateCall>,
         scope: &str,
     ) -> Result<Grouped, PlanError> {
-        let plan_error = |message: String| PlanError::new(Span::empty(), message);
         let (mut named, mut constants): (Vec<NamedAggregate>, _) = (Vec::new(), Vec::new());
         for (index, call) in calls.into_iter().enumerate() {
             if let Some(key) = call.argument.as_ref().filter(|_| call.is_grouping) {
                 let is_present = keys.by.iter().flatten().any(|by| by == key);
                 if !is_present && !keys.all.contains(key) {
-                    return Err(plan_error(format!(
+                    return plan_err!(
+                        Span::empty(),
                         "arguments of GROUPING must be GROUP BY keys, but {key} is not"
-                    )));
+                    );
                 }
                 constants.push((index, Expr::literal(Value::BigInt((!is_present).into()))));
                 continue;
@@ -210,7 +207,7 @@ impl Planner {
         }
         if keys.by.is_none() && named.is_empty() && !compat::is_version_1() {
             // The global group exists even for empty input, which requires at least one aggregate.
-            let count = AggregateCall::new("COUNT", Vec::new(), false, None).map_err(plan_error)?;
+            let count = AggregateCall::new("COUNT", Vec::new(), false, None)?;
             named.push(("count".to_owned(), count));
         }
         let mut grouped = self.group(relation, keys.by, &named, scope)?;
@@ -261,9 +258,10 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
     let follows_star =
         index.is_some_and(|index| select.projection.iter().take(index).any(|item| expr_of(item).is_none()));
     if whole_number(ast).is_some() && (selected.is_none() || follows_star) && !compat::is_stored_v1_job() {
-        let message =
-            format!("GROUP BY position {ast} is not in the select list, or follows a *; name the column instead");
-        return Err(PlanError::new(ast.span(), message));
+        return plan_err!(
+            ast.span(),
+            "GROUP BY position {ast} is not in the select list, or follows a *; name the column instead"
+        );
     }
     Binder::new(&relation.columns).bind(selected.unwrap_or(ast))
 }

@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Span};
 
 use super::builder::{Planner, Sink};
 use super::column_type::is_storable;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::parse::find;
 use super::relation::{Column, Relation, Windows};
 use super::select::{limit, offset};
@@ -80,10 +80,8 @@ impl Planner {
         at: &Ident,
         scope: &str,
     ) -> Result<(), PlanError> {
-        let relation = self
-            .materialize_deferred(relation, scope)
-            .map_err(|error| error.or_at(at.span))?;
-        let visible: Vec<Column> = relation.visible_columns().cloned().collect();
+        let relation = self.materialize_deferred(relation, scope).at(at.span)?;
+        let visible: Vec<Column> = relation.visible().cloned().collect();
         if self.sinks[sink].infers_columns {
             self.infer_sink_schema(sink, &visible, names, at)?;
         }
@@ -92,21 +90,21 @@ impl Planner {
         if names.is_empty() {
             if visible.len() != assigned.len() {
                 let (sink, columns) = (&self.sinks[sink].spec.name, assigned.len());
-                let message = format!(
+                return plan_err!(
+                    at.span,
                     "sink `{sink}` has {columns} columns, but the query returns {}",
                     visible.len()
                 );
-                return Err(PlanError::new(at.span, message));
             }
             assigned = visible.iter().map(Some).collect();
         } else {
             if names.len() != visible.len() {
-                let message = format!(
+                return plan_err!(
+                    at.span,
                     "INSERT names {} columns, but the query returns {}",
                     names.len(),
                     visible.len()
                 );
-                return Err(PlanError::new(at.span, message));
             }
             for (name, column) in names.iter().zip(&visible) {
                 let fields = schema
@@ -120,15 +118,15 @@ impl Planner {
         let mut exprs = Vec::new();
         for (field, column) in schema.fields().iter().zip(assigned) {
             let expr = match column {
-                Some(column) => self
-                    .assignment_cast(relation.node, column, field)
-                    .map_err(|message| PlanError::new(at.span, message))?,
+                Some(column) => self.assignment_cast(relation.node, column, field).at(at.span)?,
                 None => Expr::null(field.data_type().clone()),
             };
             if expr.nullable() && !field.is_nullable() {
                 let name = field.name();
-                let message = format!("column `{name}` is NOT NULL, but the inserted value may be NULL; use COALESCE");
-                return Err(PlanError::new(at.span, message));
+                return plan_err!(
+                    at.span,
+                    "column `{name}` is NOT NULL, but the inserted value may be NULL; use COALESCE"
+                );
             }
             exprs.push((field.name().clone(), expr));
         }
@@ -150,18 +148,15 @@ impl Planner {
         for (index, column) in visible.iter().enumerate() {
             let name = names.get(index).map_or(&column.name, |name| &name.value);
             if fields.iter().any(|field| field.name() == name) {
-                let message = format!("duplicate column name `{name}`; rename one with AS");
-                return Err(PlanError::new(at.span, message));
+                return plan_err!(at.span, "duplicate column name `{name}`; rename one with AS");
             }
             if !is_storable(column.expr.data_type()) {
                 let found = type_name(column.expr.data_type());
-                return Err(PlanError::new(
+                return plan_err!(
                     at.span,
-                    format!(
-                        "column `{name}` has type {found}, which a sink cannot store; use CAST, or \
+                    "column `{name}` has type {found}, which a sink cannot store; use CAST, or \
                      TIMESTAMPDIFF(SECOND, a, b) for an interval"
-                    ),
-                ));
+                );
             }
             fields.push(Field::new(name, column.expr.data_type().clone(), true));
         }

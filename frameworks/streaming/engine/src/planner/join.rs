@@ -97,9 +97,10 @@ impl Planner {
         }
         let mut condition = self.analyze_condition(&mut left, &mut right, outer, on, scope)?;
         if let Some(call) = volatile::copied(&condition.residual).first() {
-            let message =
-                format!("{call} would be evaluated twice in this join condition; select it in a subquery first");
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "{call} would be evaluated twice in this join condition; select it in a subquery first"
+            );
         }
         let joined = if right.primary_key.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
@@ -118,7 +119,7 @@ impl Planner {
             right
                 .exprs
                 .iter()
-                .map(|expr| rebind(&expr.remap_columns(&|column| column + left_width))),
+                .map(|expr| rebind(&expr.remap(&|column| column + left_width))),
         );
         debug_assert_eq!(exprs.len(), left_count + right.exprs.len());
         Ok(Joined {
@@ -152,7 +153,7 @@ impl Planner {
     ) -> Result<Joined, PlanError> {
         let (left_width, right_width) = (left.exprs.len(), right.exprs.len());
         let on = on.iter().map(|expr| {
-            expr.remap_columns(&|column| {
+            expr.remap(&|column| {
                 if column < left_width {
                     column + right_width
                 } else {
@@ -174,7 +175,7 @@ impl Planner {
     }
 
     fn materialize_side(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
-        let (node, indices) = self.materialize_columns(side.node, &side.exprs, scope)?;
+        let (node, indices) = self.materialize(side.node, &side.exprs, scope)?;
         if node != side.node && compat::is_version_1() {
             side.primary_key.clear();
         }
@@ -197,7 +198,7 @@ impl Planner {
         let left_count = left.exprs.len();
         let is_left = |expr: &Expr| !uses(expr, |column| column >= left_count);
         let is_right = |expr: &Expr| !uses(expr, |column| column < left_count);
-        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.remap_columns(&|column| column - left_count));
+        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.remap(&|column| column - left_count));
         let (mut condition, mut residual) = (JoinCondition::default(), Vec::new());
         let (mut left_exprs, mut right_exprs) = (Vec::new(), Vec::new());
         condition.never_holds = on.iter().any(join_keys::never_holds);
@@ -233,7 +234,7 @@ impl Planner {
                 let column = expr.as_column()?;
                 Some(match column.checked_sub(left_count) {
                     None => left.exprs[column].clone(),
-                    Some(column) => right.exprs[column].remap_columns(&|column| column + left_width),
+                    Some(column) => right.exprs[column].remap(&|column| column + left_width),
                 })
             })
         });
@@ -249,8 +250,8 @@ impl Planner {
         scope: &str,
     ) -> Result<(Vec<usize>, Vec<usize>), PlanError> {
         let (left_exprs, right_exprs): (Vec<Expr>, Vec<Expr>) = keys.iter().cloned().unzip();
-        let (left_node, left_keys) = self.materialize_columns(left.node, &left_exprs, scope)?;
-        let (right_node, right_keys) = self.materialize_columns(right.node, &right_exprs, scope)?;
+        let (left_node, left_keys) = self.materialize(left.node, &left_exprs, scope)?;
+        let (right_node, right_keys) = self.materialize(right.node, &right_exprs, scope)?;
         (left.node, right.node) = (left_node, right_node);
         Ok((left_keys, right_keys))
     }
@@ -357,8 +358,10 @@ impl Planner {
                 .position(|(_, right)| right.as_column() == Some(column));
             let Some(found) = found else {
                 let names = listed(right.primary_key.iter().map(|column| schema.field(*column).name()));
-                let message = format!("a join with a TABLE must have an equality for each primary key column: {names}");
-                return Err(PlanError::new(span, message));
+                return plan_err!(
+                    span,
+                    "a join with a TABLE must have an equality for each primary key column: {names}"
+                );
             };
             keys.push(condition.keys.remove(found));
         }
@@ -366,7 +369,7 @@ impl Planner {
         let left_width = self.schema(left.node).fields().len();
         let mut residual = self.rewrite_residual(left, right, &condition.residual);
         for (lhs, rhs) in condition.keys {
-            let rhs = rhs.remap_columns(&|column| column + left_width);
+            let rhs = rhs.remap(&|column| column + left_width);
             residual.extend(Expr::compare(Comparison::Equal, lhs, rhs).ok());
         }
         let kind = Kind::TableJoin {
@@ -393,15 +396,16 @@ impl Planner {
     ) -> Result<Joined, PlanError> {
         let event_time = self.nodes[left.node].event_time;
         if event_time.is_none() || left.over(time).as_column() != event_time {
-            return Err(PlanError::new(
+            return plan_err!(
                 span,
-                "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()",
-            ));
+                "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()"
+            );
         }
         let Some(table_time) = self.nodes[right.node].event_time else {
-            let message =
-                "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it"
+            );
         };
         let left_time = event_time.unwrap_or_default();
         if !compat::is_version_1() {
@@ -419,9 +423,10 @@ impl Planner {
             if compat::is_stored_v1_job() {
                 return Ok(joined);
             }
-            let message =
-                "FOR SYSTEM_TIME AS OF requires JOIN or LEFT JOIN with an equality for each primary key column";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "FOR SYSTEM_TIME AS OF requires JOIN or LEFT JOIN with an equality for each primary key column"
+            );
         };
         // A projection before the join may have added columns to the table, but only at the end.
         self.nodes[joined.node].kind = Kind::VersionJoin {
@@ -483,14 +488,12 @@ impl Planner {
         span: Span,
     ) -> Result<(), PlanError> {
         match (self.growing_source(left.node), self.growing_source(right.node)) {
-            (Some(lhs), Some(rhs)) if !condition.never_holds => Err(PlanError::new(
+            (Some(lhs), Some(rhs)) if !condition.never_holds => plan_err!(
                 span,
-                format!(
-                    "cross join of the unbounded sources `{lhs}` and `{rhs}` is not supported; add an \
+                "cross join of the unbounded sources `{lhs}` and `{rhs}` is not supported; add an \
                      equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side \
                      a TABLE, a bounded source or an aggregate"
-                ),
-            )),
+            ),
             _ => Ok(()),
         }
     }
@@ -547,10 +550,10 @@ impl Planner {
             (times, time_bounds.lower_ms, time_bounds.upper_ms)
         {
             if lower_ms > upper_ms {
-                return Err(PlanError::new(
+                return plan_err!(
                     span,
-                    "the time bounds of this join contradict each other, so no rows can match",
-                ));
+                    "the time bounds of this join contradict each other, so no rows can match"
+                );
             }
             let (by_left, by_right) = (Some(left_time), Some(right_time + left_width));
             let event_time = match outer {
@@ -615,10 +618,7 @@ fn equi_keys(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Exp
         !uses(lhs, |column| column >= left_count) && !uses(rhs, |column| column < left_count)
     };
     let (lhs, rhs) = [(lhs, rhs), (rhs, lhs)].into_iter().find(is_split)?;
-    let (lhs, rhs) = (
-        left.over(lhs),
-        right.over(&rhs.remap_columns(&|column| column - left_count)),
-    );
+    let (lhs, rhs) = (left.over(lhs), right.over(&rhs.remap(&|column| column - left_count)));
     match condition.as_call()? {
         (Function::Compare(_), _) => Some(vec![(lhs, rhs)]),
         _ if right.primary_key.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),

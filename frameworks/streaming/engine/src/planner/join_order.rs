@@ -13,7 +13,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::disjunction::{branches, factored, implied};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::join::Joined;
 use super::join_keys::equated;
 use super::relation::{self, Column, Relation};
@@ -139,7 +139,7 @@ impl Numbering {
                 JoinKind::Full if compat::is_version_1() => {}
                 JoinKind::Full => {
                     let coalesced = Expr::call("COALESCE", both.into());
-                    let coalesced = coalesced.map_err(|error| PlanError::new(name.span, error.message))?;
+                    let coalesced = coalesced.at(name.span)?;
                     (self.columns[left].hidden, self.columns[right].hidden) = (true, true);
                     let coalesced = Column::new(&self.columns[left].name, coalesced);
                     self.columns.insert(left, coalesced);
@@ -351,7 +351,7 @@ impl<'a> JoinOrder<'a> {
 
     /// Rewrites an expression over the numbered columns to the column order of the joins.
     fn to_output_order(&self, expr: &Expr) -> Expr {
-        expr.remap_columns(&|number| self.output_positions[number])
+        expr.remap(&|number| self.output_positions[number])
     }
 }
 
@@ -367,15 +367,11 @@ impl Planner {
         let has_event_time = items.iter().map(is_timed).collect();
         let mut order = JoinOrder::new(items, condition, has_event_time)?;
         let (first, _) = order.take(0, 0);
-        let first = self
-            .materialize_deferred(first.relation, scope)
-            .map_err(|error| error.or_at(first.span))?;
+        let first = self.materialize_deferred(first.relation, scope).at(first.span)?;
         let mut left = Joined::new(first);
         while let Some(table) = order.next(|node| self.has_one_row(node)) {
             let (item, on) = order.take(table, left.exprs.len());
-            let right = self
-                .materialize_deferred(item.relation, scope)
-                .map_err(|error| error.or_at(item.span))?;
+            let right = self.materialize_deferred(item.relation, scope).at(item.span)?;
             left = match &item.as_of_time {
                 None => self.join(left, right, item.outer, on, item.span, scope)?,
                 Some(time) => self.version_join(left, right, item.outer, on, (time, item.span), scope)?,

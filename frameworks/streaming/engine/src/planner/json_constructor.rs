@@ -102,10 +102,7 @@ impl Binder<'_> {
     /// Binds the output of [`parse`]. By default an object keeps NULLs, and an array omits them.
     pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let FunctionArguments::List(list) = &call.args else {
-            return Err(PlanError::new(
-                call.name.span(),
-                format!("{name} requires an argument list in parentheses"),
-            ));
+            return plan_err!(call.name.span(), "{name} requires an argument list in parentheses");
         };
         let has_keys = name == "JSON_OBJECT";
         let keeps_nulls = match list.clauses.first() {
@@ -115,10 +112,7 @@ impl Binder<'_> {
         let mut json_texts = Vec::with_capacity(list.args.len());
         for (index, argument) in list.args.iter().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(ast)) = argument else {
-                return Err(PlanError::new(
-                    argument.span(),
-                    format!("{name} does not support named or wildcard arguments"),
-                ));
+                return plan_err!(argument.span(), "{name} does not support named or wildcard arguments");
             };
             let value = self.bind(ast)?;
             let text = match (has_keys && index % 2 == 0) || is_embedded(ast) {

@@ -22,10 +22,10 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
             number.ok_or_else(|| PlanError::new(span, format!("number {digits} has more than 38 digits")))?
         }
         _ => {
-            return Err(PlanError::new(
+            return plan_err!(
                 span,
-                "unsupported literal; expected a number, a string in single quotes, TRUE, FALSE or NULL",
-            ));
+                "unsupported literal; expected a number, a string in single quotes, TRUE, FALSE or NULL"
+            );
         }
     }))
 }

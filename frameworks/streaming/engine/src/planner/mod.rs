@@ -3,6 +3,13 @@
 //! The planner is deterministic and does no I/O. It sees connectors only through [`Connectors`]. The public entry
 //! points are in [`crate::sql`].
 
+/// Builds the `Err` of a planner error from its position and a format string.
+macro_rules! plan_err {
+    ($at:expr, $($message:tt)+) => {
+        plan_err!($at, $($message)+)
+    };
+}
+
 mod aggregate_call;
 mod aggregate_function;
 mod aggregation;
@@ -84,10 +91,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         }
         let script = parse::parse(script)?;
         if let Some(at) = script.explain {
-            return Err(PlanError::new(
-                at,
-                "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job",
-            ));
+            return plan_err!(at, "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job");
         }
         let sinkless = if mode == Mode::Printed {
             SinklessQuery::Printed
@@ -113,10 +117,10 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
         });
         let queries: Vec<_> = queries.collect();
         if let Some(at) = script.explain.or(queries.get(1).copied()) {
-            return Err(PlanError::new(
+            return plan_err!(
                 at,
-                "the script must have exactly one query without a sink, and no EXPLAIN",
-            ));
+                "the script must have exactly one query without a sink, and no EXPLAIN"
+            );
         }
         // The consumer cannot handle retractions.
         let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, SinklessQuery::Explained)?;
@@ -124,7 +128,7 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
             Some(&node) => Ok((plan, node)),
             None => {
                 let at = sqlparser::tokenizer::Location::new(1, 1);
-                Err(PlanError::new(at, "the script must end with a query"))
+                plan_err!(at, "the script must end with a query")
             }
         }
     })

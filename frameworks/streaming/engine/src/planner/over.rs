@@ -12,7 +12,7 @@ use super::aggregate_call::{CallArguments, rewrite_call};
 use super::aggregate_function::{self, AggregateCall};
 use super::binder::Binder;
 use super::builder::Planner;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, Value, common_type, compat};
@@ -82,11 +82,11 @@ impl Binder<'_> {
     pub(super) fn over(&mut self, name: &str, call: &Call, over: &WindowType) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Some(overs) = self.overs.take() else {
-            let message = format!(
+            return plan_err!(
+                span,
                 "{name} with OVER is only allowed in SELECT and QUALIFY, and cannot be nested; use its result \
                  in an outer query"
             );
-            return Err(PlanError::new(span, message));
         };
         let ranking = self.ranking.take();
         let first = ranking.as_deref().and_then(Option::as_ref);
@@ -107,22 +107,20 @@ impl Binder<'_> {
         overs: &mut Overs,
     ) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let plan_error = |message: String| PlanError::new(span, message);
         let Ranking {
             partition, mut order, ..
         } = self.bind_ranking(spec, span)?;
         let is_aggregate_call =
             name == "NTH_VALUE" || aggregate_function::is_aggregate(name) && !name.starts_with("GROUPING");
         if !is_aggregate_call && !requires_over(name) {
-            return Err(plan_error(format!(
+            return plan_err!(
+                span,
                 "OVER is only supported for aggregate functions and {}, not for {name}",
                 NAMES.join(", ")
-            )));
+            );
         }
         if !is_aggregate_call && order.is_empty() {
-            return Err(plan_error(format!(
-                "{name} requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)"
-            )));
+            return plan_err!(span, "{name} requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)");
         }
         // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
         let is_same = |first: &Ranking| first.partition == partition && first.order == order;
@@ -144,7 +142,7 @@ impl Binder<'_> {
             column
         };
         let Some(frame) = frame else {
-            return positional(name, args, &mut column).map_err(plan_error);
+            return positional(name, args, &mut column).at(span);
         };
         // In planner version 1, only the newer frames can keep distinct values in their state.
         let has_distinct = !compat::is_version_1() || matches!(frame, Frame::Between { .. });
@@ -158,7 +156,7 @@ impl Binder<'_> {
             let argument = filtered(bound.argument, bound.filter);
             column((function, argument.into_iter().collect(), bound.data_type))
         });
-        result.map_err(|error| plan_error(error.message))
+        result.at(span)
     }
 
     /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
@@ -168,8 +166,10 @@ impl Binder<'_> {
         let slot = self.ranking.take();
         let ranking = self.bind_ranking(&spec, span)?;
         if ranking.order.is_empty() {
-            let message = "ROW_NUMBER requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "ROW_NUMBER requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)"
+            );
         }
         self.ranking = slot;
         if let Some(slot) = &mut self.ranking {
@@ -338,9 +338,10 @@ impl Planner {
         self.plan_over_calls(relation, vec![BoundOver::number(ranking)], scope)?;
         let has_lookahead = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
         if has_lookahead && !self.is_bounded(relation.node) {
-            let message =
-                "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10"
+            );
         }
         Ok(())
     }
@@ -400,9 +401,7 @@ impl Planner {
                 .filter(|by| !is_processing_time(by)),
         );
         exprs.extend(group.iter().flat_map(|index| bound[*index].arguments.iter().cloned()));
-        let (node, indices) = self
-            .materialize_columns(relation.node, &exprs, scope)
-            .map_err(|error| error.or_at(first.span))?;
+        let (node, indices) = self.materialize(relation.node, &exprs, scope).at(first.span)?;
         let (partition, rest) = indices.split_at(first.partition.len());
         let by_processing_time = first.order.iter().any(|(by, _)| is_processing_time(by));
         let (order, rest) = rest.split_at(if by_processing_time { 0 } else { first.order.len() });

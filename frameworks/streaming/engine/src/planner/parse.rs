@@ -12,7 +12,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
 use super::dialect_hints::with_dialect_hint;
-use super::error::{PlanError, listed};
+use super::error::{AtPosition, PlanError, listed};
 use super::type_parser::{self, parse_type};
 use crate::expr::compat;
 
@@ -124,6 +124,13 @@ pub(super) struct Column {
     pub(super) hidden: bool,
 }
 
+impl Column {
+    fn new(name: Ident, kind: ColumnKind) -> Column {
+        let hidden = false;
+        Column { name, kind, hidden }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) enum ColumnKind {
     /// A physical column.
@@ -162,13 +169,16 @@ pub(super) struct Script {
 
 pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     if script.len() > BYTES_MAX {
-        let message = format!("script is too long: {} bytes, the maximum is {BYTES_MAX}", script.len());
-        return Err(PlanError::new(Location::new(1, 1), message));
+        return plan_err!(
+            Location::new(1, 1),
+            "script is too long: {} bytes, the maximum is {BYTES_MAX}",
+            script.len()
+        );
     }
     let mut tokens = Vec::new();
     Tokenizer::new(&StreamingDialect, script)
         .tokenize_with_location_into_buf_with_mapper(&mut tokens, charge_budget)
-        .map_err(|error| PlanError::new(error.location, error.message))?;
+        .at(error.location)?;
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
     // Every space is a token, so indentation would take more memory than the statements.
     let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
@@ -266,8 +276,8 @@ impl ScriptParser<'_> {
     fn session_setting(&mut self) -> Result<(), PlanError> {
         let at = self.position();
         self.parser.next_token();
-        let (key, value) = self.setting()?;
-        super::flink_options::session(&key, &value).map_err(|message| PlanError::new(at, message))?;
+        let Setting { key, value, .. } = self.setting()?;
+        super::flink_options::session(&key, &value).at(at)?;
         self.expect_statement_end()
     }
 
@@ -310,9 +320,7 @@ impl ScriptParser<'_> {
             }
             Keyword::SET => {
                 self.parser.next_token();
-                let at = self.position();
-                let (key, value) = self.setting()?;
-                Ok(Statement::Set(Setting { key, value, at }))
+                self.setting().map(Statement::Set)
             }
             Keyword::SELECT | Keyword::WITH => Ok(Statement::Query(self.query()?, at)),
             _ => Err(self.unexpected(STATEMENTS)),
@@ -388,14 +396,7 @@ impl ScriptParser<'_> {
             options: Vec::new(),
         };
         if self.parser.consume_token(&Token::LParen) {
-            loop {
-                self.element(&mut declaration)?;
-                if self.parser.consume_token(&Token::Comma) {
-                    continue;
-                }
-                self.token(&Token::RParen, "`,` or `)`")?;
-                break;
-            }
+            self.list(|parser| parser.element(&mut declaration))?;
         }
         self.comment()?;
         let at = self.position();
@@ -416,18 +417,8 @@ impl ScriptParser<'_> {
     }
 
     fn settings(&mut self) -> Result<Vec<Setting>, PlanError> {
-        let mut settings = Vec::new();
         self.token(&Token::LParen, "(")?;
-        loop {
-            let at = self.position();
-            let (key, value) = self.setting()?;
-            settings.push(Setting { key, value, at });
-            if self.parser.consume_token(&Token::Comma) {
-                continue;
-            }
-            self.token(&Token::RParen, "`,` or `)`")?;
-            return Ok(settings);
-        }
+        self.list(Self::setting)
     }
 
     fn element(&mut self, declaration: &mut Declaration) -> Result<(), PlanError> {
@@ -444,7 +435,7 @@ impl ScriptParser<'_> {
                 self.keyword(Keyword::AS)?;
                 let expr = self.expr()?;
                 if declaration.watermark.is_some() {
-                    return Err(PlanError::new(at, "a source can have only one watermark"));
+                    return plan_err!(at, "a source can have only one watermark");
                 }
                 declaration.watermark = Some(WatermarkFor { column, expr, at });
             }
@@ -467,14 +458,10 @@ impl ScriptParser<'_> {
         if self.parser.parse_keyword(Keyword::AS) {
             let kind = ColumnKind::Computed(Box::new(self.expr()?));
             self.comment()?;
-            return Ok(Column {
-                name,
-                kind,
-                hidden: false,
-            });
+            return Ok(Column::new(name, kind));
         }
         let at = self.position();
-        let data_type = self.data_type()?;
+        let data_type = parse_type(&mut self.parser).map_err(|error| self.parse_error(error))?;
         if self.skip(&["METADATA"]) {
             return self.metadata(name, data_type, declaration);
         }
@@ -495,16 +482,7 @@ impl ScriptParser<'_> {
             not_null,
             at,
         };
-        Ok(Column {
-            name,
-            kind,
-            hidden: false,
-        })
-    }
-
-    fn data_type(&mut self) -> Result<DataType, PlanError> {
-        let data_type = parse_type(&mut self.parser);
-        data_type.map_err(|error| self.parse_error(error))
+        Ok(Column::new(name, kind))
     }
 
     /// Parses the metadata column `name TYPE METADATA [FROM 'key'] [VIRTUAL]`.
@@ -517,17 +495,10 @@ impl ScriptParser<'_> {
         let at = self.position();
         let key = match self.parser.parse_keyword(Keyword::FROM) {
             false => name.value.clone(),
-            true => match self.parser.next_token().token {
-                Token::SingleQuotedString(key) => key,
-                _ => {
-                    self.parser.prev_token();
-                    return Err(self.unexpected("a string in single quotes"));
-                }
-            },
+            true => self.string()?,
         };
         self.skip(&["VIRTUAL"]);
-        let (column, column_type) =
-            super::flink_options::metadata(&key).map_err(|message| PlanError::new(at, message))?;
+        let (column, column_type) = super::flink_options::metadata(&key).at(at)?;
         let column = Ident::with_span(name.span, column.to_owned());
         if declaration
             .columns
@@ -552,25 +523,33 @@ impl ScriptParser<'_> {
             data_type,
             format: None,
         }));
-        Ok(Column {
-            name,
-            kind,
-            hidden: false,
-        })
+        Ok(Column::new(name, kind))
     }
 
     /// `COMMENT 'text'`
     fn comment(&mut self) -> Result<(), PlanError> {
         if self.skip(&["COMMENT"]) {
-            match self.parser.next_token().token {
-                Token::SingleQuotedString(_) => {}
-                _ => {
-                    self.parser.prev_token();
-                    return Err(self.unexpected("a string in single quotes"));
-                }
-            }
+            self.string()?;
         }
         Ok(())
+    }
+
+    fn string(&mut self) -> Result<String, PlanError> {
+        let Token::SingleQuotedString(text) = self.parser.peek_token().token else {
+            return Err(self.unexpected("a string in single quotes"));
+        };
+        self.parser.next_token();
+        Ok(text)
+    }
+
+    /// Parses comma-separated items and the closing parenthesis.
+    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T, PlanError>) -> Result<Vec<T>, PlanError> {
+        let mut items = vec![item(self)?];
+        while self.parser.consume_token(&Token::Comma) {
+            items.push(item(self)?);
+        }
+        self.token(&Token::RParen, "`,` or `)`")?;
+        Ok(items)
     }
 
     /// Skips NOT ENFORCED, which other engines require after a key.
@@ -579,8 +558,8 @@ impl ScriptParser<'_> {
     }
 
     /// `key = 'value'`. The key may have dots, and may be quoted.
-    fn setting(&mut self) -> Result<(String, String), PlanError> {
-        let mut key = String::new();
+    fn setting(&mut self) -> Result<Setting, PlanError> {
+        let (mut key, at) = (String::new(), self.position());
         while self.parser.peek_token_ref().token != Token::Eq {
             match self.parser.next_token().token {
                 Token::Word(word) => key.push_str(&word.value),
@@ -606,22 +585,14 @@ impl ScriptParser<'_> {
                 return Err(self.unexpected("a string in single quotes, a number, TRUE or FALSE"));
             }
         };
-        Ok((key, value))
+        Ok(Setting { key, value, at })
     }
 
     fn names(&mut self) -> Result<Vec<Ident>, PlanError> {
-        let mut names = Vec::new();
         if !self.parser.consume_token(&Token::LParen) {
-            return Ok(names);
+            return Ok(Vec::new());
         }
-        loop {
-            names.push(self.ident("a column")?);
-            if self.parser.consume_token(&Token::Comma) {
-                continue;
-            }
-            self.token(&Token::RParen, "`,` or `)`")?;
-            return Ok(names);
-        }
+        self.list(|parser| parser.ident("a column"))
     }
 
     fn ident(&mut self, expected: &str) -> Result<Ident, PlanError> {
@@ -714,8 +685,10 @@ pub(super) fn validated_name(ident: &Ident) -> Result<String, PlanError> {
     if ident.value.len() <= 100 && !ident.value.is_empty() && ident.value.chars().all(is_allowed) {
         return Ok(ident.value.clone());
     }
-    let message = format!("invalid name {ident}: use at most 100 characters from a-z, A-Z, 0-9, _ and -");
-    Err(PlanError::new(ident.span, message))
+    plan_err!(
+        ident.span,
+        "invalid name {ident}: use at most 100 characters from a-z, A-Z, 0-9, _ and -"
+    )
 }
 
 /// Resolves an identifier: by an exact match or, unless it is quoted, case-insensitively.

@@ -136,7 +136,7 @@ impl Pushdown {
             Kind::Aggregate { keys, late: false, .. }
                 if uses_only(&|column| column < keys.len()) && uses(condition, |_| true) =>
             {
-                return vec![(0, condition.remap_columns(&|column| keys[column]))];
+                return vec![(0, condition.remap(&|column| keys[column]))];
             }
             Kind::IntervalJoin { outer, .. }
             | Kind::WindowJoin { outer, .. }
@@ -153,7 +153,7 @@ impl Pushdown {
             && matches!(outer, JoinKind::Inner | JoinKind::Right)
             && !is_lookup
         {
-            vec![(1, condition.remap_columns(&|column| column - left_width))]
+            vec![(1, condition.remap(&|column| column - left_width))]
         } else {
             Vec::new()
         }

@@ -144,7 +144,7 @@ impl Relation {
         }
     }
 
-    pub(super) fn visible_columns(&self) -> impl Iterator<Item = &Column> + Clone {
+    pub(super) fn visible(&self) -> impl Iterator<Item = &Column> + Clone {
         self.columns.iter().filter(|column| !column.hidden)
     }
 
@@ -246,8 +246,11 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
                 let tables = found
                     .iter()
                     .filter_map(|column| Some(format!("{}.{name}", column.table.as_ref()?)));
-                let message = format!("column `{name}` is ambiguous; candidates: {}", listed(tables));
-                return Err(PlanError::new(name.span, message));
+                return plan_err!(
+                    name.span,
+                    "column `{name}` is ambiguous; candidates: {}",
+                    listed(tables)
+                );
             }
         }
     }

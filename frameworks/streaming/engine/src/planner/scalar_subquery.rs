@@ -11,7 +11,7 @@ use super::aggregate_function::AggregateCall;
 use super::binder::Binder;
 use super::builder::Planner;
 use super::decorrelation::{Decorrelated, Keyed, Usage};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::from::rewrite_along;
 use super::join::Joined;
 use super::relation::{AGGREGATES, Column, Relation, SUBQUERIES, Windows};
@@ -97,9 +97,10 @@ impl Binder<'_> {
     /// Binds EXISTS, or IN, ANY or ALL with a subquery.
     pub(super) fn subquery_predicate(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         let Some(predicate) = predicate(ast) else {
-            let message =
-                "ANY and ALL require a subquery and one of = <> < <= > >=; an ARRAY is only supported with = ANY";
-            return Err(PlanError::new(ast.span(), message));
+            return plan_err!(
+                ast.span(),
+                "ANY and ALL require a subquery and one of = <> < <= > >=; an ARRAY is only supported with = ANY"
+            );
         };
         let operands = predicate.operands.iter().map(|operand| self.bind(operand));
         let operands = operands.collect::<Result<_, _>>()?;
@@ -116,9 +117,11 @@ impl Binder<'_> {
             });
         }
         let Some(queries) = &mut self.queries else {
-            let message = "subqueries are only allowed in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join; \
-             select it in a subquery in FROM, and use that column here";
-            return Err(PlanError::new(query.span(), message));
+            return plan_err!(
+                query.span(),
+                "subqueries are only allowed in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join; \
+             select it in a subquery in FROM, and use that column here"
+            );
         };
         let query = query.clone();
         queries.push(Subquery { usage, query });
@@ -182,11 +185,11 @@ impl Planner {
                 let data_type = match (usage, &plan.types[..]) {
                     (Usage::Scalar, [data_type]) => data_type.clone(),
                     (Usage::Scalar, types) => {
-                        let message = format!(
+                        return plan_err!(
+                            span,
                             "a scalar subquery must return one column, but this one returns {}",
                             types.len()
                         );
-                        return Err(PlanError::new(span, message));
                     }
                     _ => DataType::Boolean,
                 };
@@ -236,9 +239,11 @@ impl Planner {
             return Ok(());
         }
         if let (Windows::Pending(_), [first, ..]) = (&relation.windows, subqueries) {
-            let message = "a subquery is not allowed in the argument of a window aggregate; select it in the window's \
-                 input query";
-            return Err(PlanError::new(first.span, message));
+            return plan_err!(
+                first.span,
+                "a subquery is not allowed in the argument of a window aggregate; select it in the window's \
+                 input query"
+            );
         }
         self.join_subqueries(relation, subqueries, nested, scope)
     }
@@ -283,7 +288,7 @@ impl Planner {
                 Usage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
                 _ => self.mark_join(relation, *usage, plan, arguments, &scope),
             };
-            let value = value.map_err(|error| error.or_at(*span))?;
+            let value = value.at(*span)?;
             let mut resolved = |expr: &Expr| (expr == next).then(|| value.clone());
             relation.replace(&mut resolved);
             for other in &mut others {
@@ -360,11 +365,9 @@ impl Planner {
         aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
         scope: &str,
     ) -> Result<Keyed, PlanError> {
-        let plan_error = |message| PlanError::new(Span::empty(), message);
         let (mut calls, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
-            let aggregate =
-                AggregateCall::new(function, argument.into_iter().collect(), false, filter).map_err(plan_error)?;
+            let aggregate = AggregateCall::new(function, argument.into_iter().collect(), false, filter)?;
             let expr = Expr::column_of(AGGREGATES + calls.len(), name, aggregate.data_type.clone(), true);
             columns.push(Column::new(name, expr));
             calls.push((name.to_owned(), aggregate));
@@ -373,7 +376,7 @@ impl Planner {
         let by = (rows.keys > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
         let grouped = self.group(&rows.relation, by, &calls, scope)?;
         for column in &mut columns {
-            column.expr = grouped.rewrite_expr(&column.expr).map_err(plan_error)?;
+            column.expr = grouped.rewrite_expr(&column.expr)?;
         }
         let relation = Relation {
             node: grouped.node,

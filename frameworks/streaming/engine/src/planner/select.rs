@@ -10,7 +10,7 @@ use sqlparser::ast::{
 use self::items::SelectList;
 use super::binder::{Binder, add_order};
 use super::builder::{Planner, check_column_count, conjuncts};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::group_by::{self, GroupingSet};
 use super::over::BoundOver;
 use super::relation::{Column, NUMBER, OVERS, Relation, SUBQUERIES, WINDOW_END, WINDOW_START, Windows, number, uses};
@@ -45,10 +45,10 @@ impl Planner {
             || format_clause.is_some()
             || !pipe_operators.is_empty();
         if is_unsupported {
-            return Err(PlanError::new(
+            return plan_err!(
                 query.span(),
-                "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT",
-            ));
+                "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT"
+            );
         }
         let in_scope = self.plan_ctes(with.as_ref(), ctes, scope)?;
         let order = order_by_keys(query)?;
@@ -74,8 +74,7 @@ impl Planner {
             cte_tables,
         } = with;
         if *recursive {
-            let message = "WITH RECURSIVE is not supported";
-            return Err(PlanError::new(with.span(), message));
+            return plan_err!(with.span(), "WITH RECURSIVE is not supported");
         }
         for table in cte_tables {
             // MATERIALIZED is only a hint.
@@ -98,8 +97,10 @@ impl Planner {
                 is_unsupported |= data_type.is_some();
             }
             if is_unsupported && !compat::is_stored_v1_job() {
-                let message = "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types";
-                return Err(PlanError::new(name.span, message));
+                return plan_err!(
+                    name.span,
+                    "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types"
+                );
             }
             let inner = format!("{scope}.{}", name.value);
             let mut relation = self.query(query, &in_scope, &inner)?;
@@ -136,9 +137,7 @@ impl Planner {
             add_order(resolve_sort_key(&relation, &ast.expr)?, ast, &mut by)?;
         }
         let mut relation = without_sort_columns(relation);
-        let partition = relation
-            .visible_columns()
-            .skip(relation.visible_columns().count() - keys);
+        let partition = relation.visible().skip(relation.visible().count() - keys);
         let partition = partition.map(|key| key.expr.clone()).collect();
         if skipped == 0 {
             self.rank(&mut relation, partition, by, rows, scope)?;
@@ -174,8 +173,10 @@ impl Planner {
         if compat::is_version_1() {
             // Planner version 1 has separate OVER and DISTINCT nodes for each grouping set.
             if let Some(qualify) = &select.qualify {
-                let message = "QUALIFY with grouping sets requires planner version 2; run the job again without state";
-                return Err(PlanError::new(qualify.span(), message));
+                return plan_err!(
+                    qualify.span(),
+                    "QUALIFY with grouping sets requires planner version 2; run the job again without state"
+                );
             }
             for set in &sets {
                 let selected = self.plan_through_having(select, &[], set, ctes, scope)?;
@@ -232,12 +233,14 @@ impl Planner {
         if keys.is_grouped || !aggregates.is_empty() || having.is_some() {
             let span = spans.first().copied().unwrap_or(select.span());
             if keys.by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
-                let message = "aggregating over a window function requires GROUP BY window_start, window_end";
-                return Err(PlanError::new(select.span(), message));
+                return plan_err!(
+                    select.span(),
+                    "aggregating over a window function requires GROUP BY window_start, window_end"
+                );
             }
             let grouped = self
                 .group_with_aggregates(&relation, keys, &columns, aggregates, scope)
-                .map_err(|error| error.or_at(span))?;
+                .at(span)?;
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
             if let Some(ranking) = &mut ranking {
@@ -247,9 +250,7 @@ impl Planner {
             others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
             let selected_exprs = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in selected_exprs.chain(others.into_iter().map(|expr| (expr, span))) {
-                *expr = grouped
-                    .rewrite_expr(expr)
-                    .map_err(|message| PlanError::new(span, message))?;
+                *expr = grouped.rewrite_expr(expr).at(span)?;
             }
             (relation.node, relation.windows) = (grouped.node, grouped.windows);
         }
@@ -275,14 +276,15 @@ impl Planner {
     ) -> Result<Relation, PlanError> {
         let (mut relation, span) = (selected.relation, select.span());
         if !selected.overs.is_empty() {
-            self.plan_over_calls(&mut relation, selected.overs, scope)
-                .map_err(|error| error.or_at(span))?;
+            self.plan_over_calls(&mut relation, selected.overs, scope).at(span)?;
         }
         let uses_window_bounds =
             |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
         if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(uses_window_bounds) {
-            let message = "window bounds require a window: use FROM TUMBLE(...) or GROUP BY TUMBLE(...)";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "window bounds require a window: use FROM TUMBLE(...) or GROUP BY TUMBLE(...)"
+            );
         }
         if let Some(qualify) = &select.qualify {
             let mut conditions = Vec::new();
@@ -292,7 +294,7 @@ impl Planner {
             }
             relation = self
                 .apply_filters(relation, conditions, qualify.span(), scope)
-                .map_err(|error| error.or_at(span))?;
+                .at(span)?;
         }
         match &select.distinct {
             None | Some(Distinct::All) => {}
@@ -303,7 +305,7 @@ impl Planner {
                      such as QUALIFY n <= 10";
                     PlanError::new(error.at, message)
                 })?;
-                self.distinct(&mut relation, scope).map_err(|error| error.or_at(span))?;
+                self.distinct(&mut relation, scope).at(span)?;
             }
             Some(Distinct::On(exprs)) => {
                 relation = self.materialize_deferred(relation, scope)?;
@@ -334,7 +336,7 @@ fn has_over(expr: &Expr) -> bool {
 
 /// Returns true if the columns include a ROW_NUMBER and its whole partition, so that all rows are distinct.
 fn is_unique_by_number(relation: &Relation) -> bool {
-    let is_selected = |expr: &Expr| relation.visible_columns().any(|column| column.expr == *expr);
+    let is_selected = |expr: &Expr| relation.visible().any(|column| column.expr == *expr);
     let ranking = relation.ranking.as_ref();
     ranking.is_some_and(|ranking| is_selected(&number()) && ranking.partition.iter().all(is_selected))
 }
@@ -381,7 +383,7 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
         (*flavor != SelectFlavor::Standard, "FROM before SELECT"),
     ];
     match unsupported.iter().find(|(is_present, _)| *is_present) {
-        Some((_, clause)) => Err(PlanError::new(select.span(), format!("unsupported syntax: {clause}"))),
+        Some((_, clause)) => plan_err!(select.span(), "unsupported syntax: {clause}"),
         None => Ok(()),
     }
 }
@@ -398,10 +400,7 @@ pub(super) fn order_by_keys(query: &Query) -> Result<&[OrderByExpr], PlanError> 
     let OrderBy { kind, interpolate } = order;
     match (kind, interpolate) {
         (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => Ok(exprs),
-        _ => Err(PlanError::new(
-            order.span(),
-            "unsupported ORDER BY; expected a list of expressions",
-        )),
+        _ => plan_err!(order.span(), "unsupported ORDER BY; expected a list of expressions"),
     }
 }
 
@@ -460,13 +459,11 @@ fn sort_column_name(ast: &Ast) -> String {
 fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     // Stored jobs of planner version 1 treat the position as a constant.
     if let Some(index) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
-        let column = index
-            .checked_sub(1)
-            .and_then(|index| relation.visible_columns().nth(index));
+        let column = index.checked_sub(1).and_then(|index| relation.visible().nth(index));
         let message = || {
             format!(
                 "position {index} is not in the select list, which has {} columns",
-                relation.visible_columns().count()
+                relation.visible().count()
             )
         };
         return column

@@ -9,7 +9,7 @@ use super::aggregate_function::AggregateCall;
 use super::aggregation::NamedAggregate;
 use super::builder::Planner;
 use super::column_type::is_storable;
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::relation::{AGGREGATES, Column, Relation, Windows, number};
 use super::select::Ctes;
 use crate::batch::{DataType, Field, Schema};
@@ -35,18 +35,17 @@ impl Planner {
                 right,
             } => (op, *set_quantifier, [&**left, &**right]),
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) | SetExpr::Table(_) => {
-                return Err(PlanError::new(
-                    body.span(),
-                    "a query must start with SELECT, VALUES or WITH",
-                ));
+                return plan_err!(body.span(), "a query must start with SELECT, VALUES or WITH");
             }
         };
         let all = match set_quantifier {
             SetQuantifier::All => true,
             SetQuantifier::None | SetQuantifier::Distinct => false,
             SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName => {
-                let message = format!("BY NAME is not supported; {op} and {op} ALL match columns by position");
-                return Err(PlanError::new(body.span(), message));
+                return plan_err!(
+                    body.span(),
+                    "BY NAME is not supported; {op} and {op} ALL match columns by position"
+                );
             }
         };
         match op {
@@ -97,28 +96,25 @@ impl Planner {
         let side = relation.columns.pop().map(|column| column.expr);
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let bound = |name: &str| -> Result<NamedAggregate, PlanError> {
-            let call = AggregateCall::new(name, side.iter().cloned().collect(), false, None);
-            let call = call.map_err(|message| PlanError::new(span, message))?;
+            let call = AggregateCall::new(name, side.iter().cloned().collect(), false, None).at(span)?;
             Ok((name.to_lowercase(), call))
         };
         let grouped = self
             .group(&relation, Some(by), &[bound("MIN")?, bound("MAX")?], scope)
-            .map_err(|error| error.or_at(span))?;
-        let plan_error = |message: String| PlanError::new(span, message);
+            .at(span)?;
         for column in &mut relation.columns {
-            column.expr = grouped.rewrite_expr(&column.expr).map_err(plan_error)?;
+            column.expr = grouped.rewrite_expr(&column.expr).at(span)?;
         }
         let side_aggregate = |index: usize| {
             let aggregate = Expr::column_of(AGGREGATES + index, "side", DataType::Int32, true);
-            grouped.rewrite_expr(&aggregate).map_err(plan_error)
+            grouped.rewrite_expr(&aggregate).at(span)
         };
         let (first, last) = (side_aggregate(0)?, side_aggregate(1)?);
         let condition = match is_intersect {
             true => Expr::compare(Comparison::Less, first, last),
             false => Expr::compare(Comparison::Equal, last, Expr::literal(Value::Int(0))),
         };
-        let condition = condition.map_err(|error| plan_error(error.message))?;
-        relation.node = self.filter(grouped.node, vec![condition], scope)?;
+        relation.node = self.filter(grouped.node, vec![condition.at(span)?], scope)?;
         relation.windows = grouped.windows;
         if all {
             relation.columns.pop();
@@ -155,18 +151,18 @@ impl Planner {
     }
 
     pub(super) fn union(&mut self, parts: Vec<Relation>, span: Span, scope: &str) -> Result<Relation, PlanError> {
-        let visible: Vec<Vec<&Column>> = parts.iter().map(|part| part.visible_columns().collect()).collect();
+        let visible: Vec<Vec<&Column>> = parts.iter().map(|part| part.visible().collect()).collect();
         let mut fields = Vec::new();
         for (index, column) in visible[0].iter().enumerate() {
             let (mut common, mut nullable) = (column.expr.data_type().clone(), false);
             for columns in &visible {
                 if columns.len() != visible[0].len() {
-                    let message = format!(
+                    return plan_err!(
+                        span,
                         "each query of a set operation must have the same number of columns, found {} and {}",
                         visible[0].len(),
                         columns.len()
                     );
-                    return Err(PlanError::new(span, message));
                 }
                 let other = columns[index].expr.data_type();
                 common = common_type(&common, other).ok_or_else(|| {
@@ -182,12 +178,12 @@ impl Planner {
                 nullable |= columns[index].expr.nullable() || *other != common;
             }
             if !is_storable(&common) {
-                let message = format!(
+                return plan_err!(
+                    span,
                     "column `{}` has type {} in all queries of a set operation; use CAST to give it a column type",
                     column.name,
                     type_name(&common)
                 );
-                return Err(PlanError::new(span, message));
             }
             fields.push(Field::new(&column.name, common, nullable));
         }
@@ -195,7 +191,7 @@ impl Planner {
         let mut inputs = Vec::new();
         for part in &parts {
             let exprs = part
-                .visible_columns()
+                .visible()
                 .zip(schema.fields())
                 .map(|(column, field)| (field.name().clone(), column.expr.clone().cast_to(field.data_type())));
             inputs.push(self.project(part.node, exprs.collect(), &format!("{scope}.select"))?);
@@ -226,7 +222,7 @@ impl Planner {
                 return None;
             };
             let index = |column: usize| {
-                part.visible_columns()
+                part.visible()
                     .position(|visible| visible.expr.as_column() == Some(column))
             };
             bounds.start = bounds.start.and_then(index);

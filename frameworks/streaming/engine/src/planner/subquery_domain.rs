@@ -99,11 +99,11 @@ pub(super) fn check_aggregates(
         inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
     };
     match calls.iter().any(is_outer) {
-        true => Err(PlanError::new(
+        true => plan_err!(
             span,
             "an aggregate in a subquery must use a column of that subquery; aggregate outer columns in a \
-             subquery in FROM",
-        )),
+             subquery in FROM"
+        ),
         false => Ok(()),
     }
 }
@@ -128,13 +128,13 @@ impl Planner {
             let column = outer_column(outer, &error).map_err(|error| error.or_at(query.span()))?;
             let is_same_column = |other: &Column| (&other.table, &other.name) == (&column.table, &column.name);
             if dependent.columns.iter().any(is_same_column) {
-                let message = format!(
+                return plan_err!(
+                    error.at,
                     "cannot reference outer column `{}` here; a subquery can use outer columns in SELECT, \
                      WHERE, ON, GROUP BY, HAVING and ORDER BY, but not in WITH, VALUES or the table argument \
                      of a window",
                     column.name
                 );
-                return Err(PlanError::new(error.at, message));
             }
             dependent.columns.push(column.clone());
             let outer: Vec<Expr> = dependent
@@ -248,8 +248,10 @@ impl Planner {
                 self.add_domain(&mut query.body, &[], ctes, scope)?;
             }
             other => {
-                let message = "this part of a correlated subquery must be a SELECT; wrap it in SELECT * FROM (...)";
-                return Err(PlanError::new(other.span(), message));
+                return plan_err!(
+                    other.span(),
+                    "this part of a correlated subquery must be a SELECT; wrap it in SELECT * FROM (...)"
+                );
             }
         }
         Ok(false)
@@ -278,8 +280,10 @@ impl Planner {
             }
         }
         if is_correlated && has_right_join {
-            let message = "a FROM clause with a RIGHT or FULL JOIN cannot reference outer columns; use them in WHERE";
-            return Err(PlanError::new(select.span(), message));
+            return plan_err!(
+                select.span(),
+                "a FROM clause with a RIGHT or FULL JOIN cannot reference outer columns; use them in WHERE"
+            );
         }
         let is_last = !is_correlated && (has_left_join || has_right_join);
         let index = if is_last { select.from.len() } else { 0 };
@@ -303,9 +307,10 @@ impl Planner {
             return Ok(());
         };
         let Some(mut row) = self.empty_row(relation.node) else {
-            let message =
-                "this aggregate is not supported in a correlated subquery; join a query with GROUP BY instead";
-            return Err(PlanError::new(select.span(), message));
+            return plan_err!(
+                select.span(),
+                "this aggregate is not supported in a correlated subquery; join a query with GROUP BY instead"
+            );
         };
         let schema = self.schema(relation.node);
         let mut columns: Vec<Expr> = (0..row.len()).map(|index| Expr::column(&schema, index)).collect();
@@ -319,7 +324,7 @@ impl Planner {
         let keys = keys.map(|key| Ok(key?.expr.clone()));
         let keys = keys.collect::<Result<Vec<Expr>, PlanError>>()?;
         let pairs = sides(&outer, &groups).0.into_iter().zip(&keys);
-        let on = pairs.map(|(value, key)| same_key(value, key.remap_columns(&|column| column + outer.len()), true));
+        let on = pairs.map(|(value, key)| same_key(value, key.remap(&|column| column + outer.len()), true));
         let on = on.collect::<Result<_, _>>()?;
         let scope = format!("{scope}.empty");
         let joined = self.left_join(&mut domain.clone(), &outer, groups, on, &scope)?;

@@ -49,7 +49,7 @@ impl Lookup {
 
     /// Renumbers an expression so that the table's columns follow `arguments`.
     fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
-        expr.remap_columns(&|column| match column < self.outer {
+        expr.remap(&|column| match column < self.outer {
             true => column,
             false => column - self.outer + arguments.len(),
         })
@@ -149,7 +149,7 @@ impl Planner {
             let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
             match planner.nodes[relation.node].kind {
                 Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
-                _ => Err(PlanError::new(query.span(), "the event times are not bounded")),
+                _ => plan_err!(query.span(), "NOT EXISTS does not bound the event times of both sides"),
             }
         });
         relation.node = planned.ok()?;
@@ -198,11 +198,8 @@ impl Planner {
         };
         let lookup = Lookup {
             outer: used.len(),
-            conditions: conditions
-                .iter()
-                .map(|conjunct| conjunct.remap_columns(&renumber))
-                .collect(),
-            values: values.iter().map(|value| value.remap_columns(&renumber)).collect(),
+            conditions: conditions.iter().map(|conjunct| conjunct.remap(&renumber)).collect(),
+            values: values.iter().map(|value| value.remap(&renumber)).collect(),
             key: 0,
             is_by_operand: false,
             table,

@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::Planner;
 use super::decorrelation::{Decorrelated, Keyed, Usage};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::join::Joined;
 use super::relation::{Column, Relation};
 use super::scalar_subquery::{find_subqueries, sides, with_columns};
@@ -196,7 +196,7 @@ impl Planner {
         left.columns.splice(0..0, relation.columns.iter().cloned());
         let on = on
             .iter()
-            .map(|part| part.remap_columns(&|column| column + relation.columns.len()));
+            .map(|part| part.remap(&|column| column + relation.columns.len()));
         let joined = self.join(
             Joined::new(left),
             right,
@@ -394,12 +394,16 @@ fn check_operands(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Resu
     let operands = &mut arguments[plan.outer.len()..];
     if operands.len() != plan.types.len() {
         let (left, right) = (operands.len(), plan.types.len());
-        let message = format!("the left side of this predicate has {left} columns, but its subquery returns {right}");
-        return Err(PlanError::new(Span::empty(), message));
+        return plan_err!(
+            Span::empty(),
+            "the left side of this predicate has {left} columns, but its subquery returns {right}"
+        );
     }
     if operands.len() > 1 && comparison != Comparison::Equal {
-        let message = "a row value can only be compared with a subquery by IN, NOT IN, = ANY or <> ALL";
-        return Err(PlanError::new(Span::empty(), message));
+        return plan_err!(
+            Span::empty(),
+            "a row value can only be compared with a subquery by IN, NOT IN, = ANY or <> ALL"
+        );
     }
     for (operand, data_type) in operands.iter_mut().zip(&plan.types) {
         if operand.as_literal() == Some(&Value::Null) {
@@ -483,5 +487,5 @@ pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
 }
 
 pub(super) fn equal(value: Expr, key: Expr, span: Span) -> Result<Expr, PlanError> {
-    Expr::compare(Comparison::Equal, value, key).map_err(|error| PlanError::new(span, error.message))
+    Expr::compare(Comparison::Equal, value, key).at(span)
 }

@@ -58,7 +58,7 @@ pub(super) struct Alias<'a> {
 fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_present, _)| *is_present) {
         Some((_, clause)) if !compat::is_stored_v1_job() => {
-            Err(PlanError::new(span, format!("FROM does not support {clause}")))
+            plan_err!(span, "FROM does not support {clause}")
         }
         _ => Ok(()),
     }
@@ -137,22 +137,25 @@ impl<'a> TableRef<'a> {
                 alias,
             } => (Rows::Joins(table_with_joins), alias),
             TableFactor::MatchRecognize { .. } => {
-                let message =
-                    "MATCH_RECOGNIZE is not supported; use LAG(...) OVER (...) for patterns of a fixed length";
-                return Err(PlanError::new(span, message));
+                return plan_err!(
+                    span,
+                    "MATCH_RECOGNIZE is not supported; use LAG(...) OVER (...) for patterns of a fixed length"
+                );
             }
             TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
-                let message =
-                    "PIVOT and UNPIVOT are not supported; use aggregates with FILTER (WHERE ...), or UNION ALL";
-                return Err(PlanError::new(span, message));
+                return plan_err!(
+                    span,
+                    "PIVOT and UNPIVOT are not supported; use aggregates with FILTER (WHERE ...), or UNION ALL"
+                );
             }
             TableFactor::JsonTable { .. }
             | TableFactor::OpenJsonTable { .. }
             | TableFactor::XmlTable { .. }
             | TableFactor::SemanticView { .. } => {
-                let message =
-                    "unsupported item in FROM; expected a source, table, view, subquery, TUMBLE, HOP or SESSION";
-                return Err(PlanError::new(span, message));
+                return plan_err!(
+                    span,
+                    "unsupported item in FROM; expected a source, table, view, subquery, TUMBLE, HOP or SESSION"
+                );
             }
         };
         let alias = alias.as_ref().map(Alias::of).transpose()?;
@@ -174,8 +177,7 @@ fn table<'a>(
         None => None,
         Some(TableVersion::ForSystemTimeAsOf(time)) => Some(time),
         Some(_) => {
-            let message = "unsupported table version clause; use FOR SYSTEM_TIME AS OF";
-            return Err(PlanError::new(span, message));
+            return plan_err!(span, "unsupported table version clause; use FOR SYSTEM_TIME AS OF");
         }
     };
     if let Some(TableFunctionArgs { args, settings }) = args {
@@ -189,7 +191,7 @@ fn table<'a>(
     unsupported(span, &[(with_ordinality, ORDINALITY)])?;
     match &name.0[..] {
         [part] if let Some(name) = part.as_ident() => Ok(Rows::Named { name, as_of }),
-        _ => Err(PlanError::new(name.span(), "qualified table names are not supported")),
+        _ => plan_err!(name.span(), "qualified table names are not supported"),
     }
 }
 
@@ -220,10 +222,7 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, PlanError> {
         unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }
-    Err(PlanError::new(
-        span,
-        "TABLE(...) must contain a call of TUMBLE, HOP or SESSION",
-    ))
+    plan_err!(span, "TABLE(...) must contain a call of TUMBLE, HOP or SESSION")
 }
 
 impl<'a> Alias<'a> {

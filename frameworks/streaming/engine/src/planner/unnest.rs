@@ -34,13 +34,13 @@ impl Planner {
         let span = unnested.array.span();
         let array = Binder::new(&relation.columns).bind(unnested.array)?;
         let DataType::List(item) = array.data_type().clone() else {
-            let message = format!(
+            return plan_err!(
+                span,
                 "UNNEST expects an ARRAY, found {}; convert JSON text with CAST(... AS ARRAY<VARCHAR>)",
                 type_name(array.data_type())
             );
-            return Err(PlanError::new(span, message));
         };
-        let (node, indices) = self.materialize_columns(relation.node, &[array], scope)?;
+        let (node, indices) = self.materialize(relation.node, &[array], scope)?;
         let schema = self.schema(node);
         let mut fields: Vec<Field> = match item.data_type() {
             DataType::Struct(fields) => fields.iter().map(|field| field.as_ref().clone()).collect(),
@@ -54,12 +54,12 @@ impl Planner {
         }
         let names = unnested.alias.map_or(&[][..], |alias| &alias.columns);
         if let (Some(first), true) = (names.first(), names.len() != fields.len()) {
-            let message = format!(
+            return plan_err!(
+                first.span,
                 "{} column names are given, but UNNEST returns {} columns",
                 names.len(),
                 fields.len()
             );
-            return Err(PlanError::new(first.span, message));
         }
         let mut output_fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
         let input_width = output_fields.len();

@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Span;
 
 use super::binder::Binder;
 use super::builder::{Planner, check_column_count};
-use super::error::PlanError;
+use super::error::{AtPosition, PlanError};
 use super::relation::{Column, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};
@@ -20,8 +20,10 @@ impl Planner {
     /// `VALUES (1, 'a'), (2, 'b')`
     pub(super) fn values(&mut self, rows: &[Parens<Vec<Ast>>], span: Span, scope: &str) -> Result<Relation, PlanError> {
         if rows.len() > ROWS_MAX {
-            let message = format!("VALUES supports at most {ROWS_MAX} rows; read larger data from a file");
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "VALUES supports at most {ROWS_MAX} rows; read larger data from a file"
+            );
         }
         let width = rows.first().map_or(0, |row| row.len());
         check_column_count(width, span)?;
@@ -42,7 +44,7 @@ impl Planner {
         let (node, number) = self.sequence_source(rows.len(), scope)?;
         let mut output = Vec::with_capacity(width);
         for (index, values) in (1..).zip(columns) {
-            let value = value_by_row_number(&number, values).map_err(|message| PlanError::new(span, message))?;
+            let value = value_by_row_number(&number, values).at(span)?;
             output.push(Column::new(format!("column_{index}"), value));
         }
         Ok(Relation::new(node, output, Windows::None))

@@ -163,7 +163,7 @@ impl Planner {
         calls: Vec<Expr>,
         scope: &str,
     ) -> Result<(usize, impl FnMut(&Expr) -> Option<Expr> + use<>), PlanError> {
-        let (node, indices) = self.materialize_columns(node, &calls, scope)?;
+        let (node, indices) = self.materialize(node, &calls, scope)?;
         let schema = self.schema(node);
         let replace = move |expr: &Expr| {
             let index = calls.iter().position(|call| call == expr)?;

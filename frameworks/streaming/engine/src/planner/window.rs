@@ -102,17 +102,14 @@ impl<'a> WindowArguments<'a> {
         match ast {
             Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) if ms >= 0 => Ok(ms),
-                Length::Ms(_) => Err(PlanError::new(ast.span(), "a window interval must not be negative")),
-                Length::Months(_) => Err(PlanError::new(
+                Length::Ms(_) => plan_err!(ast.span(), "a window interval must not be negative"),
+                Length::Months(_) => plan_err!(
                     ast.span(),
                     "an interval of months is only supported as the size of a calendar window in FROM, as in \
-                     TUMBLE(table, ts, INTERVAL '1' MONTH)",
-                )),
+                     TUMBLE(table, ts, INTERVAL '1' MONTH)"
+                ),
             },
-            _ => Err(PlanError::new(
-                ast.span(),
-                format!("this argument must be an INTERVAL; {}", usage(self.name)),
-            )),
+            _ => plan_err!(ast.span(), "this argument must be an INTERVAL; {}", usage(self.name)),
         }
     }
 
@@ -121,10 +118,7 @@ impl<'a> WindowArguments<'a> {
             .next(name)
             .ok_or_else(|| PlanError::new(self.span, usage(self.name)))?;
         match self.interval_ms(ast)? {
-            0 => Err(PlanError::new(
-                ast.span(),
-                format!("the {name} of a window must be positive"),
-            )),
+            0 => plan_err!(ast.span(), "the {name} of a window must be positive"),
             ms => Ok(ms),
         }
     }
@@ -168,7 +162,7 @@ impl Planner {
         if matches!(time.as_call(), Some((Function::Now, _))) {
             return Ok(false);
         }
-        let (node, indices) = self.materialize_columns(relation.node, std::slice::from_ref(&time), scope)?;
+        let (node, indices) = self.materialize(relation.node, std::slice::from_ref(&time), scope)?;
         let column = Expr::column(&self.schema(node), indices[0]);
         relation.node = node;
         relation.replace(|expr| (*expr == time).then(|| column.clone()));
@@ -196,13 +190,16 @@ impl Planner {
         let node = &self.nodes[relation.node];
         let pending = parse_window(name, arguments, &relation.columns, node, false, span)?;
         if !matches!(pending.window, Window::Tumble { .. } | Window::Hop { .. }) {
-            let message = format!("{name} is not supported over updating rows; use TUMBLE, HOP or CUMULATE");
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "{name} is not supported over updating rows; use TUMBLE, HOP or CUMULATE"
+            );
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
-            let message =
-                "the options lateness and late do not apply to windows over updating rows, where no row is late";
-            return Err(PlanError::new(span, message));
+            return plan_err!(
+                span,
+                "the options lateness and late do not apply to windows over updating rows, where no row is late"
+            );
         }
         relation.windows = Windows::Pending(Box::new(pending));
         self.assign_windows(relation, scope)
@@ -245,16 +242,16 @@ impl Planner {
             .updating_table(relation.node, is_processing_time)
             .filter(|_| !compat::is_stored_v1_job())
         {
-            let message = format!(
+            return plan_err!(
+                span,
                 "cannot use this window over the TABLE `{table}`, whose rows may be replaced after the window \
                  is emitted; declare it as a SOURCE, or make it bounded and use event time"
             );
-            return Err(PlanError::new(span, message));
         }
         if let (Some(end), Some(time)) = (window_end, pending.window.time_mut()) {
             // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
             let end = Expr::column(&self.schema(relation.node), end);
-            let (node, indices) = self.materialize_columns(relation.node, &[last_millisecond(end)], scope)?;
+            let (node, indices) = self.materialize(relation.node, &[last_millisecond(end)], scope)?;
             (relation.node, *time) = (node, indices[0]);
         }
         Ok(pending)
@@ -279,10 +276,7 @@ fn parse_window(
             size_ms: args.length("size")?,
         },
         (_, None) => {
-            return Err(PlanError::new(
-                time_ast.span(),
-                "only TUMBLE windows support processing time",
-            ));
+            return plan_err!(time_ast.span(), "only TUMBLE windows support processing time");
         }
         ("TUMBLE", Some(time)) => {
             let size_ms = args.length("size")?;
@@ -302,10 +296,10 @@ fn parse_window(
     let lateness = args.by_name("lateness");
     let lateness_ms = lateness.map(|ast| args.interval_ms(ast)).transpose()?.unwrap_or(0);
     if let (Some(ast), Window::Session { .. } | Window::Processing { .. }) = (lateness, window) {
-        return Err(PlanError::new(
+        return plan_err!(
             ast.span(),
-            "lateness is only supported for TUMBLE and HOP windows in event time",
-        ));
+            "lateness is only supported for TUMBLE and HOP windows in event time"
+        );
     }
     let late = match args.by_name("late") {
         None => None,
@@ -314,20 +308,14 @@ fn parse_window(
             let text = value.value.clone().into_string();
             text.map(|text| Ident::with_span(value.span, text))
         }
-        Some(other) => return Err(PlanError::new(other.span(), "expected the name of a sink")),
+        Some(other) => return plan_err!(other.span(), "the window argument `late` must be the name of a sink"),
     };
     if let Some((name, _)) = args.named.first() {
         let supported = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
-        return Err(PlanError::new(
-            name.span,
-            format!("unknown window argument `{name}`; supported: {supported}"),
-        ));
+        return plan_err!(name.span, "unknown window argument `{name}`; supported: {supported}");
     }
     if let Some(extra) = args.unnamed.front() {
-        return Err(PlanError::new(
-            extra.span(),
-            format!("unexpected argument; {}", usage(name)),
-        ));
+        return plan_err!(extra.span(), "unexpected argument; {}", usage(name));
     }
     Ok(Pending {
         window,
@@ -339,21 +327,21 @@ fn parse_window(
 fn hop(args: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError> {
     let (slide_ms, size_ms) = (args.length("slide")?, args.length("size")?);
     if slide_ms > size_ms {
-        return Err(PlanError::new(
+        return plan_err!(
             args.span,
-            "the slide of a HOP window must not exceed its size; the slide comes first, then the size",
-        ));
+            "the slide of a HOP window must not exceed its size; the slide comes first, then the size"
+        );
     }
     let (mut divisor, mut rest) = (size_ms, slide_ms);
     while rest > 0 {
         (divisor, rest) = (rest, divisor % rest);
     }
     if size_ms / divisor > STEPS_MAX {
-        let message = format!(
+        return plan_err!(
+            args.span,
             "the size of a HOP window must be at most {STEPS_MAX} times the greatest common divisor of its size \
          and slide"
         );
-        return Err(PlanError::new(args.span, message));
     }
     Ok(Window::Hop {
         time,
@@ -368,10 +356,7 @@ fn unwrap_descriptor(ast: &Ast) -> Result<&Ast, PlanError> {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
             match super::binder::arguments(call)?[..] {
                 [column] => Ok(column),
-                _ => Err(PlanError::new(
-                    call.name.span(),
-                    "DESCRIPTOR expects exactly one column",
-                )),
+                _ => plan_err!(call.name.span(), "DESCRIPTOR expects exactly one column"),
             }
         }
         other => Ok(other),
@@ -390,9 +375,11 @@ pub(super) fn time_column(
         return Ok(None);
     }
     let Some(event_time) = node.event_time else {
-        let message = "the input of this window has no event time; declare one on the source with WATERMARK FOR ts AS ts - \
-         INTERVAL '4' SECOND, or use PROCTIME() for processing time";
-        return Err(PlanError::new(ast.span(), message));
+        return plan_err!(
+            ast.span(),
+            "the input of this window has no event time; declare one on the source with WATERMARK FOR ts AS ts - \
+         INTERVAL '4' SECOND, or use PROCTIME() for processing time"
+        );
     };
     let is_time =
         |expr: &Expr| expr.as_column() == Some(event_time) || (is_window_end && is_last_millisecond(expr, event_time));
@@ -404,8 +391,8 @@ pub(super) fn time_column(
         || node.schema.field(event_time).name().clone(),
         |column| column.name.clone(),
     );
-    Err(PlanError::new(
+    plan_err!(
         ast.span(),
-        format!("a window must use the event time column, which is `{name}` here"),
-    ))
+        "a window must use the event time column, which is `{name}` here"
+    )
 }

@@ -47,9 +47,6 @@ impl DeadLetters {
     }
 
     pub(super) fn flush(&mut self, output: &mut Output) {
-        self.rows
-            .take()
-            .into_iter()
-            .for_each(|batch| output.emit_to(DEAD_LETTER_PORT, batch));
+        self.rows.flush(DEAD_LETTER_PORT, output);
     }
 }

@@ -175,14 +175,7 @@ impl Flow {
                 Step::Union
             }
         };
-        let output = nodes.add(Node {
-            kind: "source",
-            name: Some(name.to_owned()),
-            inputs: Vec::new(),
-            schema: schema::<T>(),
-            event_time: T::event_time(),
-            step,
-        });
+        let output = nodes.add(Node::new::<T>("source", Some(name), &[], step));
         drop(nodes);
         Stream::at(&self.nodes, output)
     }
@@ -199,14 +192,7 @@ impl Flow {
                 (0, Step::Union, None)
             }
         };
-        let StepOutput { node, .. } = nodes.add(Node {
-            kind: "query",
-            name: Some(name.to_owned()),
-            inputs: Vec::new(),
-            schema: schema::<T>(),
-            event_time: T::event_time(),
-            step,
-        });
+        let StepOutput { node, .. } = nodes.add(Node::new::<T>("query", Some(name), &[], step));
         drop(nodes);
         let rows: Stream<T> = Stream::at(&self.nodes, StepOutput { node, port });
         match mapping {

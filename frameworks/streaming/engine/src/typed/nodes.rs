@@ -46,6 +46,25 @@ pub(super) struct Node {
     pub(super) step: Step,
 }
 
+impl Node {
+    /// A step that emits records of type `T`, and reads its inputs on the same worker.
+    pub(super) fn new<T: super::Record>(
+        kind: &'static str,
+        name: Option<&str>,
+        inputs: &[StepOutput],
+        step: Step,
+    ) -> Node {
+        Node {
+            kind,
+            name: name.map(str::to_owned),
+            inputs: inputs.iter().map(|input| (*input, Route::Here)).collect(),
+            schema: super::schema::<T>(),
+            event_time: T::event_time(),
+            step,
+        }
+    }
+}
+
 pub(super) enum Step {
     Source {
         open: OpenSource,

@@ -131,14 +131,7 @@ impl<K, O: Record> Context<'_, K, O> {
 
     /// Emits a record.
     pub fn emit(&mut self, record: &O) {
-        self.effects.rows.push(record);
-        if self.effects.rows.is_full() {
-            self.effects
-                .rows
-                .take()
-                .into_iter()
-                .for_each(|batch| self.output.emit(batch));
-        }
+        self.effects.rows.emit(record, 0, self.output);
     }
 
     /// Emits a record to a side output, which [`Stream::side_output`](super::Stream::side_output) reads. It is dropped if there is no

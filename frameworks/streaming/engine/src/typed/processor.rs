@@ -170,7 +170,7 @@ impl<K: Key, S: State> Entries<K, S> {
 
     /// Restores an entry, replacing any earlier one for its key.
     fn read(&mut self, reader: &mut Reader<'_>) -> Result<(), String> {
-        let truncated = || "an entry is truncated".to_owned();
+        let truncated = || "the stored state of a key is truncated".to_owned();
         let hash = reader.u64().ok_or_else(truncated)?;
         let is_present = reader.u8().ok_or_else(truncated)? == 1;
         let key = K::get(reader).ok_or(KEY_TYPE_CHANGED)?;
@@ -287,11 +287,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
     }
 
     fn flush(&mut self, output: &mut Output) {
-        self.effects
-            .rows
-            .take()
-            .into_iter()
-            .for_each(|batch| output.emit(batch));
+        self.effects.rows.flush(0, output);
         self.effects.sides.flush(output);
         self.effects.dead_letters.flush(output);
     }
@@ -436,7 +432,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         for block in &part.common {
             restored_watermarks
                 .get(block)
-                .ok_or_else(|| restore_error("the watermark is truncated".to_owned()))?;
+                .ok_or_else(|| restore_error("the stored watermark is truncated".to_owned()))?;
         }
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::Timestamp;
 use crate::batch::{Field, ROWS_MAX, Schema, SchemaRef};
+use crate::operators::Output;
 use crate::state::codec::Reader as Bytes;
 
 /// A value that is stored in the columns of a row. Numbers, strings, `bool`, [`Timestamp`], and `Option`s and tuples of
@@ -134,6 +135,22 @@ impl<T: Record> Rows<T> {
         T::finish(&mut self.writer, &mut columns);
         self.count = 0;
         columns
+    }
+
+    /// Emits the rows so far, if there are any, on an output port.
+    pub(super) fn flush(&mut self, port: usize, output: &mut Output) {
+        if let Some(batch) = self.take() {
+            output.emit_to(port, batch);
+        }
+    }
+
+    /// Appends a row, and emits the batch if it is full.
+    #[inline]
+    pub(super) fn emit(&mut self, row: &T, port: usize, output: &mut Output) {
+        self.push(row);
+        if self.is_full() {
+            self.flush(port, output);
+        }
     }
 
     /// Takes the rows so far as a batch, if there are any.

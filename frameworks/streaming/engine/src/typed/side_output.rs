@@ -165,12 +165,7 @@ impl Sides {
                 continue;
             }
             if let Some(rows) = named.rows.as_any().downcast_mut::<Rows<T>>() {
-                rows.push(row);
-                if rows.is_full() {
-                    rows.take()
-                        .into_iter()
-                        .for_each(|batch| output.emit_to(2 + index, batch));
-                }
+                rows.emit(row, 2 + index, output);
             }
         }
     }

@@ -56,7 +56,9 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> 
     if reader.0.is_empty() {
         Ok(value)
     } else {
-        Err(FormatError("unexpected bytes after the value".to_owned()))
+        Err(FormatError(
+            "the stored state has unexpected bytes after its value".to_owned(),
+        ))
     }
 }
 
@@ -85,6 +87,15 @@ impl Writer<'_> {
 
 type Written = Result<(), FormatError>;
 
+/// Serializes narrow numbers as their 64-bit type.
+macro_rules! widen {
+    ($($method:ident($narrow:ty) => $wide:ident;)*) => {
+        $(fn $method(self, value: $narrow) -> Written {
+            self.$wide(value.into())
+        })*
+    };
+}
+
 impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     type Ok = ();
     type Error = FormatError;
@@ -105,16 +116,14 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         Ok(())
     }
 
-    fn serialize_i8(self, value: i8) -> Written {
-        self.serialize_i64(value.into())
-    }
-
-    fn serialize_i16(self, value: i16) -> Written {
-        self.serialize_i64(value.into())
-    }
-
-    fn serialize_i32(self, value: i32) -> Written {
-        self.serialize_i64(value.into())
+    widen! {
+        serialize_i8(i8) => serialize_i64;
+        serialize_i16(i16) => serialize_i64;
+        serialize_i32(i32) => serialize_i64;
+        serialize_u8(u8) => serialize_u64;
+        serialize_u16(u16) => serialize_u64;
+        serialize_u32(u32) => serialize_u64;
+        serialize_f32(f32) => serialize_f64;
     }
 
     fn serialize_i64(self, value: i64) -> Written {
@@ -124,26 +133,10 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         Ok(())
     }
 
-    fn serialize_u8(self, value: u8) -> Written {
-        self.serialize_u64(value.into())
-    }
-
-    fn serialize_u16(self, value: u16) -> Written {
-        self.serialize_u64(value.into())
-    }
-
-    fn serialize_u32(self, value: u32) -> Written {
-        self.serialize_u64(value.into())
-    }
-
     fn serialize_u64(self, value: u64) -> Written {
         self.0.push(UNSIGNED);
         self.varint(value);
         Ok(())
-    }
-
-    fn serialize_f32(self, value: f32) -> Written {
-        self.serialize_f64(value.into())
     }
 
     fn serialize_f64(self, value: f64) -> Written {
@@ -305,7 +298,7 @@ fields!(SerializeStruct SerializeStructVariant);
 struct Reader<'a>(&'a [u8]);
 
 fn truncated() -> FormatError {
-    FormatError("the value is truncated".to_owned())
+    FormatError("the stored state is truncated".to_owned())
 }
 
 impl<'a> Reader<'a> {
@@ -328,7 +321,9 @@ impl<'a> Reader<'a> {
                 return Ok(number);
             }
         }
-        Err(FormatError("a number has more than 64 bits".to_owned()))
+        Err(FormatError(
+            "the stored state has an integer of more than 64 bits".to_owned(),
+        ))
     }
 
     fn length_prefixed(&mut self) -> Result<&'a [u8], FormatError> {
@@ -345,7 +340,7 @@ impl<'a> Reader<'a> {
         match self.take(1)?[0] {
             END => Ok(value),
             _ => Err(FormatError(
-                "a sequence has more elements than its type expects".to_owned(),
+                "the stored state has a sequence with more elements than its type expects".to_owned(),
             )),
         }
     }
@@ -382,7 +377,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
                 self.end(value)
             }
             VARIANT => visitor.visit_enum(Variant(self)),
-            tag => Err(FormatError(format!("unknown value tag {tag}"))),
+            tag => Err(FormatError(format!("the stored state has the unknown type tag {tag}"))),
         }
     }
 
@@ -438,7 +433,9 @@ impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
 
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), FormatError> {
         if self.0.take(1)?[0] != TEXT {
-            return Err(FormatError("a variant has no name".to_owned()));
+            return Err(FormatError(
+                "the stored state has an enum variant without a name".to_owned(),
+            ));
         }
         let name = self.0.text()?;
         let name: de::value::StrDeserializer<'_, FormatError> = name.into_deserializer();

@@ -82,7 +82,7 @@ where
                 self.dead_letters.reject(reason, row_text(&batch, 0..T::WIDTH, index));
             }
         });
-        self.rows.take().into_iter().for_each(|batch| output.emit(batch));
+        self.rows.flush(0, output);
         self.dead_letters.flush(output);
         Ok(())
     }

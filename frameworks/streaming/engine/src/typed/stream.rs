@@ -53,18 +53,9 @@ impl<T: Record> Stream<T> {
         rejects: bool,
         make: impl FnOnce(&str) -> Box<dyn Operator> + 'static,
     ) -> Stream<U> {
-        let output = self.nodes.borrow_mut().add(Node {
-            kind,
-            name: None,
-            inputs: vec![(self.output, Route::Here)],
-            schema: schema::<U>(),
-            event_time: U::event_time(),
-            step: Step::Stateless {
-                make: Box::new(make),
-                rejects,
-            },
-        });
-        Stream::at(&self.nodes, output)
+        let make = Box::new(make);
+        let node = Node::new::<U>(kind, None, &[self.output], Step::Stateless { make, rejects });
+        Stream::at(&self.nodes, self.nodes.borrow_mut().add(node))
     }
 
     /// Maps each record to a new one.
@@ -92,7 +83,7 @@ impl<T: Record> Stream<T> {
     pub fn flat_map<U: Record, I: IntoIterator<Item = U>>(self, mut make: impl FnMut(&T) -> I + 'static) -> Stream<U> {
         self.stateless("flat_map", false, |step| {
             let each = move |row: &T, rows: &mut Rows<U>, output: &mut Output| {
-                push_all(make(row), rows, output);
+                make(row).into_iter().for_each(|record| rows.emit(&record, 0, output));
                 Ok(())
             };
             Box::new(Each::new(step, each))
@@ -113,15 +104,8 @@ impl<T: Record> Stream<T> {
 
     /// All records of this stream and another one.
     pub fn union(self, other: Stream<T>) -> Stream<T> {
-        let output = self.nodes.borrow_mut().add(Node {
-            kind: "union",
-            name: None,
-            inputs: vec![(self.output, Route::Here), (other.output, Route::Here)],
-            schema: schema::<T>(),
-            event_time: T::event_time(),
-            step: Step::Union,
-        });
-        Stream::at(&self.nodes, output)
+        let node = Node::new::<T>("union", None, &[self.output, other.output], Step::Union);
+        Stream::at(&self.nodes, self.nodes.borrow_mut().add(node))
     }
 
     /// Partitions the stream by `key`: records with the same key go to the same worker, in order.
@@ -172,16 +156,6 @@ impl<T: Record> Stream<T> {
                 });
             }
             Err(error) => nodes.fail(error),
-        }
-    }
-}
-
-/// Appends records, and emits each batch that becomes full.
-fn push_all<U: Record>(records: impl IntoIterator<Item = U>, rows: &mut Rows<U>, output: &mut Output) {
-    for row in records {
-        rows.push(&row);
-        if rows.is_full() {
-            rows.take().into_iter().for_each(|batch| output.emit(batch));
         }
     }
 }

@@ -122,7 +122,7 @@ impl Expr {
             left = left.cast_to(&data_type);
             right = right.cast_to(&data_type);
         }
-        Ok(Expr::new_call(function, vec![left, right], data_type, true))
+        Ok(function.apply(vec![left, right], data_type))
     }
 
     /// `-self`.
@@ -139,7 +139,7 @@ impl Expr {
             return Err(CallError::at(0, message));
         }
         let data_type = self.data_type.clone();
-        Ok(Expr::new_call(Function::Negate, vec![self], data_type, true))
+        Ok(Function::Negate.apply(vec![self], data_type))
     }
 }
 
@@ -172,7 +172,7 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         "FLOOR" => (Function::Floor, with_carry(0)),
         _ => (Function::Ceil, with_carry(0)),
     };
-    Ok(Expr::new_call(function, vec![number], data_type, true))
+    Ok(function.apply(vec![number], data_type))
 }
 
 pub(crate) fn integer_value(value: i64) -> Value {

@@ -60,11 +60,11 @@ fn bytes_function(name: &str, arguments: &[Expr]) -> Option<Expr> {
     };
     let numbers = numbers.iter().map(|number| number.clone().cast_to(&DataType::Int64));
     let arguments = std::iter::once(bytes.clone()).chain(numbers).collect();
-    Some(Expr::new_call(function, arguments, data_type, true))
+    Some(function.apply(arguments, data_type))
 }
 
 /// `left || right`, where one of them is BYTES. A VARCHAR is converted to its UTF-8.
 pub(in crate::expr) fn concatenated(left: Expr, right: Expr) -> Result<Expr, CallError> {
     let both = vec![left.cast(&DataType::Binary)?, right.cast(&DataType::Binary)?];
-    Ok(Expr::new_call(Function::Join, both, DataType::Binary, true))
+    Ok(Function::Join.apply(both, DataType::Binary))
 }

@@ -87,22 +87,12 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
                 ArgumentType::Time.take(next(), 1, name)?,
                 ArgumentType::Time.take(next(), 2, name)?,
             );
-            Ok(Expr::new_call(
-                Function::Between(unit),
-                vec![from, to],
-                DataType::Int64,
-                true,
-            ))
+            Ok(Function::Between(unit).apply(vec![from, to], DataType::Int64))
         }
         "DATE_FORMAT" => {
             let timestamp = ArgumentType::Time.take(next(), 0, name)?;
             let pattern = time_pattern(&next())?;
-            Ok(Expr::new_call(
-                Function::Format(pattern),
-                vec![timestamp],
-                DataType::Utf8,
-                true,
-            ))
+            Ok(Function::Format(pattern).apply(vec![timestamp], DataType::Utf8))
         }
         "TO_TIMESTAMP" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
@@ -111,7 +101,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             };
             let pattern = time_pattern(&pattern)?;
             pattern.check_reading().map_err(|message| CallError::at(1, message))?;
-            Ok(Expr::new_call(Function::Parse(pattern), vec![text], EVENT_TIME, true))
+            Ok(Function::Parse(pattern).apply(vec![text], EVENT_TIME))
         }
         "TO_TIMESTAMP_LTZ" => {
             let number = ArgumentType::Integer.take(next(), 0, name)?;
@@ -124,7 +114,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
                 _ => {
                     return Err(CallError::at(
                         1,
-                        "the precision must be 0 for seconds, or 3 for milliseconds",
+                        "the precision of TO_TIMESTAMP_LTZ must be 0 for seconds, or 3 for milliseconds",
                     ));
                 }
             };
@@ -141,14 +131,14 @@ impl Expr {
         if zone.is_utc() {
             return Ok(timestamp);
         }
-        Ok(Expr::new_call(Function::Clock(zone), vec![timestamp], EVENT_TIME, true))
+        Ok(Function::Clock(zone).apply(vec![timestamp], EVENT_TIME))
     }
 
     pub(crate) fn into_utc(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
         }
-        Expr::new_call(Function::Moment(zone), vec![self], EVENT_TIME, true)
+        Function::Moment(zone).apply(vec![self], EVENT_TIME)
     }
 
     pub(crate) fn truncate_to(self, unit: Unit) -> Result<Expr, CallError> {
@@ -156,12 +146,7 @@ impl Expr {
             return time_of_day::truncated(self, unit);
         }
         let timestamp = ArgumentType::Time.take(self, 1, "DATE_TRUNC")?;
-        Ok(Expr::new_call(
-            Function::Floored(unit),
-            vec![timestamp],
-            EVENT_TIME,
-            true,
-        ))
+        Ok(Function::Floored(unit).apply(vec![timestamp], EVENT_TIME))
     }
 
     /// Converts a TIMESTAMP literal at midnight to a DATE. Only planner version 1 needs this, because its DATE literals
@@ -180,26 +165,21 @@ impl Expr {
             return time_of_day::part(self, part);
         }
         let timestamp = ArgumentType::Time.take(self, 0, "EXTRACT")?;
-        Ok(Expr::new_call(
-            Function::Part(part),
-            vec![timestamp],
-            DataType::Int64,
-            true,
-        ))
+        Ok(Function::Part(part).apply(vec![timestamp], DataType::Int64))
     }
 
     pub(crate) fn plus(self, count: Expr, unit: Unit) -> Result<Expr, CallError> {
         let scaled = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
         match unit.length() {
             Ok(ms) => {
-                let interval = Expr::new_call(Function::Cast, vec![scaled(ms)?], INTERVAL, true);
+                let interval = Function::Cast.apply(vec![scaled(ms)?], INTERVAL);
                 Expr::arithmetic(Function::Add, self, interval)
             }
             Err(months) => {
                 let is_date = self.data_type == DataType::Date32;
                 let timestamp = ArgumentType::Time.take(self, 0, "+ INTERVAL")?;
                 let months = scaled(months)?.cast_to(&DataType::Int64);
-                let result = Expr::new_call(Function::AddMonths, vec![timestamp, months], EVENT_TIME, true);
+                let result = Function::AddMonths.apply(vec![timestamp, months], EVENT_TIME);
                 Ok(if is_date {
                     result.cast_to(&DataType::Date32)
                 } else {

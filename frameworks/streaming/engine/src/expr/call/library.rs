@@ -207,7 +207,7 @@ fn delimiter(arguments: &[Expr], index: usize, default: &str) -> Result<Matcher,
 }
 
 fn library(function: Library, arguments: Vec<Expr>, data_type: DataType) -> Expr {
-    Expr::new_call(Function::Library(function), arguments, data_type, true)
+    Function::Library(function).apply(arguments, data_type)
 }
 
 impl Expr {

@@ -141,7 +141,10 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             check_count(2, "ARRAY, fraction")?;
             let (list, fraction) = (next(), next().cast_to(&DataType::Float64));
             let Some(Value::Double(fraction)) = fraction.as_literal() else {
-                return Err(CallError::at(1, "the fraction must be a constant between 0 and 1"));
+                return Err(CallError::at(
+                    1,
+                    "the fraction of ARRAY_PERCENTILE must be a constant between 0 and 1",
+                ));
             };
             percentile(list, *fraction)
         }
@@ -175,7 +178,7 @@ pub(in crate::expr) fn element_type(list: &Expr, name: &str) -> Result<DataType,
 }
 
 fn nested(function: Nested, arguments: Vec<Expr>, data_type: DataType) -> Expr {
-    Expr::new_call(Function::Nested(function), arguments, data_type, true)
+    Function::Nested(function).apply(arguments, data_type)
 }
 
 impl Expr {

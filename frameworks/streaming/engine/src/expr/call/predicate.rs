@@ -115,12 +115,7 @@ impl Expr {
             let list = list.into_iter().map(|item| item.cast_to(&common));
             let values: Vec<Value> = list.filter_map(|item| item.as_literal().cloned()).collect();
             if let Some(set) = Set::new(values) {
-                return Ok(Expr::new_call(
-                    Function::In(set),
-                    vec![self.cast_to(&common)],
-                    DataType::Boolean,
-                    true,
-                ));
+                return Ok(Function::In(set).apply(vec![self.cast_to(&common)], DataType::Boolean));
             }
             return Ok(Expr::null(DataType::Boolean));
         }

@@ -30,12 +30,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
                     format!("the pattern has no such group; its groups are 0 to {}", groups - 1),
                 )
             })?;
-            Ok(Expr::new_call(
-                Function::Extract(pattern, group),
-                vec![text],
-                DataType::Utf8,
-                true,
-            ))
+            Ok(Function::Extract(pattern, group).apply(vec![text], DataType::Utf8))
         }
         "REGEXP_REPLACE" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
@@ -46,23 +41,13 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             {
                 Replacement::check(replacement, regex).map_err(|message| CallError::at(2, message))?;
             }
-            Ok(Expr::new_call(
-                Function::ReplaceMatches(pattern),
-                vec![text, replacement],
-                DataType::Utf8,
-                true,
-            ))
+            Ok(Function::ReplaceMatches(pattern).apply(vec![text, replacement], DataType::Utf8))
         }
         "JSON_VALUE" | "JSON_QUERY" => {
             let text = ArgumentType::Text.take(next(), 0, name)?;
             let steps = json_path::of_argument(&next(), name)?;
             let whole = name == "JSON_QUERY";
-            Ok(Expr::new_call(
-                Function::Json { steps, whole },
-                vec![text],
-                DataType::Utf8,
-                true,
-            ))
+            Ok(Function::Json { steps, whole }.apply(vec![text], DataType::Utf8))
         }
         "INSTR" => {
             let (text, part) = (next(), next());
@@ -98,18 +83,13 @@ impl Expr {
                 _ => parts.push(side),
             }
         }
-        Ok(Expr::new_call(Function::Join, parts, DataType::Utf8, true))
+        Ok(Function::Join.apply(parts, DataType::Utf8))
     }
 }
 
 pub(super) fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
     let text = ArgumentType::Text.take(text, 0, matcher.operator)?;
-    Ok(Expr::new_call(
-        Function::Matches(matcher),
-        vec![text],
-        DataType::Boolean,
-        true,
-    ))
+    Ok(Function::Matches(matcher).apply(vec![text], DataType::Boolean))
 }
 
 fn regex(expr: &Expr, name: &str) -> Result<Matcher, CallError> {

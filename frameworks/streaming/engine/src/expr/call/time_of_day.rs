@@ -86,5 +86,5 @@ pub(in crate::expr) fn arithmetic(function: Function, left: Expr, right: Expr) -
             )));
         }
     };
-    Ok(Expr::new_call(function, vec![left, right], data_type, true))
+    Ok(function.apply(vec![left, right], data_type))
 }

@@ -11,7 +11,7 @@ use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, Int32Array, PrimitiveArra
 use arrow_buffer::{ArrowNativeType, NullBuffer, i256};
 
 use super::Operand;
-use crate::batch::{DataType, EVENT_TIME, TimeUnit};
+use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::function::{Function, Math};
 
 /// Integer arithmetic. Each operation also returns true on overflow or division by zero.
@@ -337,34 +337,18 @@ fn rescaled(value: i256, scale: u32, target_scale: u32) -> Option<i256> {
 
 /// Arithmetic on timestamps and intervals.
 fn temporal(function: &Function, operands: &[Operand], data_type: &DataType) -> ArrayRef {
-    let numbers = |operand: &Operand| {
-        let array = &operand.array;
-        let values: Vec<i64> = match array.data_type() {
-            DataType::Int32 => array
-                .as_primitive::<Int32Type>()
-                .values()
-                .iter()
-                .map(|&value| i64::from(value))
-                .collect(),
-            DataType::Int64 => array.as_primitive::<Int64Type>().values().to_vec(),
-            DataType::Timestamp(TimeUnit::Millisecond, _) => {
-                array.as_primitive::<TimestampMillisecondType>().values().to_vec()
-            }
-            _ => array.as_primitive::<DurationMillisecondType>().values().to_vec(),
-        };
-        values
-    };
-    let (left, right) = (numbers(&operands[0]), numbers(&operands[1]));
-    let side = |is_scalar: bool, values: &[i64]| is_scalar.then(|| values[0]);
-    let left_side = side(operands[0].is_scalar, &left).map_or(NumericOperand::Array(&left), NumericOperand::Scalar);
-    let right_side = side(operands[1].is_scalar, &right).map_or(NumericOperand::Array(&right), NumericOperand::Scalar);
+    let [left, right] = [&operands[0], &operands[1]].map(|operand| Operand {
+        array: super::cast::cast(&operand.array, &DataType::Int64),
+        is_scalar: operand.is_scalar,
+    });
+    let [left, right] = [&left, &right].map(NumericOperand::new::<Int64Type>);
     let op: fn(i64, i64) -> (i64, bool) = match function {
         Function::Add => i64::add,
         Function::Subtract => i64::subtract,
         Function::Multiply => i64::multiply,
         _ => i64::divide,
     };
-    let results = zip_with(left_side, right_side, op);
+    let results = zip_with(left, right, op);
     match *data_type == EVENT_TIME {
         true => Arc::new(with_failures_as_null::<TimestampMillisecondType>(
             results,

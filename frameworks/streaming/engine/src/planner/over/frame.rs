@@ -178,10 +178,10 @@ impl FrameEdge<'_> {
         let bind = |ast: &Ast| match ast {
             Ast::Interval(interval) => match interval_length(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
-                Length::Months(_) => Err(PlanError::new(
+                Length::Months(_) => plan_err!(
                     ast.span(),
-                    "a RANGE offset cannot be in months or years, whose length varies; use days",
-                )),
+                    "a RANGE offset cannot be in months or years, whose length varies; use days"
+                ),
             },
             _ => Binder::new(&[]).bind(ast),
         };

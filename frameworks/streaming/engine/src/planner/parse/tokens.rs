@@ -66,11 +66,11 @@ pub(super) fn check_nesting_depth(tokens: &[TokenWithSpan]) -> Result<(), PlanEr
             _ => depth = depth - level_depth + levels.last().map_or(0, |level| level.operators + level.set_operators),
         }
         if depth > DEPTH_MAX {
-            let message = format!(
+            return plan_err!(
+                token.span,
                 "expression is nested too deeply: the maximum is {DEPTH_MAX} chained operators and \
                  parentheses; write many comparisons of one value as `x IN (...)`"
             );
-            return Err(PlanError::new(token.span, message));
         }
     }
     Ok(())
@@ -98,8 +98,7 @@ pub(super) fn check_list_lengths(tokens: &[TokenWithSpan]) -> Result<(), PlanErr
             _ => {}
         }
         if levels.last().is_some_and(|commas| *commas >= Some(ENTRIES_MAX)) {
-            let message = format!("list is too long; the maximum is {ENTRIES_MAX} entries");
-            return Err(PlanError::new(token.span, message));
+            return plan_err!(token.span, "list is too long; the maximum is {ENTRIES_MAX} entries");
         }
         follows_in = keyword == Keyword::IN;
     }

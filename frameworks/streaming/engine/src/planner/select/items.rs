@@ -96,8 +96,7 @@ impl SelectList {
             && having.as_ref().is_some_and(has_over)
             && !compat::is_stored_v1_job()
         {
-            let message = "window functions are not allowed in HAVING; use QUALIFY";
-            return Err(PlanError::new(ast.span(), message));
+            return plan_err!(ast.span(), "window functions are not allowed in HAVING; use QUALIFY");
         }
         Ok(SelectList {
             items,
@@ -236,10 +235,10 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             && opt_rename.is_none()
             && opt_alias.is_none();
         if !has_no_modifiers {
-            return Err(PlanError::new(
+            return plan_err!(
                 span,
-                "modifiers of *, such as EXCEPT, are not supported; list the columns",
-            ));
+                "modifiers of *, such as EXCEPT, are not supported; list the columns"
+            );
         }
         let is_in_table = |column: &&Column| match table {
             None => true,
@@ -249,7 +248,7 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
                 .is_some_and(|name| name.eq_ignore_ascii_case(&unquoted_name(table))),
         };
         let count_before = items.len();
-        items.extend(relation.visible_columns().filter(is_in_table).map(|column| Item {
+        items.extend(relation.visible().filter(is_in_table).map(|column| Item {
             name: column.name.clone(),
             expr: column.expr.clone(),
             span,
@@ -257,10 +256,7 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
         }));
         match items.len() > count_before {
             true => Ok(()),
-            false => Err(PlanError::new(
-                span,
-                "* matches no columns; check the table name and the FROM clause",
-            )),
+            false => plan_err!(span, "* matches no columns; check the table name and the FROM clause"),
         }
     };
     for item in &select.projection {
@@ -276,10 +272,10 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
                 continue;
             }
             _ => {
-                return Err(PlanError::new(
+                return plan_err!(
                     item.span(),
-                    "unsupported select item; expected an expression with an optional AS alias",
-                ));
+                    "unsupported select item; expected an expression with an optional AS alias"
+                );
             }
         };
         let expr = binder.bind(ast)?;
