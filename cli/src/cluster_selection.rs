@@ -92,7 +92,7 @@ impl clap::FromArgMatches for ClusterSelection {
 impl ClusterSelection {
     /// Returns the masters with their credential, and the name of the context that supplied it.
     pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
-        let from_environment = Credential::of_environment().map_err(Failure::usage)?;
+        let from_environment = Credential::from_environment().map_err(Failure::usage)?;
         let contexts = match Contexts::load() {
             // A program with its own credential does not depend on the file.
             Err(_) if from_environment.is_some() && self.context.is_none() => Contexts::parse(""),

@@ -246,7 +246,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
 
 /// Returns the fingerprint of the cluster key in a token.
 pub(crate) fn pin(token: &str) -> Option<Pin> {
-    Token::of_setting(token).ok().map(|token| token.pin)
+    Token::from_setting(token).ok().map(|token| token.pin)
 }
 
 /// Replaces a token, if it is in the file.

@@ -381,7 +381,7 @@ impl Startup {
             Some(token) if self.authority.is_none() && !token.trim().is_empty() => token,
             _ => return Ok(directory),
         };
-        let token = Token::of_setting(token).context("invalid join token")?;
+        let token = Token::from_setting(token).context("invalid join token")?;
         if token.kind != Kind::Master {
             let (is, wanted) = (token.kind, Kind::Master);
             return Err(JoinRefusal::Kind { is, wanted }.into());

@@ -120,14 +120,14 @@ impl Grants {
     ) -> Result<Option<&str>, crate::Rejection> {
         match requested.filter(|user| !user.is_empty()) {
             Some(user) if self.may_run_as(user) => Ok(None),
-            Some(user) => Err(self.user_refusal(caller, "user", user)),
+            Some(user) => Err(self.user_rejection(caller, "user", user)),
             None if self.may_run_as(inherited) => Ok(None),
             None => Ok(Some(self.default_user())),
         }
     }
 
     /// Builds the rejection of a Unix user that is not granted, with the command that grants it.
-    pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
+    pub fn user_rejection(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
         let granted: Vec<&str> = self.users().collect();
         let accepted = format!(
             "for {caller}: {}; an administrator can run \"proffer access grant {caller} --user {}\"",
@@ -135,6 +135,12 @@ impl Grants {
             shell_word(user)
         );
         crate::Rejection::new(field, format!("is {user:?}"), accepted)
+    }
+
+    /// The former name of [`user_rejection`](Self::user_rejection).
+    #[deprecated(note = "renamed to `user_rejection`")]
+    pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
+        self.user_rejection(caller, field, user)
     }
 
     /// Returns true if a permission on the services and jobs of a role is granted. Here `run` implies `list` and

@@ -138,8 +138,14 @@ impl Entry {
     }
 
     /// Returns true if the resource is indivisible.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_indivisible(&self) -> bool {
         self.key.indivisible_size().is_some()
+    }
+
+    /// The former name of [`is_indivisible`](Self::is_indivisible).
+    #[deprecated(note = "renamed to `is_indivisible`")]
+    pub fn is_whole(&self) -> bool {
+        self.is_indivisible()
     }
 
     /// Returns the size in thousandths, at most 2^51. One number of a range or one string of a set counts as 1000.
@@ -487,8 +493,14 @@ impl Resources {
 
     /// Marks the resources as non-revocable.
     #[must_use]
-    pub fn to_firm(self) -> Self {
+    pub fn to_non_revocable(self) -> Self {
         self.map_properties(|properties| properties.revocable = false)
+    }
+
+    /// The former name of [`to_non_revocable`](Self::to_non_revocable).
+    #[deprecated(note = "renamed to `to_non_revocable`")]
+    pub fn to_firm(self) -> Self {
+        self.to_non_revocable()
     }
 
     /// Subtracts as much of `other` as is contained.

@@ -81,7 +81,8 @@ impl Credential {
     /// assert!(refused.contains("truncated"));
     /// ```
     pub fn read(text: &str) -> Result<Self, InvalidCredential> {
-        let token = Token::of_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
+        let token =
+            Token::from_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
         if matches!(token.kind, Kind::Agent | Kind::Master) {
             let holders = token.kind.holders();
             return Err(InvalidCredential(format!(
@@ -104,7 +105,7 @@ impl Credential {
     ///
     /// # Errors
     /// See [`Credential::read`].
-    pub fn of_environment() -> Result<Option<Self>, InvalidCredential> {
+    pub fn from_environment() -> Result<Option<Self>, InvalidCredential> {
         static CACHED: OnceLock<Result<Option<Credential>, InvalidCredential>> = OnceLock::new();
         let found = CACHED.get_or_init(|| {
             let text = env::var(CREDENTIAL_VARIABLE).unwrap_or_default();
@@ -116,6 +117,12 @@ impl Credential {
                 .map_err(|error| InvalidCredential(format!("{CREDENTIAL_VARIABLE}: {error}")))
         });
         found.clone()
+    }
+
+    /// The former name of [`from_environment`](Self::from_environment).
+    #[deprecated(note = "renamed to `from_environment`")]
+    pub fn of_environment() -> Result<Option<Self>, InvalidCredential> {
+        Self::from_environment()
     }
 
     /// Returns the secret token, for use with local programs that are reached without TLS.

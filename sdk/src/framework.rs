@@ -182,7 +182,7 @@ fn capability(kind: capability::Type) -> Capability {
 
 /// With a credential the masters choose the user. Without one it is this process's user.
 fn default_user() -> String {
-    match Credential::of_environment() {
+    match Credential::from_environment() {
         Ok(Some(_)) => String::new(),
         _ => process_user(),
     }

@@ -100,7 +100,7 @@ impl Masters {
     pub fn credential(&self) -> Result<Option<Credential>, InvalidCredential> {
         match &self.source {
             CredentialSource::Environment(last) => {
-                if let Some(configured) = Credential::of_environment()? {
+                if let Some(configured) = Credential::from_environment()? {
                     return Ok(Some(configured));
                 }
                 let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -188,9 +188,15 @@ impl Masters {
 
     /// Returns true if the credential belongs to another cluster or to an earlier key: no master has matched it, and at
     /// least half have presented a different key.
-    pub fn have_other_key(&self) -> bool {
+    pub fn have_key_mismatch(&self) -> bool {
         let key_mismatches = self.key_mismatches.lock().unwrap_or_else(PoisonError::into_inner);
         !self.was_trusted.load(Ordering::Relaxed) && key_mismatches.len() * 2 >= self.addresses.len()
+    }
+
+    /// The former name of [`have_key_mismatch`](Self::have_key_mismatch).
+    #[deprecated(note = "renamed to `have_key_mismatch`")]
+    pub fn have_other_key(&self) -> bool {
+        self.have_key_mismatch()
     }
 
     fn wrap_channel(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
@@ -206,7 +212,7 @@ impl Masters {
 
     /// Returns true if no credential was configured.
     fn uses_discovered_credential(&self) -> bool {
-        matches!(self.source, CredentialSource::Environment(_)) && matches!(Credential::of_environment(), Ok(None))
+        matches!(self.source, CredentialSource::Environment(_)) && matches!(Credential::from_environment(), Ok(None))
     }
 }
 

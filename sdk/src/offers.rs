@@ -22,8 +22,14 @@ pub fn deadline(offer: &Offer) -> Option<SystemTime> {
 
 /// Returns the time, on the master's clock, after which the offer is rescinded as soon as another framework is waiting
 /// for its resources.
-pub fn patient_until(offer: &Offer) -> Option<SystemTime> {
+pub fn soft_deadline(offer: &Offer) -> Option<SystemTime> {
     offer.patient_until.map(time)
+}
+
+/// The former name of [`soft_deadline`].
+#[deprecated(note = "renamed to `soft_deadline`")]
+pub fn patient_until(offer: &Offer) -> Option<SystemTime> {
+    soft_deadline(offer)
 }
 
 /// Returns true if a launch failed because another framework accepted the same resources first. Retry it on another
@@ -233,17 +239,11 @@ struct Agent {
 struct OfferedResource {
     offer: usize,
     resource: Resource,
-    remaining: Remaining,
+    remaining: Portion,
 }
 
+/// A part of an offered resource: the part that remains, or the part that a task takes.
 #[derive(Debug, Clone)]
-enum Remaining {
-    Scalar(Scalar),
-    Ports(Ranges),
-}
-
-/// The part of an offered resource that a task takes.
-#[derive(Debug)]
 enum Portion {
     Scalar(Scalar),
     Ports(Ranges),
@@ -323,9 +323,9 @@ impl Agent {
                 continue;
             }
             let remaining = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
-                ("ports", _, Some(ranges)) => Remaining::Ports(ports_of(ranges)),
+                ("ports", _, Some(ranges)) => Portion::Ports(ports_of(ranges)),
                 // An invalid amount counts as zero.
-                (_, Some(scalar), _) => Remaining::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
+                (_, Some(scalar), _) => Portion::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
                 _ => continue,
             };
             self.offered.push(OfferedResource {
@@ -345,8 +345,8 @@ impl Agent {
             .iter()
             .filter(|offered_resource| offered_resource.resource.name == "cpus");
         let remaining = cpus.filter_map(|offered_resource| match offered_resource.remaining {
-            Remaining::Scalar(remaining) => Some(remaining),
-            Remaining::Ports(_) => None,
+            Portion::Scalar(remaining) => Some(remaining),
+            Portion::Ports(_) => None,
         });
         remaining.sum::<Scalar>().thousandths()
     }
@@ -391,7 +391,7 @@ impl Agent {
             if missing.is_zero() {
                 break;
             }
-            let Remaining::Scalar(remaining) = offered_resource.remaining else {
+            let Portion::Scalar(remaining) = offered_resource.remaining else {
                 continue;
             };
             if offered_resource.resource.name == name
@@ -412,7 +412,7 @@ impl Agent {
         let mut fixed_missing = fixed.clone();
         let mut portions = Vec::new();
         for (index, offered_resource) in self.offered.iter().enumerate() {
-            let Remaining::Ports(free) = &offered_resource.remaining else {
+            let Portion::Ports(free) = &offered_resource.remaining else {
                 continue;
             };
             if offered_resource.resource.revocable.is_some() != revocable {
@@ -473,8 +473,8 @@ impl OfferedResource {
 
     fn subtract(&mut self, portion: &Portion) {
         match (&mut self.remaining, portion) {
-            (Remaining::Scalar(remaining), Portion::Scalar(amount)) => *remaining = remaining.saturating_sub(*amount),
-            (Remaining::Ports(free), Portion::Ports(ports)) => *free = free.difference(ports),
+            (Portion::Scalar(remaining), Portion::Scalar(amount)) => *remaining = remaining.saturating_sub(*amount),
+            (Portion::Ports(free), Portion::Ports(ports)) => *free = free.difference(ports),
             _ => unreachable!("a portion has the same type as its offered resource"),
         }
     }

@@ -175,17 +175,14 @@ impl OperatorClient {
 
     /// Kills one task of a framework.
     pub async fn kill_task(&mut self, framework_id: FrameworkId, task_id: TaskId) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            KillTask,
-            kill_task,
-            master::call::KillTask {
-                framework_id,
-                task_id,
-                ..Default::default()
-            }
-        );
-        self.submit(call).await.map(drop)
+        let payload = master::call::KillTask {
+            framework_id,
+            task_id,
+            ..Default::default()
+        };
+        self.submit(api_call!(master, KillTask, kill_task, payload))
+            .await
+            .map(drop)
     }
 }
 
@@ -324,12 +321,8 @@ impl AgentClient {
         length: Option<u64>,
     ) -> Result<agent::response::ReadFile, CallError> {
         let path = path.to_owned();
-        let call = api_call!(
-            agent,
-            ReadFile,
-            read_file,
-            agent::call::ReadFile { path, offset, length }
-        );
+        let payload = agent::call::ReadFile { path, offset, length };
+        let call = api_call!(agent, ReadFile, read_file, payload);
         self.submit(call).await?.read_file.ok_or_else(|| missing("read_file"))
     }
 

@@ -241,9 +241,9 @@ impl Task {
     /// Creates a task that runs an image's entrypoint. Any arguments replace the image's default arguments.
     ///
     /// ```
-    /// let task = proffer_sdk::Task::of_image("web", "nginx:1.27", [""; 0]);
+    /// let task = proffer_sdk::Task::from_image("web", "nginx:1.27", [""; 0]);
     /// ```
-    pub fn of_image(
+    pub fn from_image(
         name: impl Into<String>,
         image: impl Into<String>,
         arguments: impl IntoIterator<Item = impl Into<String>>,
@@ -254,6 +254,16 @@ impl Task {
             ..Default::default()
         };
         Task::new(name.into(), command).image(image)
+    }
+
+    /// The former name of [`from_image`](Self::from_image).
+    #[deprecated(note = "renamed to `from_image`")]
+    pub fn of_image(
+        name: impl Into<String>,
+        image: impl Into<String>,
+        arguments: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        Self::from_image(name, image, arguments)
     }
 
     /// Runs the task in a container image instead of the agent's file system.

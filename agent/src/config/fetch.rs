@@ -69,7 +69,7 @@ pub struct Fetch {
 }
 
 fn proxies() -> Result<Proxies, Error> {
-    let proxies = Proxies::of_environment(|name| std::env::var(name).ok());
+    let proxies = Proxies::from_environment(|name| std::env::var(name).ok());
     proxies.map_err(|problem| {
         Error::new(
             "fetch-ca-file",

@@ -203,7 +203,7 @@ impl ClusterArgs {
 
     /// Builds the failure for when no leading master of the credential's cluster responded.
     pub(crate) fn unreachable(&self, cause: impl std::fmt::Display) -> Failure {
-        if self.master.have_other_key() {
+        if self.master.have_key_mismatch() {
             let text = format!("{cause}; check the address, or get a new token and run `proffer login`");
             return Failure::rejected(text);
         }

@@ -14,7 +14,7 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Value, Failure> {
     let request = Request::get(address, path)
         .within(REQUEST_TIMEOUT)
-        .up_to(RESPONSE_BYTES_MAX);
+        .body_limit(RESPONSE_BYTES_MAX);
     let response = request.send().await;
     let response = response.map_err(|error| failed(&format!("send a request to {address}"), error))?;
     response

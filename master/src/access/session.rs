@@ -59,7 +59,7 @@ pub fn begin(authority: &Authority, visitor: LoginUser, now: SystemTime) -> Opti
 pub fn owner(authority: &Authority, known: &Access, headers: &HeaderMap, now: SystemTime) -> Option<Owner> {
     let (payload, mac) = value(authority, headers)?.split_once('.')?;
     let (payload, mac) = (URL_SAFE_NO_PAD.decode(payload).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
-    if !authority.derive(Purpose::Sessions).made(&payload, &mac) {
+    if !authority.derive(Purpose::Sessions).verify(&payload, &mac) {
         return None;
     }
     let session: Session = serde_json::from_slice(&payload).ok()?;

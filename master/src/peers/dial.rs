@@ -228,7 +228,7 @@ where
 }
 
 async fn shake_hands(stream: Stream, connector: &Connector) -> io::Result<Stream> {
-    let stream = connector.shake_hands(TokioIo::new(stream)).await?;
+    let stream = connector.handshake(TokioIo::new(stream)).await?;
     Ok(Box::new(TokioIo::new(stream)))
 }
 

@@ -51,7 +51,7 @@ impl Service {
         let (Some(authority), Ok(Some(view))) = (&self.authority, self.handle.view().await) else {
             return Vec::new();
         };
-        let is_outdated = |credential| !Machine::is_of_key(credential, authority.pin());
+        let is_outdated = |credential| !Machine::is_issued_under(credential, authority.pin());
         let agents = view
             .agents()
             .filter(|agent| agent.credential().is_some_and(is_outdated));

@@ -18,16 +18,12 @@ impl OperatorClient {
         wait: Duration,
     ) -> Result<GetEvents, CallError> {
         let nanoseconds = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
-        let call = api_call!(
-            master,
-            GetEvents,
-            get_events,
-            master::call::GetEvents {
-                after: Some(after),
-                since,
-                wait: Some(DurationInfo { nanoseconds }),
-            }
-        );
+        let payload = master::call::GetEvents {
+            after: Some(after),
+            since,
+            wait: Some(DurationInfo { nanoseconds }),
+        };
+        let call = api_call!(master, GetEvents, get_events, payload);
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))
     }
 

@@ -27,40 +27,29 @@ impl OperatorClient {
             max.seconds = i64::try_from(grace.as_secs()).unwrap_or(i64::MAX);
             max.nanos = grace.subsec_nanos().cast_signed();
         }
-        let call = api_call!(master, DrainAgent, drain_agent, drain);
-        self.submit(call).await.map(drop)
+        self.submit(api_call!(master, DrainAgent, drain_agent, drain))
+            .await
+            .map(drop)
     }
 
     /// Stops offering an agent's resources. Its tasks keep running.
     pub async fn deactivate_agent(&mut self, agent_id: AgentId) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            DeactivateAgent,
-            deactivate_agent,
-            master::call::DeactivateAgent { agent_id }
-        );
+        let payload = master::call::DeactivateAgent { agent_id };
+        let call = api_call!(master, DeactivateAgent, deactivate_agent, payload);
         self.submit(call).await.map(drop)
     }
 
     /// Resumes offers for an agent that is deactivated, draining or drained.
     pub async fn reactivate_agent(&mut self, agent_id: AgentId) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            ReactivateAgent,
-            reactivate_agent,
-            master::call::ReactivateAgent { agent_id }
-        );
+        let payload = master::call::ReactivateAgent { agent_id };
+        let call = api_call!(master, ReactivateAgent, reactivate_agent, payload);
         self.submit(call).await.map(drop)
     }
 
     /// Marks an agent as permanently gone, along with its tasks. Its id is rejected from then on.
     pub async fn mark_agent_gone(&mut self, agent_id: AgentId) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            MarkAgentGone,
-            mark_agent_gone,
-            master::call::MarkAgentGone { agent_id }
-        );
+        let payload = master::call::MarkAgentGone { agent_id };
+        let call = api_call!(master, MarkAgentGone, mark_agent_gone, payload);
         self.submit(call).await.map(drop)
     }
 
@@ -80,34 +69,22 @@ impl OperatorClient {
 
     /// Replaces the whole maintenance schedule.
     pub async fn update_maintenance_schedule(&mut self, schedule: maintenance::Schedule) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            UpdateMaintenanceSchedule,
-            update_maintenance_schedule,
-            master::call::UpdateMaintenanceSchedule { schedule }
-        );
+        let payload = master::call::UpdateMaintenanceSchedule { schedule };
+        let call = api_call!(master, UpdateMaintenanceSchedule, update_maintenance_schedule, payload);
         self.submit(call).await.map(drop)
     }
 
     /// Takes scheduled machines down. Their agents are removed, and no agent may register from them.
     pub async fn start_maintenance(&mut self, machines: Vec<MachineId>) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            StartMaintenance,
-            start_maintenance,
-            master::call::StartMaintenance { machines }
-        );
+        let payload = master::call::StartMaintenance { machines };
+        let call = api_call!(master, StartMaintenance, start_maintenance, payload);
         self.submit(call).await.map(drop)
     }
 
     /// Ends the maintenance of machines that are down.
     pub async fn stop_maintenance(&mut self, machines: Vec<MachineId>) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            StopMaintenance,
-            stop_maintenance,
-            master::call::StopMaintenance { machines }
-        );
+        let payload = master::call::StopMaintenance { machines };
+        let call = api_call!(master, StopMaintenance, stop_maintenance, payload);
         self.submit(call).await.map(drop)
     }
 }

@@ -50,13 +50,10 @@ impl OperatorClient {
 
     /// Atomically sets the weights of roles. A role with weight 2 gets twice the share of a role with weight 1.
     pub async fn update_weights(&mut self, weight_infos: Vec<WeightInfo>) -> Result<(), CallError> {
-        let call = api_call!(
-            master,
-            UpdateWeights,
-            update_weights,
-            master::call::UpdateWeights { weight_infos }
-        );
-        self.submit(call).await.map(drop)
+        let payload = master::call::UpdateWeights { weight_infos };
+        self.submit(api_call!(master, UpdateWeights, update_weights, payload))
+            .await
+            .map(drop)
     }
 }
 

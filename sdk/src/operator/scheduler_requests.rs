@@ -26,16 +26,12 @@ impl OperatorClient {
     ) -> Result<master::response::Ask, CallError> {
         let is_read = request.method == "GET";
         let nanoseconds = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
-        let call = api_call!(
-            master,
-            Ask,
-            ask,
-            master::call::Ask {
-                timeout: Some(DurationInfo { nanoseconds }),
-                accept_encoding: Some(GZIP.to_owned()),
-                ..request
-            }
-        );
+        let payload = master::call::Ask {
+            timeout: Some(DurationInfo { nanoseconds }),
+            accept_encoding: Some(GZIP.to_owned()),
+            ..request
+        };
+        let call = api_call!(master, Ask, ask, payload);
         let started = Instant::now();
         loop {
             // Find the leader with a read-only call first.

@@ -146,9 +146,15 @@ impl Request {
     }
 
     /// Sets the size limit of the response body, in bytes.
-    pub fn up_to(mut self, bytes: usize) -> Self {
+    pub fn body_limit(mut self, bytes: usize) -> Self {
         self.body_bytes_max = bytes;
         self
+    }
+
+    /// The former name of [`body_limit`](Self::body_limit).
+    #[deprecated(note = "renamed to `body_limit`")]
+    pub fn up_to(self, bytes: usize) -> Self {
+        self.body_limit(bytes)
     }
 
     /// Sends the request and buffers the response.
@@ -189,7 +195,7 @@ impl Request {
             let Some(connector) = &self.connector else {
                 return Ok(Box::new(connection) as Box<dyn Duplex>);
             };
-            match connector.shake_hands(connection).await {
+            match connector.handshake(connection).await {
                 Ok(connection) => Ok(Box::new(connection) as Box<dyn Duplex>),
                 Err(error) => Err(ClientError::Insecure(tls::reason(&self.address, &error))),
             }

@@ -150,7 +150,7 @@ impl Proxies {
     ///
     /// # Errors
     /// A variable is not a valid proxy URL.
-    pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let read = |names: &[&str]| {
             let found = names.iter().find_map(|name| {
                 let value = variable(name).filter(|value| !value.is_empty())?;
@@ -170,6 +170,12 @@ impl Proxies {
                 .map(NoProxyRule::parse)
                 .collect(),
         })
+    }
+
+    /// The former name of [`from_environment`](Self::from_environment).
+    #[deprecated(note = "renamed to `from_environment`")]
+    pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        Self::from_environment(variable)
     }
 
     /// Uses one proxy for every server that is not on loopback.
@@ -204,7 +210,7 @@ mod tests {
             let found = variables.iter().find(|(rule_port, _)| *rule_port == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        let proxies = Proxies::of_environment(variable).unwrap();
+        let proxies = Proxies::from_environment(variable).unwrap();
         let proxy = proxies.select("quay.example", 443, true).unwrap();
         assert_eq!(proxy.to_string(), "proxy.example:8080");
         assert!(!format!("{proxies:?}").contains("secret"));
@@ -213,7 +219,7 @@ mod tests {
         }
         assert!(proxies.select("winner.example", 443, true).is_some());
         assert_eq!(proxies.select("quay.example", 80, false), None);
-        assert!(Proxies::of_environment(|name| (name == "https_proxy").then(|| "socks5://x".into())).is_err());
+        assert!(Proxies::from_environment(|name| (name == "https_proxy").then(|| "socks5://x".into())).is_err());
     }
 
     #[test]
@@ -230,7 +236,7 @@ mod tests {
             ("*:9", ("a.test", 9), ("a.test", 10)),
         ] {
             let variable = |name: &str| Some(if name == "no_proxy" { exception } else { "proxy:1" }.to_owned());
-            let proxies = Proxies::of_environment(variable).unwrap();
+            let proxies = Proxies::from_environment(variable).unwrap();
             assert_eq!(proxies.select(direct.0, direct.1, true), None, "{exception}");
             assert!(proxies.select(proxied.0, proxied.1, true).is_some(), "{exception}");
         }

@@ -54,9 +54,15 @@ impl Connector {
     ///
     /// # Errors
     /// The connection fails, or the server is not the expected one.
-    pub async fn shake_hands<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
+    pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
         let connector = TlsConnector::from(Arc::clone(&self.settings));
         connector.connect(self.name.clone(), stream).await
+    }
+
+    /// The former name of [`handshake`](Self::handshake).
+    #[deprecated(note = "renamed to `handshake`")]
+    pub async fn shake_hands<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
+        self.handshake(stream).await
     }
 
     /// Connects to an address and performs the handshake.
@@ -64,14 +70,14 @@ impl Connector {
     /// # Errors
     /// The connection fails, or the server is not the expected one.
     pub async fn open(&self, address: &Uri) -> io::Result<TlsStream<TcpStream>> {
-        self.open_within(address, Duration::MAX).await
+        self.open_with_timeout(address, Duration::MAX).await
     }
 
     /// Like [`open`](Self::open), with a timeout for the TCP connection. The handshake is not included.
     ///
     /// # Errors
     /// The connection fails or times out, or the server is not the expected one.
-    pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn open_with_timeout(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
         let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
         let connecting = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
         let stream = tokio::time::timeout(limit, connecting).await.map_err(|_| {
@@ -79,7 +85,13 @@ impl Connector {
             io::Error::new(io::ErrorKind::TimedOut, text)
         })??;
         stream.set_nodelay(true)?;
-        self.shake_hands(stream).await
+        self.handshake(stream).await
+    }
+
+    /// The former name of [`open_with_timeout`](Self::open_with_timeout).
+    #[deprecated(note = "renamed to `open_with_timeout`")]
+    pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
+        self.open_with_timeout(address, limit).await
     }
 }
 

@@ -289,9 +289,9 @@ mod tests {
         assert_eq!(first.pin(), again.pin());
         let message = b"message";
         let mac = first.derive(Purpose::JoinTokens).mac(message);
-        assert!(again.derive(Purpose::JoinTokens).made(message, &mac));
-        assert!(!again.derive(Purpose::Sessions).made(message, &mac));
-        assert!(!Authority::generate().derive(Purpose::JoinTokens).made(message, &mac));
+        assert!(again.derive(Purpose::JoinTokens).verify(message, &mac));
+        assert!(!again.derive(Purpose::Sessions).verify(message, &mac));
+        assert!(!Authority::generate().derive(Purpose::JoinTokens).verify(message, &mac));
         assert!(!format!("{first:?}").contains(&first.to_pem()[30..60]));
     }
 

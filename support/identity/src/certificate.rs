@@ -40,8 +40,14 @@ impl Machine {
     }
 
     /// Returns true if an agent's credential id was issued under the key with this pin.
-    pub fn is_of_key(credential: &str, pin: Pin) -> bool {
+    pub fn is_issued_under(credential: &str, pin: Pin) -> bool {
         credential.starts_with(&base32::encode(pin.first_bytes()))
+    }
+
+    /// The former name of [`is_issued_under`](Self::is_issued_under).
+    #[deprecated(note = "renamed to `is_issued_under`")]
+    pub fn is_of_key(credential: &str, pin: Pin) -> bool {
+        Self::is_issued_under(credential, pin)
     }
 
     pub(crate) fn uri(&self) -> String {

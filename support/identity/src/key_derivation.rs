@@ -52,7 +52,7 @@ impl Key {
 
     /// Derives a token's secret from its contents.
     pub fn secret(&self, message: &[u8]) -> Secret {
-        Secret::of_mac(self.mac(message))
+        Secret::from_mac(self.mac(message))
     }
 
     /// Encrypts a value. The name is authenticated, and is required to decrypt it.
@@ -66,8 +66,14 @@ impl Key {
     }
 
     /// Verifies an HMAC in constant time.
-    pub fn made(&self, message: &[u8], mac: &[u8]) -> bool {
+    pub fn verify(&self, message: &[u8], mac: &[u8]) -> bool {
         provider::constant_time_eq(&self.mac(message), mac)
+    }
+
+    /// The former name of [`verify`](Self::verify).
+    #[deprecated(note = "renamed to `verify`")]
+    pub fn made(&self, message: &[u8], mac: &[u8]) -> bool {
+        self.verify(message, mac)
     }
 }
 

@@ -78,7 +78,7 @@ impl SharedKey {
 
     /// Verifies a [`proof`](Self::proof).
     pub fn proves(&self, message: &[u8], proof: &[u8]) -> bool {
-        self.mac_key.made(message, proof)
+        self.mac_key.verify(message, proof)
     }
 }
 

@@ -127,7 +127,7 @@ impl Token {
     ///
     /// # Errors
     /// Fails if the file cannot be read or the token is invalid.
-    pub fn of_setting(value: &str) -> Result<Self, CredentialError> {
+    pub fn from_setting(value: &str) -> Result<Self, CredentialError> {
         let Some(path) = value.trim().strip_prefix('@') else {
             return Ok(value.parse()?);
         };
@@ -136,6 +136,12 @@ impl Token {
             source,
         })?;
         Ok(text.parse()?)
+    }
+
+    /// The former name of [`from_setting`](Self::from_setting).
+    #[deprecated(note = "renamed to `from_setting`")]
+    pub fn of_setting(value: &str) -> Result<Self, CredentialError> {
+        Self::from_setting(value)
     }
 
     /// Assembles a token from its parts.
@@ -158,10 +164,16 @@ impl Secret {
     }
 
     /// Uses the first half of a MAC as the secret. A holder of the key can verify it without storing anything.
-    pub fn of_mac(mac: [u8; 32]) -> Self {
+    pub fn from_mac(mac: [u8; 32]) -> Self {
         let mut secret = [0; SECRET_BYTES];
         secret.copy_from_slice(&mac[..SECRET_BYTES]);
         Self(secret)
+    }
+
+    /// The former name of [`from_mac`](Self::from_mac).
+    #[deprecated(note = "renamed to `from_mac`")]
+    pub fn of_mac(mac: [u8; 32]) -> Self {
+        Self::from_mac(mac)
     }
 
     /// Returns the SHA-256 hash, which is safe to store.

@@ -86,7 +86,7 @@ impl Connections {
                 let endpoint = endpoint.connect_timeout(reached_within + HANDSHAKE_TIMEOUT);
                 let dial = move |address| {
                     let tls = tls.clone();
-                    async move { tls.open_within(&address, reached_within).await.map(TokioIo::new) }
+                    async move { tls.open_with_timeout(&address, reached_within).await.map(TokioIo::new) }
                 };
                 without_token(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
             }

@@ -150,7 +150,7 @@ impl Browser {
     async fn ask(&self, method: &str, path: &str, body: Value) -> anyhow::Result<Value> {
         let request = Request::new(method, &self.address, format!("{}{path}", self.session))
             .within(DEADLINE)
-            .up_to(64 << 20);
+            .body_limit(64 << 20);
         let request = if method == "POST" { request.json(&body) } else { request };
         let answer = request.send().await?;
         let value: Value = answer.json()?;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{Offer, TaskState};
-use proffer_sdk::offers::{deadline, patient_until};
+use proffer_sdk::offers::{deadline, soft_deadline};
 use proffer_tests::{Cluster, require_isolation};
 use rustix::process::Signal;
 
 use crate::{shell, succeed};
 
 fn held_apart(offer: &Offer) -> bool {
-    deadline(offer).is_some() && patient_until(offer) < deadline(offer)
+    deadline(offer).is_some() && soft_deadline(offer) < deadline(offer)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

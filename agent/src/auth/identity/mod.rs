@@ -78,7 +78,7 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 match token.filter(|token| !token.trim().is_empty()) {
                     Some(token) => {
-                        let token = Token::of_setting(token)?;
+                        let token = Token::from_setting(token)?;
                         if token.kind != Kind::Agent {
                             let (is, wanted) = (token.kind, Kind::Agent);
                             return Err(JoinRefusal::Kind { is, wanted }.into());
@@ -161,7 +161,7 @@ impl Identity {
 
 /// Parses the token if it is an agent's join token for a different key than the certificate's.
 fn token_for_other_key(token: &str, credential: &Credential) -> Option<Token> {
-    let token = Token::of_setting(token).ok()?;
+    let token = Token::from_setting(token).ok()?;
     (token.kind == Kind::Agent && Some(token.pin) != credential.pin()).then_some(token)
 }
 

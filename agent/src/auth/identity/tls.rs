@@ -30,7 +30,12 @@ pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -
     let connector = Connector::to_masters(settings.clone());
     let dial = move |address| {
         let connector = connector.clone();
-        async move { connector.open_within(&address, connect_timeout).await.map(TokioIo::new) }
+        async move {
+            connector
+                .open_with_timeout(&address, connect_timeout)
+                .await
+                .map(TokioIo::new)
+        }
     };
     let extended_endpoint = endpoint.clone().connect_timeout(connect_timeout + HANDSHAKE_TIMEOUT);
     let connected = channel::open_by(extended_endpoint, dial).await;

@@ -180,7 +180,7 @@ impl RunArgs {
         let task = match (self.program(), &self.image) {
             (Some((program, arguments)), None) => Task::program(self.name(), program, arguments),
             (Some((program, arguments)), Some(image)) => Task::program(self.name(), program, arguments).image(image),
-            (None, image) => Task::of_image(self.name(), image.as_deref().unwrap_or_default(), &self.command),
+            (None, image) => Task::from_image(self.name(), image.as_deref().unwrap_or_default(), &self.command),
         };
         let task = match (&self.image, &self.user) {
             (Some(_), Some(user)) => task.user(user),

@@ -313,7 +313,7 @@ async fn request(
 ) -> Result<(u16, Value), ClientError> {
     let mut request = Request::new(method, address, path)
         .within(timeout)
-        .up_to(RESPONSE_BYTES_MAX);
+        .body_limit(RESPONSE_BYTES_MAX);
     if let Some(token) = token {
         request = request.token(token);
     }

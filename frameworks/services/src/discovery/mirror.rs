@@ -87,7 +87,7 @@ async fn fetch(
     let path = format!("/v1/discovery?all=true&index={index}&wait={WAIT_SECONDS}");
     let request = Request::get(active, &path)
         .within(REQUEST_TIMEOUT)
-        .up_to(RESPONSE_BYTES_MAX);
+        .body_limit(RESPONSE_BYTES_MAX);
     let response = request.send().await?;
     match response.status {
         StatusCode::OK => Ok(response.json()?),

@@ -71,7 +71,7 @@ async fn answers_may_come_in_chunks_or_end_with_the_connection() {
         }
         assert_eq!(read, b"abcde");
         let (address, _served) = server(HEAD_END, answer, ends).await;
-        let refused = Request::get(&address, "/").up_to(4).send().await.unwrap_err();
+        let refused = Request::get(&address, "/").body_limit(4).send().await.unwrap_err();
         assert_eq!(refused.to_string(), "the response is larger than 4 bytes");
     }
 }

@@ -71,7 +71,7 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
 
     // The framework stores the new key in its token file, and keeps its task and its secrets.
     let mut framework = framework.fail_over().await?;
-    ensure!(Token::of_setting(&in_file)?.pin == present.pin());
+    ensure!(Token::from_setting(&in_file)?.pin == present.pin());
     let known = vec![(task.task_id.clone(), Some(task.agent_id.clone()))];
     framework.calls().reconcile(known).await?;
     let status = framework.wait_for_reconciliation(&task.task_id).await?;

@@ -55,7 +55,10 @@ async fn only_the_main_process_gets_the_stop_signal() -> anyhow::Result<()> {
         );
 
         let offer = framework.next_offer().await?;
-        let task = Task::of_image(name, &image, [""; 0]).with_id(name).cpus(0.5).mem(32.0);
+        let task = Task::from_image(name, &image, [""; 0])
+            .with_id(name)
+            .cpus(0.5)
+            .mem(32.0);
         let task = task.clone().at(&place(&offer, &task)?);
         framework.launch_infos(&offer, vec![task.clone()]).await?;
         let logs = async || anyhow::Ok(proffer(&master, &["logs", name]).await?.stdout);

@@ -204,7 +204,7 @@ impl HierarchicalAllocator {
             let left = bound.as_mut()?;
             let kind = self.kinds.find(entry.name())?;
             let (bound, amount) = (left.get(kind), entry.thousandths());
-            if amount <= bound || !entry.is_whole() {
+            if amount <= bound || !entry.is_indivisible() {
                 left.lower(kind, amount.min(bound));
             }
             Some(bound)

@@ -11,7 +11,7 @@ use crate::allocation::agent_usage::{AgentUsage, saturating_sub};
 
 /// Strips reservations and revocability, so that revocable resources can be compared with their backing.
 pub(super) fn normalize(resources: &Resources) -> Resources {
-    resources.clone().to_unreserved().to_firm()
+    resources.clone().to_unreserved().to_non_revocable()
 }
 
 /// Returns true if the entry can serve as backing.

@@ -101,7 +101,7 @@ pub(super) fn is_still_authorized(access: &Access, caller: &Caller, info: &Frame
 }
 
 fn user_denied(principal: &Principal, field: &str, user: &str) -> Rejection {
-    principal.grants.user_refusal(&principal.name, field, user)
+    principal.grants.user_rejection(&principal.name, field, user)
 }
 
 /// Returns the principal whose grants restrict the framework, if any.
