@@ -184,7 +184,7 @@ impl City {
 
     /// Runs until this many seconds after the start.
     pub(crate) fn run(&mut self, seconds: u64) {
-        while let Some(entry) = self.ready_continuations.first_entry()
+        while let Some(entry) = self.due.first_entry()
             && entry.key().0 <= seconds * 1000
         {
             let ((at, _), due) = entry.remove_entry();
@@ -231,7 +231,7 @@ impl City {
 
     fn later(&mut self, after: u64, due: Due) {
         let number = self.number();
-        self.ready_continuations.insert((self.now + after, number), due);
+        self.due.insert((self.now + after, number), due);
     }
 
     fn call(&mut self, name: &str, call: scheduler::Call) {
