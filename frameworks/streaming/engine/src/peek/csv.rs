@@ -20,7 +20,7 @@ struct Record {
 
 fn records(text: &str, delimiter: char) -> Vec<Record> {
     let (mut records, mut fields, mut field) = (Vec::new(), Vec::new(), String::new());
-    let (mut line, mut begin, mut quoted) = (0, 0, false);
+    let (mut line, mut first_line, mut quoted) = (0, 0, false);
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         line += usize::from(character == '\n');
@@ -32,8 +32,11 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
             '\n' => {
                 fields.push(std::mem::take(&mut field));
                 let fields = std::mem::take(&mut fields);
-                records.push(Record { line: begin, fields });
-                begin = line;
+                records.push(Record {
+                    line: first_line,
+                    fields,
+                });
+                first_line = line;
                 if records.len() == RECORDS_MAX {
                     return records;
                 }
@@ -44,14 +47,17 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
     }
     if !field.is_empty() || !fields.is_empty() {
         fields.push(field);
-        records.push(Record { line: begin, fields });
+        records.push(Record {
+            line: first_line,
+            fields,
+        });
     }
     records
 }
 
 impl Record {
     /// The number of non-blank fields.
-    fn filled(&self) -> usize {
+    fn non_blank_count(&self) -> usize {
         self.fields.iter().filter(|field| !field.trim().is_empty()).count()
     }
 
@@ -72,8 +78,8 @@ fn most_common_width(records: &[Record]) -> (usize, usize) {
     for record in records {
         *counts.entry(record.fields.len()).or_insert(0) += 1;
     }
-    let most = counts.into_iter().max_by_key(|(count, of)| (*of, *count));
-    most.unwrap_or((0, 0))
+    let mode = counts.into_iter().max_by_key(|(count, frequency)| (*frequency, *count));
+    mode.unwrap_or((0, 0))
 }
 
 /// Detects the delimiter. Returns it with the usual number of fields and the records. A single column is accepted only
@@ -81,16 +87,16 @@ fn most_common_width(records: &[Record]) -> (usize, usize) {
 fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
     let candidates = DELIMITERS.into_iter().map(|delimiter| {
         let mut records = records(text, delimiter);
-        records.retain(|record| record.fields.len() > 1 || record.filled() > 0);
+        records.retain(|record| record.fields.len() > 1 || record.non_blank_count() > 0);
         // Ignore title lines.
         let title = records
             .iter()
             .take(TITLE_LINES_MAX)
             .take_while(|record| record.fields.len() == 1)
             .count();
-        let (count, of) = most_common_width(&records[title.min(records.len().saturating_sub(2))..]);
-        let is_table = count > 1 && of * 2 >= records.len() - title && (of > 1 || title == 0);
-        (is_table || is_csv && delimiter == ',').then_some(((is_table, of, count), delimiter, records))
+        let (count, frequency) = most_common_width(&records[title.min(records.len().saturating_sub(2))..]);
+        let is_table = count > 1 && frequency * 2 >= records.len() - title && (frequency > 1 || title == 0);
+        (is_table || is_csv && delimiter == ',').then_some(((is_table, frequency, count), delimiter, records))
     });
     let ((.., count), delimiter, records) = candidates.flatten().rev().max_by_key(|(rank, ..)| *rank)?;
     Some((delimiter, count, records))
@@ -102,11 +108,11 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
     let width = records.iter().filter(is_regular).map(Record::width).max()?;
     // A title line may have as many delimiters as a row, but mostly blank fields.
     let is_row = |record: &Record| {
-        (record.fields.len() == count || record.width() == width) && record.filled() >= width.clamp(1, 2)
+        (record.fields.len() == count || record.width() == width) && record.non_blank_count() >= width.clamp(1, 2)
     };
     let first = records.iter().position(is_row)?;
-    let rows = |behind: usize| records[behind..].iter().filter(is_regular).collect::<Vec<_>>();
-    let is_sparse = |record: &&Record| record.filled() * 2 <= width;
+    let rows = |start: usize| records[start..].iter().filter(is_regular).collect::<Vec<_>>();
+    let is_sparse = |record: &&Record| record.non_blank_count() * 2 <= width;
     let last = first
         + records[first..]
             .iter()
@@ -127,7 +133,7 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
     let count = header.map_or(count, |header| width.max(header.width()).min(header.fields.len()));
     let names = Columns::header_names((0..count).map(|column| header.map_or("", |header| header.field(column))));
     let columns: Vec<Vec<&str>> = (0..count).map(|column| values(&rows, column)).collect();
-    let style = Notation::infer(&columns);
+    let notation = Notation::infer(&columns);
     let mut options = vec![("format", "csv".to_owned())];
     match delimiter {
         ',' => {}
@@ -140,13 +146,13 @@ pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
         options.push(("skip_initial_space", "TRUE".to_owned()));
     }
     options.extend((skipped > 0).then(|| ("skip_rows", skipped.to_string())));
-    options.extend(style.null.map(|null| ("null", null.to_owned())));
-    options.extend(style.comma.then(|| ("decimal", ",".to_owned())));
+    options.extend(notation.null.map(|null| ("null", null.to_owned())));
+    options.extend(notation.comma.then(|| ("decimal", ",".to_owned())));
     let columns = names
         .iter()
         .zip(&columns)
-        .map(|(name, values)| style.infer_with_comment(name, values));
-    let empty = rows.iter().find(|row| row.filled() == 0);
+        .map(|(name, values)| notation.infer_with_comment(name, values));
+    let empty = rows.iter().find(|row| row.non_blank_count() == 0);
     let comment = |row: &&Record| {
         format!(
             "Line {} has delimiters only. Such lines are rows of NULLs.",
@@ -172,8 +178,8 @@ fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
     // A header recurs in files that were concatenated.
     let rows: Vec<&Record> = rows.iter().copied().filter(|row| row.fields != record.fields).collect();
     let columns: Vec<Vec<&str>> = (0..names.len()).map(|column| values(&rows, column)).collect();
-    let style = Notation::infer(&columns);
-    let is_text = |values: &[&str]| style.infer_column("", values).data_type == "VARCHAR";
+    let notation = Notation::infer(&columns);
+    let is_text = |values: &[&str]| notation.infer_column("", values).data_type == "VARCHAR";
     let is_word = |name: &str| name.contains(char::is_alphabetic) && !is_missing(name) && is_text(&[name]);
     let named = || names.iter().zip(&columns);
     let typed: Vec<bool> = named()

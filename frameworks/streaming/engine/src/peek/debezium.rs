@@ -14,8 +14,8 @@ struct Change<'a, 'b> {
 
 fn member<'a, 'b>(node: &'b Node<'a>, name: &str) -> Option<&'b Node<'a>> {
     let Kind::Object(members) = &node.kind else { return None };
-    let infer = members.iter().find(|(known, _)| known == name);
-    infer
+    let entry = members.iter().find(|(key, _)| key == name);
+    entry
         .map(|(_, value)| value)
         .filter(|value| !matches!(value.kind, Kind::Null))
 }

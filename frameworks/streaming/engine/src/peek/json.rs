@@ -16,7 +16,7 @@ const UNITS: [(&str, std::ops::Range<i64>); 3] = [
     ("microseconds", 946_684_800_000_000..4_102_444_800_000_000),
 ];
 /// Substrings that suggest a timestamp column.
-const TIMES: [&str; 5] = ["time", "date", "stamp", "_at", "when"];
+const TIME_NAME_HINTS: [&str; 5] = ["time", "date", "stamp", "_at", "when"];
 /// The maximum number of title lines before the first record.
 const TITLE_LINES_MAX: usize = 10;
 
@@ -25,10 +25,10 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     let text = match text.trim_start().starts_with('[') {
         false => text,
         true => {
-            let mut made = Vec::new();
+            let mut converted = Vec::new();
             // Ignore the error: the sample may end in the middle of the array.
-            let _ = std::io::Read::read_to_end(&mut ArrayLines::new(text.as_bytes()), &mut made);
-            lines = String::from_utf8(made).ok()?;
+            let _ = std::io::Read::read_to_end(&mut ArrayLines::new(text.as_bytes()), &mut converted);
+            lines = String::from_utf8(converted).ok()?;
             &lines
         }
     };
@@ -49,11 +49,11 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
     }
-    let mut found = debezium::infer(&records).or_else(|| objects(&records))?;
-    found
+    let mut declaration = debezium::infer(&records).or_else(|| objects(&records))?;
+    declaration
         .options
         .extend((title > 0).then(|| ("skip_rows", first.to_string())));
-    Some(found)
+    Some(declaration)
 }
 
 /// Infers columns from the members of objects. Returns `None` if there are no members.
@@ -78,8 +78,8 @@ fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
     let mut members: Members<'a, 'b> = Vec::new();
     let mut indices = HashMap::new();
     for node in nodes {
-        let Kind::Object(of) = &node.kind else { continue };
-        for (name, value) in of {
+        let Kind::Object(object) = &node.kind else { continue };
+        for (name, value) in object {
             let index = *indices.entry(&**name).or_insert(members.len());
             if index == members.len() {
                 members.push((name, Vec::new()));
@@ -96,7 +96,7 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
     let declared = |data_type: String| InferredColumn::new(name, data_type);
     let numbers = || values.iter().map(|value| value.text.trim_matches('"').parse::<i64>());
     let lower = name.to_lowercase();
-    let is_time = TIMES.iter().any(|part| lower.contains(part))
+    let is_time = TIME_NAME_HINTS.iter().any(|part| lower.contains(part))
         || lower.split(['_', '-', '.', ' ']).any(|word| word == "ts")
         || ["Ts", "At"].iter().any(|end| name.ends_with(end));
     if is_time
@@ -137,14 +137,15 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
 }
 
 fn data_type(values: &[&Node<'_>], depth: usize) -> String {
-    let there: Vec<&&Node<'_>> = values
+    let present: Vec<&&Node<'_>> = values
         .iter()
         .filter(|value| !matches!(value.kind, Kind::Null))
         .collect();
-    let all = |is: &dyn Fn(&Node<'_>) -> bool| !there.is_empty() && there.iter().all(|value| is(value));
-    let is_word = |node: &Node<'_>| matches!(node.kind, Kind::Plain) && ["true", "false"].contains(&node.text);
-    let is_number = |node: &Node<'_>| matches!(node.kind, Kind::Plain) && !is_word(node);
-    if all(&is_word) {
+    let all =
+        |predicate: &dyn Fn(&Node<'_>) -> bool| !present.is_empty() && present.iter().all(|value| predicate(value));
+    let is_boolean = |node: &Node<'_>| matches!(node.kind, Kind::Literal) && ["true", "false"].contains(&node.text);
+    let is_number = |node: &Node<'_>| matches!(node.kind, Kind::Literal) && !is_boolean(node);
+    if all(&is_boolean) {
         return "BOOLEAN".to_owned();
     }
     if all(&|node| is_number(node) && node.text.parse::<i64>().is_ok()) {
@@ -157,14 +158,14 @@ fn data_type(values: &[&Node<'_>], depth: usize) -> String {
         return "DOUBLE".to_owned();
     }
     if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::List(_))) {
-        let elements = there.iter().flat_map(|node| match &node.kind {
+        let elements = present.iter().flat_map(|node| match &node.kind {
             Kind::List(list) => list.iter().collect(),
             _ => Vec::new(),
         });
         return format!("ARRAY<{}>", data_type(&elements.collect::<Vec<_>>(), depth + 1));
     }
     if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::Object(_))) {
-        let nodes: Vec<&Node<'_>> = there.into_iter().copied().collect();
+        let nodes: Vec<&Node<'_>> = present.into_iter().copied().collect();
         let fields = members(&nodes);
         return row_type(
             fields

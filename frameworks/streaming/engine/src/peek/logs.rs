@@ -8,14 +8,14 @@ use super::{Declaration, InferredColumn};
 struct LogFormat {
     line: &'static str,
     /// The name, type and regex of each field.
-    parts: &'static [(&'static str, &'static str, &'static str)],
+    fields: &'static [(&'static str, &'static str, &'static str)],
     time: (&'static str, &'static str),
 }
 
 const LOGS: [LogFormat; 2] = [
     LogFormat {
         line: r#"^\S+ \S+ \S+ \[\d\d/[A-Z][a-z]{2}/\d{4}:\d\d:\d\d:\d\d [-+]\d{4}\] ""#,
-        parts: &[
+        fields: &[
             ("client", "VARCHAR", r"^(\S+)"),
             ("method", "VARCHAR", r#""([A-Z]+) "#),
             ("path", "VARCHAR", r#""[A-Z]+ ([^ "]+)"#),
@@ -27,7 +27,7 @@ const LOGS: [LogFormat; 2] = [
     },
     LogFormat {
         line: r"^\[[A-Z][a-z]{2} [A-Z][a-z]{2} \d\d \d\d:\d\d:\d\d(\.\d+)? \d{4}\] \[",
-        parts: &[
+        fields: &[
             ("level", "VARCHAR", r"^\[[^\]]+\] \[(?:[^:\]]*:)?([^\]]+)\]"),
             ("message", "VARCHAR", r"^(?:\[[^\]]+\] )+(.*)$"),
         ],
@@ -37,12 +37,12 @@ const LOGS: [LogFormat; 2] = [
 
 pub(super) fn infer(text: &str) -> Option<Declaration> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).take(100).collect();
-    let is_of = |log: &&LogFormat| {
+    let is_match = |log: &&LogFormat| {
         let line = Regex::new(log.line).ok();
         line.is_some_and(|regex| lines.iter().filter(|line| regex.is_match(line)).count() * 10 > lines.len() * 9)
     };
-    let log = LOGS.iter().find(is_of)?;
-    let part = |(name, data_type, pattern): &(&str, &str, &str)| {
+    let log = LOGS.iter().find(is_match)?;
+    let field = |(name, data_type, pattern): &(&str, &str, &str)| {
         let value = format!("REGEXP_EXTRACT(line, '{pattern}')");
         match *data_type {
             "VARCHAR" => format!("{name} AS {value}"),
@@ -50,7 +50,7 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
         }
     };
     let (time, pattern) = log.time;
-    let mut computed: Vec<String> = log.parts.iter().map(part).collect();
+    let mut computed: Vec<String> = log.fields.iter().map(field).collect();
     computed.push(match pattern.contains("yyyy") {
         true => format!("at AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '{time}'), '{pattern}')"),
         // The year follows the fractional seconds.

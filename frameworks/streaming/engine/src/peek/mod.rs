@@ -84,10 +84,10 @@ pub fn peek(path: &Path) -> Result<String, PeekError> {
         let message = format!("{} is a directory: pass one of its files", path.display());
         return Err(PeekError::Unknown(message));
     }
-    let mut found = infer_from_sample(&path)?;
-    keep_declarable(&mut found);
-    verify::correct(&path, &mut found)?;
-    Ok(statement(&path, &found))
+    let mut declaration = infer_from_sample(&path)?;
+    keep_declarable(&mut declaration);
+    verify::correct(&path, &mut declaration)?;
+    Ok(statement(&path, &declaration))
 }
 
 /// Infers columns and options from the beginning of a file.
@@ -99,61 +99,63 @@ fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     if head[..length] == *b"PAR1" {
         return parquet(&file);
     }
-    let packed = head.starts_with(&[0x1f, 0x8b]);
-    if packed && path.extension().is_none_or(|extension| extension != "gz") {
+    let is_gzip = head.starts_with(&[0x1f, 0x8b]);
+    if is_gzip && path.extension().is_none_or(|extension| extension != "gz") {
         return Err(PeekError::Unknown(
             "the file is gzip-compressed, so its name must end in .gz".to_owned(),
         ));
     }
-    let bytes: Box<dyn Read> = if packed {
+    let bytes: Box<dyn Read> = if is_gzip {
         Box::new(MultiGzDecoder::new(file))
     } else {
         Box::new(file)
     };
     let mut text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
     let mut sample = Vec::new();
-    let whole = loop {
+    let is_complete = loop {
         let read = text.by_ref().take(BYTES_MAX).read_to_end(&mut sample);
-        let whole =
+        let is_complete =
             read.map_err(|error| PeekError::Unknown(format!("failed to read the file: {error}")))? < BYTES_MAX as usize;
         let has_line = memchr::memchr2(b'\n', b'\r', &sample).is_some() || sample.starts_with(b"[");
-        if whole || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
-            break whole;
+        if is_complete || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
+            break is_complete;
         }
     };
-    let (text, encoding) = decoded(&sample, whole)?;
+    let (text, encoding) = decode_sample(&sample, is_complete)?;
     let name = path.to_string_lossy().to_lowercase();
     let is_csv = [".csv", ".tsv"]
         .iter()
         .any(|end| name.trim_end_matches(".gz").ends_with(end));
-    let mut found = infer(&text, is_csv)?;
-    found.has_unicode = encoding.is_none() && !text.is_ascii();
-    found.options.extend(encoding.map(|name| ("encoding", name.to_owned())));
-    Ok(found)
+    let mut declaration = infer(&text, is_csv)?;
+    declaration.has_unicode = encoding.is_none() && !text.is_ascii();
+    declaration
+        .options
+        .extend(encoding.map(|name| ("encoding", name.to_owned())));
+    Ok(declaration)
 }
 
 /// Drops columns that SQL cannot declare, and computed columns whose name is taken.
-fn keep_declarable(found: &mut Declaration) {
-    let count = found.columns.len();
+fn keep_declarable(declaration: &mut Declaration) {
+    let count = declaration.columns.len();
     let (mut names, mut declared) = (std::collections::HashSet::new(), 0);
-    found.columns.retain(|column| {
+    declaration.columns.retain(|column| {
         declared += 1 + column.computed.len();
         declared <= COLUMNS_MAX && column::is_declarable(&column.name) && names.insert(column.name.clone())
     });
-    for column in &mut found.columns {
+    for column in &mut declaration.columns {
         if names.contains(&format!("{}_number", column.name)) {
             column.computed.clear();
         }
     }
-    if found.columns.len() < count {
-        let left_out = count - found.columns.len();
+    if declaration.columns.len() < count {
+        let left_out = count - declaration.columns.len();
         let comment = format!("Columns left out: {left_out}. There are too many, or SQL cannot express their names.");
-        found.comments.push(comment);
+        declaration.comments.push(comment);
     }
 }
 
 /// Decodes the sample. Also returns its encoding, unless that is UTF-8.
-fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>), PeekError> {
+fn decode_sample(sample: &[u8], is_complete: bool) -> Result<(String, Option<&'static str>), PeekError> {
     if sample.contains(&0) {
         return Err(PeekError::Unknown(
             "the file is neither text nor Parquet: export a spreadsheet as CSV, unpack an archive, or save UTF-16 \
@@ -164,7 +166,7 @@ fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>),
     let sample = crate::format::strip_bom(sample);
     let (text, encoding) = match std::str::from_utf8(sample) {
         // The sample may end within a character.
-        Err(error) if whole || error.error_len().is_some() => {
+        Err(error) if is_complete || error.error_len().is_some() => {
             (encoding_rs::WINDOWS_1252.decode(sample).0, Some("windows-1252"))
         }
         _ => (String::from_utf8_lossy(sample), None),
@@ -173,7 +175,7 @@ fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>),
     if Lines::ends_with_cr(sample, Some(b'"').filter(|_| !text.starts_with('{'))) {
         text = text.replace('\r', "\n");
     }
-    if !whole && let Some(end) = text.rfind('\n') {
+    if !is_complete && let Some(end) = text.rfind('\n') {
         text.truncate(end);
     }
     Ok((text, encoding))
@@ -184,8 +186,8 @@ fn infer(text: &str, is_csv: bool) -> Result<Declaration, PeekError> {
     if text.trim().is_empty() {
         return Err(PeekError::Unknown("the file is empty".to_owned()));
     }
-    if let Some(found) = json::infer(text).or_else(|| logs::infer(text)) {
-        return Ok(found);
+    if let Some(declaration) = json::infer(text).or_else(|| logs::infer(text)) {
+        return Ok(declaration);
     }
     let is_json = text.trim_start().starts_with('{');
     let comment =
@@ -218,7 +220,7 @@ fn parquet(file: &File) -> Result<Declaration, PeekError> {
 }
 
 /// Derives the name of the source from the file name.
-fn name_of(path: &Path) -> String {
+fn source_name(path: &Path) -> String {
     let name = path
         .file_name()
         .map(|name| name.to_string_lossy().into_owned())
@@ -238,20 +240,20 @@ fn name_of(path: &Path) -> String {
     }
 }
 
-fn statement(path: &Path, found: &Declaration) -> String {
+fn statement(path: &Path, declaration: &Declaration) -> String {
     let mut text = String::new();
-    for comment in &found.comments {
+    for comment in &declaration.comments {
         let _ = writeln!(text, "-- {}", one_line(comment));
     }
-    let kind = if found.key.is_empty() { "SOURCE" } else { "TABLE" };
-    let _ = writeln!(text, "CREATE {kind} {} (", name_of(path));
+    let kind = if declaration.key.is_empty() { "SOURCE" } else { "TABLE" };
+    let _ = writeln!(text, "CREATE {kind} {} (", source_name(path));
     let mut lines: Vec<(String, Option<&str>)> = Vec::new();
-    for column in &found.columns {
+    for column in &declaration.columns {
         let name = column::quoted(&column.name);
         lines.push((format!("{name} {}", column.data_type), column.comment.as_deref()));
         lines.extend(column.computed.iter().map(|computed| (computed.clone(), None)));
     }
-    let time = found
+    let time = declaration
         .columns
         .iter()
         .find(|column| column.data_type == "TIMESTAMP" && column.disorder_ms.is_some());
@@ -264,18 +266,18 @@ fn statement(path: &Path, found: &Declaration) -> String {
             None,
         ));
     }
-    if !found.key.is_empty() {
-        let key: Vec<_> = found.key.iter().map(|name| column::quoted(name)).collect();
+    if !declaration.key.is_empty() {
+        let key: Vec<_> = declaration.key.iter().map(|name| column::quoted(name)).collect();
         let comment = "a guess: the records do not name the key";
         lines.push((format!("PRIMARY KEY ({})", key.join(", ")), Some(comment)));
     }
     let count = lines.len();
-    for (place, (line, comment)) in lines.into_iter().enumerate() {
-        let comma = if place + 1 < count { "," } else { "" };
+    for (index, (line, comment)) in lines.into_iter().enumerate() {
+        let comma = if index + 1 < count { "," } else { "" };
         let comment = comment.map_or_else(String::new, |comment| format!("  -- {}", one_line(comment)));
         let _ = writeln!(text, "  {line}{comma}{comment}");
     }
-    let _ = writeln!(text, ") WITH ({});", options(path, found).join(", "));
+    let _ = writeln!(text, ") WITH ({});", options(path, declaration).join(", "));
     text
 }
 
@@ -284,26 +286,26 @@ fn one_line(comment: &str) -> String {
     comment.replace(char::is_control, " ")
 }
 
-fn options(path: &Path, found: &Declaration) -> Vec<String> {
+fn options(path: &Path, declaration: &Declaration) -> Vec<String> {
     let mut options = vec![
         ("connector".to_owned(), "files".to_owned()),
         // `${` would begin a parameter, and `?` matches any character.
         ("path".to_owned(), path.display().to_string().replace("${", "?{")),
     ];
     options.extend(
-        found
+        declaration
             .options
             .iter()
             .map(|(key, value)| ((*key).to_owned(), value.clone())),
     );
-    for column in &found.columns {
+    for column in &declaration.columns {
         let pattern = column
             .pattern
             .iter()
             .map(|pattern| (format!("pattern.{}", column.name), pattern.clone()));
         options.extend(pattern);
     }
-    let shown = options.iter().map(|(key, value)| {
+    let formatted = options.iter().map(|(key, value)| {
         let plain = key
             .strip_prefix("pattern.")
             .is_none_or(|name| column::quoted(name) == name);
@@ -317,5 +319,5 @@ fn options(path: &Path, found: &Declaration) -> Vec<String> {
             value => format!("{key} = '{}'", value.replace('\'', "''")),
         }
     });
-    shown.chain(["bounded = TRUE".to_owned()]).collect()
+    formatted.chain(["bounded = TRUE".to_owned()]).collect()
 }

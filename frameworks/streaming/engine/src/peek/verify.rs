@@ -7,7 +7,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use proffer_errors::with_causes;
 
-use super::{Declaration, InferredColumn, PeekError, name_of, statement};
+use super::{Declaration, InferredColumn, PeekError, source_name, statement};
 use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};
 use crate::connect::{ConnectError, Progress, ReadResult, SourceContext, Waker, open_source};
 use crate::format::BATCH_BYTES_MAX;
@@ -30,29 +30,29 @@ struct Trial {
 }
 
 /// Corrects types and options until no record is rejected. Adds comments for the rejections that remain.
-pub(super) fn correct(path: &Path, found: &mut Declaration) -> Result<(), PeekError> {
-    let mut trial = run(path, found)?;
+pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), PeekError> {
+    let mut trial = run(path, declaration)?;
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
         let corrected = reasons
-            .filter(|(reason, (_, place))| correct_one(found, reason, place))
+            .filter(|(reason, (_, place))| correct_one(declaration, reason, place))
             .count();
         if corrected == 0 {
             break;
         }
-        trial = run(path, found)?;
+        trial = run(path, declaration)?;
     }
-    for column in &mut found.columns {
+    for column in &mut declaration.columns {
         if let (Some(disorder), Some((_, seen))) = (&mut column.disorder_ms, trial.times.get(&column.name)) {
             *disorder = *seen;
         }
     }
     for (reason, (count, place)) in trial.rejected {
         let comment = format!("Rejected records: {count}, the first at {place}: {reason}");
-        found.comments.push(comment);
+        declaration.comments.push(comment);
     }
     if trial.is_partial {
-        found
+        declaration
             .comments
             .push(format!("Only the first {} MiB were checked.", BYTES_MAX >> 20));
     }
@@ -60,12 +60,12 @@ pub(super) fn correct(path: &Path, found: &mut Declaration) -> Result<(), PeekEr
 }
 
 /// Tries to remove the cause of a rejection. Returns true if it changed the declaration.
-fn correct_one(found: &mut Declaration, reason: &str, place: &str) -> bool {
-    let has = |key: &str, value: &str| found.options.contains(&(key, value.to_owned()));
+fn correct_one(declaration: &mut Declaration, reason: &str, place: &str) -> bool {
+    let has = |key: &str, value: &str| declaration.options.contains(&(key, value.to_owned()));
     let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
     let kind = RejectionKind::of(reason);
-    let is_wrong = |column: &&mut InferredColumn| kind == Some(RejectionKind::Mistyped { column: &column.name });
-    if let Some(column) = found.columns.iter_mut().find(is_wrong) {
+    let is_mistyped = |column: &&mut InferredColumn| kind == Some(RejectionKind::Mistyped { column: &column.name });
+    if let Some(column) = declaration.columns.iter_mut().find(is_mistyped) {
         let wider = match column.data_type.as_str() {
             "VARCHAR" if is_parquet => "BYTES",
             "VARCHAR" => return false,
@@ -80,19 +80,19 @@ fn correct_one(found: &mut Declaration, reason: &str, place: &str) -> bool {
         return true;
     }
     let option = match kind {
-        Some(RejectionKind::NotUtf8) if is_csv && !found.has_unicode => ("encoding", "windows-1252".to_owned()),
+        Some(RejectionKind::NotUtf8) if is_csv && !declaration.has_unicode => ("encoding", "windows-1252".to_owned()),
         Some(RejectionKind::TooLong) => ("record_bytes_max", BATCH_BYTES_MAX.to_string()),
         _ => return false,
     };
-    let is_new = found.options.iter().all(|(key, _)| *key != option.0);
-    found.options.extend(is_new.then_some(option));
+    let is_new = declaration.options.iter().all(|(key, _)| *key != option.0);
+    declaration.options.extend(is_new.then_some(option));
     is_new
 }
 
-fn run(path: &Path, found: &Declaration) -> Result<Trial, PeekError> {
-    let script = format!("{}SELECT * FROM {};", statement(path, found), name_of(path));
-    let undeclarable = |why: String| PeekError::Unknown(format!("the inferred declaration is invalid: {why}"));
-    let plan = sql::plan_printed(&script).map_err(|error| undeclarable(error.to_string()))?;
+fn run(path: &Path, declaration: &Declaration) -> Result<Trial, PeekError> {
+    let script = format!("{}SELECT * FROM {};", statement(path, declaration), source_name(path));
+    let invalid = |reason: String| PeekError::Unknown(format!("the inferred declaration is invalid: {reason}"));
+    let plan = sql::plan_printed(&script).map_err(|error| invalid(error.to_string()))?;
     let mut trial = Trial::default();
     for node in &plan.nodes {
         if let Kind::Source(spec) = &node.kind {
@@ -117,11 +117,11 @@ impl Trial {
             let mut split = source.open(&name, None)?;
             let mut progress = Progress::More;
             while progress == Progress::More && bytes < BYTES_MAX {
-                let mut intake = ReadResult::default();
-                progress = split.read(ROWS_MAX, &mut intake)?;
-                bytes += intake.bytes;
-                intake.batches.iter().for_each(|batch| self.observe(batch));
-                for rejected in intake.rejected {
+                let mut result = ReadResult::default();
+                progress = split.read(ROWS_MAX, &mut result)?;
+                bytes += result.bytes;
+                result.batches.iter().for_each(|batch| self.observe(batch));
+                for rejected in result.rejected {
                     self.rejected.entry(rejected.reason).or_insert((0, rejected.place)).0 += 1;
                 }
             }

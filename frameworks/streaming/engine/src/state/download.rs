@@ -14,7 +14,7 @@ const RANGE_BYTES: u64 = 32 << 20;
 #[derive(Debug)]
 pub struct Download {
     restore: Restore,
-    missing: VecDeque<PartLocation>,
+    pending_parts: VecDeque<PartLocation>,
     /// The bytes received so far of the first missing part.
     partial: Vec<u8>,
     received_bytes: u64,
@@ -26,14 +26,14 @@ impl Download {
     pub fn new(manifest: &Manifest, index: usize, peers: usize) -> Download {
         let owned = key::owned(index, peers);
         let needed = manifest.parts.iter().filter(|part| is_needed(part.groups, &owned));
-        let missing: VecDeque<PartLocation> = needed.cloned().collect();
+        let pending_parts: VecDeque<PartLocation> = needed.cloned().collect();
         Download {
             restore: match manifest.epoch {
                 LAST => Restore::finished(owned),
                 epoch => Restore::new(epoch, owned),
             },
-            total_bytes: missing.iter().map(|part| part.length).sum(),
-            missing,
+            total_bytes: pending_parts.iter().map(|part| part.length).sum(),
+            pending_parts,
             partial: Vec::new(),
             received_bytes: 0,
         }
@@ -47,11 +47,11 @@ impl Download {
     /// The object and the range to request next; `None` at the end.
     pub(super) fn next(&mut self) -> Option<(String, Range<u64>)> {
         let received = self.partial.len() as u64;
-        let part = self.missing.front()?;
+        let part = self.pending_parts.front()?;
         if received >= part.length {
             self.restore
                 .add(&part.participant, part.base, std::mem::take(&mut self.partial));
-            self.missing.pop_front();
+            self.pending_parts.pop_front();
             return self.next();
         }
         let start = part.offset + received;

@@ -93,24 +93,24 @@ impl FromStr for StoreLocation {
     type Err = StoreError;
 
     fn from_str(place: &str) -> Result<StoreLocation, StoreError> {
-        let refused = || StoreError::Place {
+        let invalid = || StoreError::Place {
             place: place.to_owned(),
         };
         if let Some(rest) = place.strip_prefix("s3://") {
             let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
             if name.is_empty() || !name.bytes().all(allowed) {
-                return Err(refused());
+                return Err(invalid());
             }
             return Ok(StoreLocation::Bucket {
                 name: name.to_owned(),
-                prefix: Path::parse(prefix.trim_end_matches('/')).map_err(|_| refused())?,
+                prefix: Path::parse(prefix.trim_end_matches('/')).map_err(|_| invalid())?,
             });
         }
         let path = place.strip_prefix("file://").unwrap_or(place);
         match path.starts_with('/') {
             true => Ok(StoreLocation::Directory(path.into())),
-            false => Err(refused()),
+            false => Err(invalid()),
         }
     }
 }

@@ -111,11 +111,11 @@ impl SnapshotCollector {
     /// Adds a report. If that completes epochs, returns the manifest of the newest one.
     pub fn report(&mut self, report: Report) -> Option<Manifest> {
         let worker = report.worker;
-        let known = self.reported.get_mut(worker)?;
-        if report.epoch <= *known {
+        let last_epoch = self.reported.get_mut(worker)?;
+        if report.epoch <= *last_epoch {
             return None;
         }
-        *known = report.epoch;
+        *last_epoch = report.epoch;
         self.waiting[worker].extend(report.parts);
         let complete = self.reported.iter().copied().min()?;
         if complete <= self.complete || (self.finished && complete < u64::MAX) {

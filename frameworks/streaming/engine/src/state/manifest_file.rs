@@ -39,8 +39,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlannerVersion), String>
         return Ok((serde_json::from_slice(bytes).map_err(invalid)?, PlannerVersion::V1));
     };
     let version = PlannerVersion::from_number(number);
-    let version =
-        version.ok_or_else(|| format!("it was written with planner version {number}, which needs a newer release"))?;
+    let version = version.ok_or_else(|| {
+        format!("the manifest was written with planner version {number}, which needs a newer release")
+    })?;
     Ok((manifest, version))
 }
 

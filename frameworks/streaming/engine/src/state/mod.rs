@@ -30,7 +30,7 @@ pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 use crate::key::{KEY_GROUPS, KeyGroup};
 
 const COMMON: u16 = KEY_GROUPS as u16;
-const HEAD_BYTES: usize = 6;
+const HEADER_BYTES: usize = 6;
 
 /// Builds one part of a snapshot.
 #[derive(Debug)]
@@ -92,8 +92,8 @@ impl Writer {
     }
 
     fn include_group(&mut self, group: KeyGroup) {
-        let (least, most) = self.groups.unwrap_or((group, group));
-        self.groups = Some((least.min(group), most.max(group)));
+        let (first, last) = self.groups.unwrap_or((group, group));
+        self.groups = Some((first.min(group), last.max(group)));
     }
 
     /// Writes a common block that all workers restore.
@@ -107,9 +107,9 @@ impl Writer {
         self.bytes.extend_from_slice(&group.to_le_bytes());
         self.bytes.extend_from_slice(&[0; 4]);
         write(&mut self.bytes);
-        let length = self.bytes.len() - head - HEAD_BYTES;
+        let length = self.bytes.len() - head - HEADER_BYTES;
         let length = u32::try_from(length).expect("a block is smaller than 4 GiB");
-        self.bytes[head + 2..head + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
+        self.bytes[head + 2..head + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
     }
 
     /// Returns true if nothing was written.
@@ -119,8 +119,8 @@ impl Writer {
 
     /// Returns the encoded part with its first and last key group, or with `None` if all workers need it.
     pub fn finish(mut self) -> (Vec<u8>, Option<(KeyGroup, KeyGroup)>) {
-        let sum = crc32c::crc32c(&self.bytes);
-        self.bytes.extend_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c::crc32c(&self.bytes);
+        self.bytes.extend_from_slice(&checksum.to_le_bytes());
         (self.bytes, self.groups.filter(|_| !self.common))
     }
 }
@@ -134,10 +134,10 @@ pub(crate) fn is_needed(groups: Option<(KeyGroup, KeyGroup)>, owned: &Range<usiz
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PartError {
     /// The part is corrupt.
-    #[error("checksum mismatch")]
+    #[error("the checksum of the snapshot part does not match")]
     Checksum,
     /// The part is truncated.
-    #[error("the data is truncated")]
+    #[error("the snapshot part is truncated")]
     Cut,
 }
 
@@ -155,8 +155,8 @@ pub struct Part<'a> {
 impl<'a> Part<'a> {
     /// Verifies the checksum, and decodes the common blocks and those of `groups`.
     pub fn read(base: bool, bytes: &'a [u8], groups: &Range<usize>) -> Result<Part<'a>, PartError> {
-        let (mut rest, sum) = bytes.split_last_chunk().ok_or(PartError::Cut)?;
-        if crc32c::crc32c(rest) != u32::from_le_bytes(*sum) {
+        let (mut rest, checksum) = bytes.split_last_chunk().ok_or(PartError::Cut)?;
+        if crc32c::crc32c(rest) != u32::from_le_bytes(*checksum) {
             return Err(PartError::Checksum);
         }
         let mut part = Part {

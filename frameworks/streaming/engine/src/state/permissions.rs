@@ -59,8 +59,8 @@ pub(super) fn protect(job: &Path) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     if owner != user && access(job, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
         let text = format!(
-            "the directory belongs to user id {owner}, but this job runs as {user}; run the job as its former \
-             user, change the owner of the directory, or remove the job and submit it again"
+            "the snapshot directory belongs to user id {owner}, but this job runs as {user}; run the job as \
+             its former user, change the owner of the directory, or remove the job and submit it again"
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }

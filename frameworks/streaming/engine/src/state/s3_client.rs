@@ -107,9 +107,9 @@ impl Client {
         }
         let limit = self.idle_timeout * chunks.len().clamp(1, UPLOAD_FACTOR_MAX) as u32;
         let sent = Arc::new(Notify::new());
-        let taken = Arc::clone(&sent);
+        let notify_sent = Arc::clone(&sent);
         let chunks = stream::iter(chunks.into_iter().map(move |chunk| {
-            taken.notify_one();
+            notify_sent.notify_one();
             Ok::<_, io::Error>(chunk)
         }));
         let request = self
@@ -144,7 +144,7 @@ fn with_idle_timeout(body: HttpResponseBody, limit: Duration) -> HttpResponseBod
 }
 
 fn timed_out(limit: Duration) -> HttpError {
-    let text = format!("no byte was sent or received for {limit:?}");
+    let text = format!("the S3 request timed out: no data was sent or received for {limit:?}");
     HttpError::new(HttpErrorKind::Timeout, io::Error::new(io::ErrorKind::TimedOut, text))
 }
 

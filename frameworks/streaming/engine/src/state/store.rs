@@ -183,14 +183,14 @@ impl Store {
         self.download(&mut Download::new(manifest, index, peers), |_| {})
     }
 
-    /// Continues a download to its end. `progressed` is called whenever bytes have arrived.
+    /// Continues a download to its end. `on_progress` is called whenever bytes have arrived.
     ///
     /// # Errors
     /// If an object cannot be read. The next call resumes the download.
     pub fn download(
         &self,
         download: &mut Download,
-        mut progressed: impl FnMut(&Download),
+        mut on_progress: impl FnMut(&Download),
     ) -> Result<Restore, StoreError> {
         while let Some((path, range)) = download.next() {
             let (before, wanted) = (download.progress().0, range.end - range.start);
@@ -204,15 +204,15 @@ impl Store {
                 };
                 while let Some(chunk) = chunks.try_next().await? {
                     download.receive(&chunk);
-                    progressed(download);
+                    on_progress(download);
                 }
                 Ok(())
             };
             self.runtime
                 .block_on(read)
-                .map_err(|source| failed("read", &path, source))?;
+                .map_err(|source| object_error("read", &path, source))?;
             if download.progress().0 - before != wanted {
-                let why = "it is shorter than its manifest says".to_owned();
+                let why = "the object is shorter than the length in its manifest".to_owned();
                 return Err(StoreError::Broken { path, why });
             }
         }
@@ -274,7 +274,7 @@ impl Store {
         let read = self
             .runtime
             .block_on(async { self.objects.get(object).await?.bytes().await });
-        read.map_err(|source| failed("read", object.as_ref(), source))
+        read.map_err(|source| object_error("read", object.as_ref(), source))
     }
 
     fn list(&self, job: &str) -> Result<Vec<Path>, StoreError> {
@@ -284,7 +284,7 @@ impl Store {
             .map_ok(|object| object.location);
         self.runtime
             .block_on(listed.try_collect())
-            .map_err(|source| failed("list", job, source))
+            .map_err(|source| object_error("list", job, source))
     }
 
     fn remove(&self, job: &str, is_unneeded: impl Fn(&str) -> bool) -> Result<usize, StoreError> {
@@ -296,14 +296,14 @@ impl Store {
             .collect();
         let count = unneeded.len();
         let removed = self.objects.delete_stream(stream::iter(unneeded).boxed());
-        let trouble = removed.filter_map(async |removed| match removed {
+        let failures = removed.filter_map(async |removed| match removed {
             Ok(_) | Err(object_store::Error::NotFound { .. }) => None,
             Err(source) => Some(source),
         });
-        let troubles: Vec<_> = self.runtime.block_on(trouble.collect());
-        match troubles.into_iter().next() {
+        let errors: Vec<_> = self.runtime.block_on(failures.collect());
+        match errors.into_iter().next() {
             None => Ok(count),
-            Some(source) => Err(failed("remove the objects of", job, source)),
+            Some(source) => Err(object_error("remove the objects of", job, source)),
         }
     }
 
@@ -313,14 +313,14 @@ impl Store {
         };
         let file = local_path(store, path);
         let parent = file.parent().unwrap_or(store);
-        let unusable = |source| StoreError::Directory {
+        let directory_error = |source| StoreError::Directory {
             path: parent.to_owned(),
             source,
         };
         // Make the directory private first, because the file is created with the umask's mode.
-        permissions::create_private(parent).map_err(unusable)?;
+        permissions::create_private(parent).map_err(directory_error)?;
         self.put_object(path, bytes)?;
-        PRIVATE.apply(&file).map_err(unusable)
+        PRIVATE.apply(&file).map_err(directory_error)
     }
 
     fn put_object(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
@@ -344,8 +344,8 @@ impl Store {
             }
             upload.finish().await
         };
-        let done = self.runtime.block_on(put);
-        done.map(drop).map_err(|source| failed("write", path, source))
+        let result = self.runtime.block_on(put);
+        result.map(drop).map_err(|source| object_error("write", path, source))
     }
 }
 
@@ -354,7 +354,7 @@ fn local_path(store: &std::path::Path, object: &str) -> PathBuf {
     store.join(Path::from(object).to_string())
 }
 
-fn failed(what: &'static str, path: &str, source: object_store::Error) -> StoreError {
+fn object_error(what: &'static str, path: &str, source: object_store::Error) -> StoreError {
     StoreError::Object {
         what,
         path: path.to_owned(),
