@@ -246,9 +246,15 @@ impl Options {
 
     /// Sets how long to hold offers back while waiting for reconciliation. A scheduler that stores its tasks itself can
     /// set this to zero.
-    pub fn reconcile_patience(mut self, patience: Duration) -> Self {
+    pub fn reconcile_timeout(mut self, patience: Duration) -> Self {
         self.reconcile_patience = patience;
         self
+    }
+
+    /// The former name of [`reconcile_timeout`](Self::reconcile_timeout).
+    #[deprecated(note = "renamed to `reconcile_timeout`")]
+    pub fn reconcile_patience(self, patience: Duration) -> Self {
+        self.reconcile_timeout(patience)
     }
 
     /// Adds tasks that an earlier process launched.

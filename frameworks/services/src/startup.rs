@@ -164,7 +164,7 @@ impl Program for ServicesProgram {
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
             // Launches are stored first, so there are no unknown tasks to wait for.
-            .reconcile_patience(Duration::ZERO);
+            .reconcile_timeout(Duration::ZERO);
         let driver = Driver::new(services, options);
         self.mirror = None;
         let guard = ClearDirectoryOnDrop(self.directory.clone());

@@ -72,7 +72,7 @@ impl Program for StreamingProgram {
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
             // Attempts are stored first, so there are no unknown tasks to wait for.
-            .reconcile_patience(Duration::ZERO)
+            .reconcile_timeout(Duration::ZERO)
             .tick(TICK);
         // Roles are revived when a job needs a placement.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
