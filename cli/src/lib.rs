@@ -38,7 +38,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use commands::{ClusterArgs, OutputArgs};
+use commands::{ClusterArgs, ListArgs, Listing, OnCluster, OutputArgs};
 pub use exit::{Failure, FailureKind};
 
 #[derive(Debug, Parser)]
@@ -64,33 +64,13 @@ enum Command {
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
     /// Check cluster health and list problems. Exit codes: 0 healthy, 7 unhealthy, 3 no master reachable.
-    Status {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::status::StatusArgs,
-    },
+    Status(OnCluster<commands::status::StatusArgs>),
     /// Open the cluster's web UI in a browser.
-    Open {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::open::OpenArgs,
-    },
+    Open(OnCluster<commands::open::OpenArgs>),
     /// Show a live overview of agents, frameworks and tasks until Ctrl-C.
-    Top {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::top::TopArgs,
-    },
+    Top(OnCluster<commands::top::TopArgs>),
     /// Run one command on the cluster, show its output, and exit with its exit code.
-    Run {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::run::RunArgs,
-    },
+    Run(OnCluster<commands::run::RunArgs>),
     /// List agents; drain, deactivate or remove one.
     #[command(args_conflicts_with_subcommands = true)]
     Agents {
@@ -118,37 +98,13 @@ enum Command {
         command: Option<commands::frameworks::FrameworksCommand>,
     },
     /// List cluster events, such as agent registrations and deployments.
-    Events {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        args: commands::events::EventsArgs,
-    },
+    Events(Listing<commands::events::EventsArgs>),
     /// List tasks.
-    Tasks {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        args: commands::tasks::TasksArgs,
-    },
+    Tasks(Listing<commands::tasks::TasksArgs>),
     /// List outstanding offers.
-    Offers {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Offers(ListArgs),
     /// List roles.
-    Roles {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Roles(ListArgs),
     /// Show and set quotas: guarantees and limits of roles.
     #[command(subcommand)]
     Quota(commands::quota::QuotaCommand),
@@ -157,75 +113,26 @@ enum Command {
     Weights(commands::weights::WeightsCommand),
     /// List revocable resources in use, and pending preemptions.
     #[command(alias = "lent")]
-    Revocable {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Revocable(ListArgs),
     /// Explain why a framework or role gets no more offers, or why a service or job does not run.
-    Why {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        args: commands::why::WhyArgs,
-    },
+    Why(Listing<commands::why::WhyArgs>),
     /// Reserve free resources of an agent for a role.
-    Reserve {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::reservations::ReserveArgs,
-    },
+    Reserve(OnCluster<commands::reservations::ReserveArgs>),
     /// Release reserved resources.
-    Unreserve {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::reservations::UnreserveArgs,
-    },
+    Unreserve(OnCluster<commands::reservations::UnreserveArgs>),
     /// List, create and change persistent volumes: directories on agents that outlive tasks.
     #[command(subcommand)]
     Volumes(commands::volumes::VolumesCommand),
     /// Print the output of a task.
-    Logs {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::logs::LogsArgs,
-    },
+    Logs(OnCluster<commands::logs::LogsArgs>),
     /// Show the resource usage of tasks: CPU, memory, processes, disk and network.
-    Stats {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        args: commands::stats::StatsArgs,
-    },
+    Stats(Listing<commands::stats::StatsArgs>),
     /// Run a program in the container of a task.
-    Exec {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::exec::ExecArgs,
-    },
+    Exec(OnCluster<commands::exec::ExecArgs>),
     /// Connect this terminal to the input and output of a running task.
-    Attach {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::attach::AttachArgs,
-    },
+    Attach(OnCluster<commands::attach::AttachArgs>),
     /// Kill a task.
-    Kill {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: commands::kill::KillArgs,
-    },
+    Kill(OnCluster<commands::kill::KillArgs>),
     /// List, add and remove masters; transfer leadership; back up and restore.
     #[command(subcommand)]
     Masters(commands::masters::MastersCommand),
@@ -365,17 +272,17 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
     let execution = async {
         let result = match command {
             // These commands choose their own exit code.
-            Command::Run { cluster, args } => return commands::run::run(&cluster, &args).await,
-            Command::Exec { cluster, args } => return commands::exec::run(&cluster, &args).await,
+            Command::Run(OnCluster { cluster, args }) => return commands::run::run(&cluster, &args).await,
+            Command::Exec(OnCluster { cluster, args }) => return commands::exec::run(&cluster, &args).await,
             #[cfg(feature = "services")]
             Command::Service(command) => return commands::service::run(command).await,
-            Command::Status { cluster, args } => return commands::status::run(&cluster, &args).await,
-            Command::Attach { cluster, args } => return commands::attach::run(&cluster, &args).await,
+            Command::Status(OnCluster { cluster, args }) => return commands::status::run(&cluster, &args).await,
+            Command::Attach(OnCluster { cluster, args }) => return commands::attach::run(&cluster, &args).await,
             Command::Dev(args) => dev::run(&args).await,
             #[cfg(feature = "demo")]
             Command::Demo(args) => demo::run(&args).await,
-            Command::Open { cluster, args } => commands::open::run(&cluster, &args).await,
-            Command::Top { cluster, args } => commands::top::run(&cluster, &args).await,
+            Command::Open(OnCluster { cluster, args }) => commands::open::run(&cluster, &args).await,
+            Command::Top(OnCluster { cluster, args }) => commands::top::run(&cluster, &args).await,
             Command::Agents {
                 cluster,
                 output,
@@ -391,20 +298,20 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::Frameworks {
                 cluster, output, all, ..
             } => commands::frameworks::list(&cluster, &output, all).await,
-            Command::Events { cluster, output, args } => commands::events::run(&cluster, &output, &args).await,
-            Command::Tasks { cluster, output, args } => commands::tasks::run(&cluster, &output, &args).await,
-            Command::Offers { cluster, output } => commands::offers::run(&cluster, &output).await,
-            Command::Roles { cluster, output } => commands::roles::run(&cluster, &output).await,
+            Command::Events(Listing { cluster, output, args }) => commands::events::run(&cluster, &output, &args).await,
+            Command::Tasks(Listing { cluster, output, args }) => commands::tasks::run(&cluster, &output, &args).await,
+            Command::Offers(ListArgs { cluster, output }) => commands::offers::run(&cluster, &output).await,
+            Command::Roles(ListArgs { cluster, output }) => commands::roles::run(&cluster, &output).await,
             Command::Quota(command) => commands::quota::run(command).await,
             Command::Weights(command) => commands::weights::run(command).await,
-            Command::Revocable { cluster, output } => commands::revocable::run(&cluster, &output).await,
-            Command::Why { cluster, output, args } => commands::why::run(&cluster, &output, &args).await,
-            Command::Reserve { cluster, args } => commands::reservations::reserve(&cluster, &args).await,
-            Command::Unreserve { cluster, args } => commands::reservations::unreserve(&cluster, &args).await,
+            Command::Revocable(ListArgs { cluster, output }) => commands::revocable::run(&cluster, &output).await,
+            Command::Why(Listing { cluster, output, args }) => commands::why::run(&cluster, &output, &args).await,
+            Command::Reserve(OnCluster { cluster, args }) => commands::reservations::reserve(&cluster, &args).await,
+            Command::Unreserve(OnCluster { cluster, args }) => commands::reservations::unreserve(&cluster, &args).await,
             Command::Volumes(command) => commands::volumes::run(command).await,
-            Command::Logs { cluster, args } => commands::logs::run(&cluster, &args).await,
-            Command::Stats { cluster, output, args } => commands::stats::run(&cluster, &output, &args).await,
-            Command::Kill { cluster, args } => commands::kill::run(&cluster, &args).await,
+            Command::Logs(OnCluster { cluster, args }) => commands::logs::run(&cluster, &args).await,
+            Command::Stats(Listing { cluster, output, args }) => commands::stats::run(&cluster, &output, &args).await,
+            Command::Kill(OnCluster { cluster, args }) => commands::kill::run(&cluster, &args).await,
             Command::Masters(command) => commands::masters::run(command).await,
             Command::Access(command) => commands::access::run(command).await,
             Command::Login(selection) => commands::login::login(&selection).await,

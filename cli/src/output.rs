@@ -28,10 +28,38 @@ pub(crate) enum Format {
     Yaml,
 }
 
+/// A row of a table. Implement it with `columns!`.
 pub(crate) trait Row: Serialize {
     const TITLES: &'static [&'static str];
     /// The cells, as many as titles.
     fn cells(&self) -> Vec<String>;
+}
+
+/// Implements [`Row`] from each column's title and an expression for its cell.
+macro_rules! columns {
+    ($row:ident: $type:ty { $($title:literal => $cell:expr,)+ }) => {
+        impl $crate::output::Row for $type {
+            const TITLES: &'static [&'static str] = &[$($title),+];
+
+            fn cells(&self) -> Vec<String> {
+                let $row = self;
+                vec![$(ToString::to_string(&$cell)),+]
+            }
+        }
+    };
+}
+pub(crate) use columns;
+
+pub(crate) fn or_dash(value: Option<impl fmt::Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+pub(crate) fn dash_if_empty(text: String) -> String {
+    if text.is_empty() { "-".to_owned() } else { text }
+}
+
+pub(crate) fn yes_or_no(value: bool) -> &'static str {
+    if value { "yes" } else { "no" }
 }
 
 /// A field that is a string in `-o json`, for compatibility, and typed in `jsonl` and `yaml`. New fields do not need it.

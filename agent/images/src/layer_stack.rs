@@ -30,7 +30,7 @@ pub(crate) struct MergedEntry {
 #[derive(Debug)]
 pub(crate) struct Resolution {
     /// The entry, if the whole path exists.
-    pub(crate) merged_entry: Option<MergedEntry>,
+    pub(crate) entry: Option<MergedEntry>,
     /// The existing directories after following links, each with its path in the uppermost layer.
     pub(crate) directories: Vec<(OsString, PathBuf)>,
     /// The remaining components, which do not exist.
@@ -42,7 +42,7 @@ pub(crate) struct Resolution {
 impl LayerStack {
     /// Looks up a path. A final symbolic link is followed only with `follow`.
     pub(crate) fn find(&self, path: &Path, follow: bool) -> io::Result<Option<MergedEntry>> {
-        Ok(self.walk(path, follow)?.merged_entry)
+        Ok(self.walk(path, follow)?.entry)
     }
 
     /// Like [`find`](Self::find), but also returns the intermediate directories.
@@ -58,16 +58,16 @@ impl LayerStack {
                 continue;
             }
             let parent = ancestors.last().map_or(&self.0, |(_, merged)| merged);
-            let Some(merged_entry) = lookup(parent, &part)? else {
+            let Some(entry) = lookup(parent, &part)? else {
                 parts.push_front(part);
                 break;
             };
-            if merged_entry.metadata.is_symlink() && (follow || !parts.is_empty()) {
+            if entry.metadata.is_symlink() && (follow || !parts.is_empty()) {
                 links += 1;
                 if links > LINKS_MAX {
                     return Err(io::Error::other("too many levels of symbolic links"));
                 }
-                let target = fs::read_link(&merged_entry.path)?;
+                let target = fs::read_link(&entry.path)?;
                 if target.is_absolute() {
                     ancestors.clear();
                 }
@@ -76,11 +76,11 @@ impl LayerStack {
                     .into_iter()
                     .rev()
                     .for_each(|part| parts.push_front(part));
-            } else if merged_entry.metadata.is_dir() {
-                ancestors.push((part, merged_entry.merged.clone()));
-                last = Some(merged_entry);
+            } else if entry.metadata.is_dir() {
+                ancestors.push((part, entry.merged.clone()));
+                last = Some(entry);
             } else if parts.is_empty() {
-                last = Some(merged_entry);
+                last = Some(entry);
             } else {
                 is_blocked = true;
                 parts.push_front(part);
@@ -100,7 +100,7 @@ impl LayerStack {
         }
         let uppermost = |(name, merged): (OsString, Vec<PathBuf>)| Some((name, merged.into_iter().next()?));
         Ok(Resolution {
-            merged_entry: last.filter(|_| parts.is_empty()),
+            entry: last.filter(|_| parts.is_empty()),
             directories: ancestors.into_iter().filter_map(uppermost).collect(),
             missing: parts.into(),
             is_blocked,
@@ -137,12 +137,12 @@ fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<MergedEntr
             })));
         }
         let is_opaque = is_opaque(&path);
-        let merged_entry = found.get_or_insert_with(|| MergedEntry {
+        let entry = found.get_or_insert_with(|| MergedEntry {
             path: path.clone(),
             metadata,
             merged: Vec::new(),
         });
-        merged_entry.merged.push(path);
+        entry.merged.push(path);
         if is_opaque {
             break;
         }

@@ -93,7 +93,7 @@ fn is_layer(kind: &str) -> bool {
 
 /// Selects the index entry for this machine's platform.
 pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
-    let host_architecture = architecture();
+    let native = architecture();
     let platforms = manifests
         .iter()
         .filter_map(|entry| Some((entry, entry.platform.as_ref()?)));
@@ -101,11 +101,11 @@ pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
     let platforms: Vec<_> = platforms.filter(|(_, platform)| platform.os != "unknown").collect();
     let compatible = platforms.iter().filter(|(_, platform)| {
         platform.os == "linux"
-            && platform.architecture == host_architecture
-            && is_supported_variant(host_architecture, platform.variant.as_deref())
+            && platform.architecture == native
+            && is_supported_variant(native, platform.variant.as_deref())
     });
     // For arm choose the newest supported variant; otherwise the baseline, which every CPU runs.
-    let best = match host_architecture {
+    let best = match native {
         "arm" => compatible.max_by_key(|(_, platform)| platform.variant.clone()),
         _ => compatible.min_by_key(|(_, platform)| platform.variant.clone()),
     };
@@ -119,7 +119,7 @@ pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
                 .map(|(_, platform)| format!("{}/{}", platform.os, platform.architecture))
                 .collect();
             Err(format!(
-                "the image is built for {}, not for linux/{host_architecture}",
+                "the image is built for {}, not for linux/{native}",
                 available.join(", ")
             ))
         }
@@ -167,19 +167,13 @@ mod tests {
 
     #[test]
     fn an_index_has_one_entry_for_this_machine() {
-        let host_architecture = format!("linux/{}", architecture());
-        let entries = index(&[
-            "windows/amd64",
-            "linux/s390x",
-            "unknown/unknown",
-            &host_architecture,
-            &host_architecture,
-        ]);
+        let native = format!("linux/{}", architecture());
+        let entries = index(&["windows/amd64", "linux/s390x", "unknown/unknown", &native, &native]);
         assert_eq!(choose(&entries).unwrap().size, 3);
         let error = choose(&index(&["linux/mips", "unknown/unknown", "windows/amd64"])).unwrap_err();
         assert_eq!(
             error,
-            format!("the image is built for linux/mips, windows/amd64, not for {host_architecture}")
+            format!("the image is built for linux/mips, windows/amd64, not for {native}")
         );
     }
 

@@ -150,7 +150,7 @@ struct SharedPull {
 
 /// A request with its resolved cache and login.
 struct Request {
-    image_request: ImageRequest,
+    spec: ImageRequest,
     cache: Arc<ImageCache>,
     key: String,
     login: Option<Login>,
@@ -193,13 +193,13 @@ impl Store {
     }
 
     /// Returns the image if it is cached and needs no registry check. Does not wait for the network.
-    pub fn present(&self, image_request: &ImageRequest) -> Option<Pulled> {
-        let local = self.local(image_request);
-        if image_request.credentials.is_some() || !image_request.cached && local.is_none() {
+    pub fn present(&self, spec: &ImageRequest) -> Option<Pulled> {
+        let local = self.local(spec);
+        if spec.credentials.is_some() || !spec.cached && local.is_none() {
             return None;
         }
         let cache = Arc::clone(self.caches.lock().get("")?);
-        let cached_image = cache.named(&image_request.key())?;
+        let cached_image = cache.named(&spec.key())?;
         let is_same = local.is_none_or(|(_, version)| version == cached_image.1);
         is_same.then(|| Pulled::from(cached_image))
     }
@@ -214,16 +214,16 @@ impl Store {
     /// warnings. Blocks, so do not call it on a runtime thread.
     pub fn get(
         self: &Arc<Self>,
-        image_request: &ImageRequest,
+        spec: &ImageRequest,
         is_wanted: &dyn Fn() -> bool,
         report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
-        if let Some(pulled) = self.present(image_request) {
+        if let Some(pulled) = self.present(spec) {
             return Ok(pulled);
         }
-        let request = self.request(image_request)?;
+        let request = self.request(spec)?;
         // A request that needs a tag check must not share a pull that accepts the cached image.
-        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, image_request.cached);
+        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, spec.cached);
         let mut active_pulls = self.active_pulls.lock();
         let shared = match active_pulls.get(&pull_key) {
             Some(shared) => Arc::clone(shared),
@@ -290,14 +290,14 @@ impl Store {
 
     /// Selects the cache. An image pulled with a task's credentials is available only to tasks with the same
     /// credentials.
-    fn request(&self, image_request: &ImageRequest) -> Result<Request, String> {
+    fn request(&self, spec: &ImageRequest) -> Result<Request, String> {
         let mut login = None;
-        if let (Some(credentials), Source::Docker(name)) = (&image_request.credentials, &image_request.source) {
+        if let (Some(credentials), Source::Docker(name)) = (&spec.credentials, &spec.source) {
             let hosts = Hosts::read(self.settings.registries.as_deref())?;
             let host = name.host(hosts.default_host());
             login = DockerConfig::from_task(credentials)?.stored(host, &name.repository(host))?;
         }
-        let cache = match (&login, &image_request.source) {
+        let cache = match (&login, &spec.source) {
             (Some(login), Source::Docker(name)) => {
                 let secret = format!("{}\n{}", name.place(), login.secret());
                 checksum::of(secret.as_bytes()).hex()
@@ -315,9 +315,9 @@ impl Store {
             }
         };
         Ok(Request {
-            image_request: image_request.clone(),
+            spec: spec.clone(),
             cache,
-            key: image_request.key(),
+            key: spec.key(),
             login,
         })
     }
@@ -415,8 +415,8 @@ impl Store {
             shared.progress.note(&format!("{outage}; using the cached image"));
             Ok(cached_image)
         };
-        match &request.image_request.source {
-            Source::Docker(name) => match self.local(&request.image_request) {
+        match &request.spec.source {
+            Source::Docker(name) => match self.local(&request.spec) {
                 Some((path, version)) => match cached_image.filter(|(_, cached_image)| *cached_image == version) {
                     Some(cached_image) => Ok(cached_image),
                     None => pull.import_local(&path, name, version).await,
@@ -424,7 +424,7 @@ impl Store {
                 None => {
                     let sources = || self.sources(name, request.login.as_ref(), &shared.progress);
                     match cached_image {
-                        Some(cached_image) if request.image_request.cached || name.digest().is_some() => {
+                        Some(cached_image) if request.spec.cached || name.digest().is_some() => {
                             return Ok(cached_image);
                         }
                         Some(cached_image) => {
@@ -455,7 +455,7 @@ impl Store {
                     let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
                     return pull.import_aci(&images, version).await;
                 }
-                if let (Some(cached_image), true) = (&cached_image, request.image_request.cached) {
+                if let (Some(cached_image), true) = (&cached_image, request.spec.cached) {
                     return Ok(cached_image.clone());
                 }
                 let (file, redacted_url) = (TemporaryFile(request.cache.file()), transport::without_query(name));
@@ -472,8 +472,8 @@ impl Store {
         }
     }
 
-    fn local(&self, image_request: &ImageRequest) -> Option<(PathBuf, String)> {
-        match (&image_request.source, &self.settings.local) {
+    fn local(&self, spec: &ImageRequest) -> Option<(PathBuf, String)> {
+        match (&spec.source, &self.settings.local) {
             (Source::Docker(name), Some(directory)) => local::find(directory, name),
             _ => None,
         }

@@ -43,8 +43,8 @@ fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Moun
 /// Returns true if these layers already have everything that [`WritableLayer::create_mount_points`] would create.
 pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
     mount_points(working_directory).all(|(path, mount_point)| {
-        let merged_entry = layers.find(&path, true).ok().flatten();
-        merged_entry.is_some_and(|merged_entry| merged_entry.metadata.is_dir() == (mount_point != MountPoint::File))
+        let entry = layers.find(&path, true).ok().flatten();
+        entry.is_some_and(|entry| entry.metadata.is_dir() == (mount_point != MountPoint::File))
     })
 }
 
@@ -104,15 +104,15 @@ impl WritableLayer {
 
     /// Returns the metadata of a path. Links are followed within the image.
     pub fn metadata(&self, path: &Path) -> io::Result<Option<fs::Metadata>> {
-        Ok(self.stack.find(path, true)?.map(|merged_entry| merged_entry.metadata))
+        Ok(self.stack.find(path, true)?.map(|entry| entry.metadata))
     }
 
     /// Creates a mount point if the image lacks it. Links are followed within the image. Fails if the path or
     /// one of its parents exists with the wrong file type.
     pub fn create_mount_point(&self, path: &Path, mount_point: MountPoint) -> io::Result<()> {
         let resolution = self.stack.walk(path, true)?;
-        if let Some(merged_entry) = resolution.merged_entry {
-            return match (mount_point, merged_entry.metadata.is_dir()) {
+        if let Some(entry) = resolution.entry {
+            return match (mount_point, entry.metadata.is_dir()) {
                 (MountPoint::Directory(_), true) | (MountPoint::File, false) => Ok(()),
                 (MountPoint::Directory(_), false) => Err(io::Error::other("exists and is not a directory")),
                 (MountPoint::File, true) => Err(io::Error::other("exists and is a directory")),

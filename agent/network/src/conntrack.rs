@@ -155,11 +155,8 @@ fn delete(socket: &Socket, dump: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) ->
                 },
             )
         };
-        match socket.request(batch.iter().map(delete).collect()) {
-            // The entry has expired in the meantime.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result?,
-        }
+        // The entry has expired in the meantime.
+        crate::ignore_not_found(socket.request(batch.iter().map(delete).collect()))?;
     }
     Ok(())
 }

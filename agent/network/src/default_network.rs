@@ -32,7 +32,7 @@ use crate::{conntrack, faults, links};
 pub const DEFAULT: &str = "default";
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The number of attempts to find an address that no other agent on this host uses.
-const ATTEMPTS_MAX: u32 = 1000;
+pub(crate) const ATTEMPTS_MAX: u32 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct DefaultNetwork {
@@ -180,11 +180,6 @@ impl DefaultNetwork {
         }
     }
 
-    /// Returns the attempts for calling [`connect`](Self::connect) with different addresses.
-    pub(crate) fn tries() -> std::ops::Range<u32> {
-        0..ATTEMPTS_MAX
-    }
-
     /// Forwards host ports to a container. This replaces forwards to a container that is still being cleaned up.
     pub(crate) fn forward_ports(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
         let forwarded = self
@@ -246,11 +241,8 @@ impl DefaultNetwork {
         let container_forwards = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
         let container_forwards: Forwards = container_forwards.map(|(port, to)| (*port, *to)).collect();
         if let Some(table) = &state.table {
-            match table.change(&sockets.rules, &container_forwards, &Forwards::new()) {
-                // The table was flushed externally. The next reconciliation reports it.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
+            // The table was flushed externally. The next reconciliation reports it.
+            crate::ignore_not_found(table.change(&sockets.rules, &container_forwards, &Forwards::new()))?;
         }
         state.forwards.retain(|port, _| !container_forwards.contains_key(port));
         let link = state.links.remove(&address);
@@ -280,15 +272,12 @@ impl DefaultNetwork {
     }
 
     fn write_exemptions(&self, state: &State) -> io::Result<()> {
-        let Some(table) = state.table.as_ref().filter(|table| table.forwards_containers_only) else {
+        let Some(table) = state.table.as_ref().filter(|table| table.containers_only) else {
             return Ok(());
         };
         let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
-        match table.exempt(&self.sockets()?.rules, &addresses) {
-            // A flushed table drops nothing, and its repair restores the exemptions.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        // A flushed table drops nothing, and its repair restores the exemptions.
+        crate::ignore_not_found(table.exempt(&self.sockets()?.rules, &addresses))
     }
 
     /// Removes the table once no container is left. Restores the host's forwarding setting, unless other agents need
@@ -302,7 +291,7 @@ impl DefaultNetwork {
         let mut stale_links = std::mem::take(&mut state.stale_links).into_iter().flatten();
         stale_links.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
-        if table.forwards_containers_only {
+        if table.containers_only {
             let tables = nat_table::tables(&sockets.rules)?;
             if tables
                 .iter()

@@ -86,7 +86,7 @@ pub(crate) fn connect(
     mtu: Option<u32>,
 ) -> io::Result<Option<Link>> {
     let name = host_link_name(address);
-    match host.request(vec![create_veth_pair(&name, namespace, interface, address, mtu)]) {
+    match host.request(vec![veth_pair(&name, namespace, interface, address, mtu)]) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
         result => result?,
     }
@@ -172,13 +172,7 @@ pub(crate) fn interface(socket: &Socket, index: u32) -> io::Result<Option<Interf
     }))
 }
 
-fn create_veth_pair(
-    name: &str,
-    namespace: BorrowedFd<'_>,
-    interface: &str,
-    address: Ipv4Addr,
-    mtu: Option<u32>,
-) -> Message {
+fn veth_pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr, mtu: Option<u32>) -> Message {
     let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
     let configure = |end: Message| {
@@ -248,27 +242,14 @@ fn add_address(index: u32, address: Ipv4Addr) -> Message {
 
 /// Builds a host route to `to`, or a default route through the gateway `gateway`.
 fn add_route(index: u32, table: u8, to: Option<Ipv4Addr>, gateway: Option<Ipv4Addr>) -> Message {
-    const PROTOCOL_BOOT: u8 = 3;
+    const BOOT: u8 = 3;
     const UNICAST: u8 = 1;
     let bits = if to.is_some() { 32 } else { 0 };
     let (scope, flags) = match gateway {
         Some(_) => (SCOPE_UNIVERSE, ON_LINK),
         None => (SCOPE_LINK, 0),
     };
-    let mut header = [
-        FAMILY_IPV4,
-        bits,
-        0,
-        0,
-        table,
-        PROTOCOL_BOOT,
-        scope,
-        UNICAST,
-        0,
-        0,
-        0,
-        0,
-    ];
+    let mut header = [FAMILY_IPV4, bits, 0, 0, table, BOOT, scope, UNICAST, 0, 0, 0, 0];
     header[8..].copy_from_slice(&flags.to_ne_bytes());
     let mut message = Message::new(NEW_ROUTE, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header);
     for (kind, address) in [(DESTINATION, to), (GATEWAY, gateway)] {

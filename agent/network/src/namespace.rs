@@ -55,13 +55,7 @@ impl Namespace {
                 for (name, value) in SETTINGS {
                     let written = std::fs::write(Path::new("/proc/sys/net").join(name), value);
                     // A kernel without IPv6 lacks some of these files.
-                    written.or_else(|error| {
-                        if error.kind() == io::ErrorKind::NotFound {
-                            Ok(())
-                        } else {
-                            Err(error)
-                        }
-                    })?;
+                    crate::ignore_not_found(written)?;
                 }
                 links::loopback_up(&namespace.links)?;
                 Ok(namespace)
@@ -141,8 +135,8 @@ pub(crate) fn prepare(directory: &Path) -> io::Result<()> {
     Ok(mount_change(directory, MountPropagationFlags::SHARED)?)
 }
 
-/// Undoes [`prepare`]. No namespace may be pinned there.
-pub(crate) fn unprepare(directory: &Path) -> io::Result<()> {
+/// Removes all mounts on a path. It undoes [`prepare`] once no namespace is pinned in the directory.
+pub(crate) fn unmount_all(directory: &Path) -> io::Result<()> {
     while is_mounted(directory) {
         unmount(directory, UnmountFlags::DETACH)?;
     }
@@ -162,11 +156,6 @@ pub(crate) fn is_mounted(path: &Path) -> bool {
 
 /// Unmounts a pinned namespace and removes its file. Idempotent.
 pub(crate) fn release(path: &Path) -> io::Result<()> {
-    while is_mounted(path) {
-        unmount(path, UnmountFlags::DETACH)?;
-    }
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    unmount_all(path)?;
+    crate::ignore_not_found(std::fs::remove_file(path))
 }

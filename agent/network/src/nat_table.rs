@@ -76,7 +76,7 @@ pub(crate) struct Table {
     /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
     /// Forward only container traffic, because the host did not forward packets before.
-    pub(crate) forwards_containers_only: bool,
+    pub(crate) containers_only: bool,
 }
 
 /// A chain with its hook and its commented rules. Rules are compared by their comments, also across versions, so a
@@ -179,7 +179,7 @@ impl Table {
                 vec![OutputInterface(prefix, true), Drop],
             ),
         ];
-        if self.forwards_containers_only {
+        if self.containers_only {
             let foreign = vec![
                 InputInterface(prefix, false),
                 OutputInterface(prefix, false),
@@ -241,7 +241,7 @@ impl Table {
         let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
         // Deleting fails for a missing table, so create it first.
         let mut batch = vec![table(NEW_TABLE), table(DELETE_TABLE), table(NEW_TABLE), self.map()];
-        if self.forwards_containers_only {
+        if self.containers_only {
             let (ipv4_address, id) = (7, 2);
             batch.push(self.set(CNI, &[(4, ipv4_address), (SET_KEY_BYTES, 4), (10, id)]));
         }
@@ -388,8 +388,7 @@ impl Table {
         let set = message(NEW_SET, CREATE)
             .with_text(TABLE, &self.name)
             .with_text(SET_NAME, name);
-        let with = |set: Message, (kind, number): &(u16, u32)| set.with(*kind, &number.to_be_bytes());
-        numbers.iter().fold(set, with)
+        expression::with_numbers(set, numbers)
     }
 
     fn elements(&self, kind: u16, flags: u16, forwards: &[(&HostPort, &SocketAddrV4)]) -> Message {

@@ -183,22 +183,15 @@ impl<'a> Iterator for Responses<'a> {
 
     fn next(&mut self) -> Option<Response<'a>> {
         let (header, _) = self.0.split_at_checked(HEADER_BYTES)?;
-        let read_u32 = |offset: usize| {
-            u32::from_ne_bytes([
-                header[offset],
-                header[offset + 1],
-                header[offset + 2],
-                header[offset + 3],
-            ])
-        };
+        let read_u32 = |offset: usize| native_number(header.get(offset..));
         let read_u16 = |offset: usize| u16::from_ne_bytes([header[offset], header[offset + 1]]);
-        let length = read_u32(0) as usize;
+        let length = read_u32(0)? as usize;
         let payload = self.0.get(HEADER_BYTES..length.min(self.0.len()))?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some(Response {
             kind: read_u16(4),
             flags: read_u16(6),
-            sequence: read_u32(8),
+            sequence: read_u32(8)?,
             payload,
         })
     }

@@ -372,7 +372,7 @@ impl Networks {
         }
         drop(containers);
         self.0.default.leave()?;
-        namespace::unprepare(&self.0.settings.runtime)
+        namespace::unmount_all(&self.0.settings.runtime)
     }
 }
 
@@ -534,16 +534,10 @@ impl Inner {
             false => namespace.path(),
         };
         let mut names: Option<DnsConfig> = None;
-        for (
-            index,
-            ResolvedNetwork {
-                requested,
-                configuration,
-            },
-        ) in resolved.into_iter().enumerate()
-        {
+        for (index, network) in resolved.into_iter().enumerate() {
+            let requested = network.requested;
             let interface = format!("eth{index}");
-            match configuration {
+            match network.configuration {
                 None => self.connect_default(container, &interface, &requested, &namespace)?,
                 Some(configuration) => {
                     let target = AttachTarget {
@@ -596,7 +590,7 @@ impl Inner {
         namespace: &Namespace,
     ) -> Result<(), Error> {
         let mut others = Vec::new();
-        let connected = DefaultNetwork::tries().find_map(|_| {
+        let connected = (0..crate::default_network::ATTEMPTS_MAX).find_map(|_| {
             let taken = self.default.take().or_else(|_| {
                 self.sweep();
                 self.default.take()

@@ -103,10 +103,7 @@ impl Records {
 
     /// Removes a record. Idempotent.
     pub(crate) fn remove(&self, container: &str) -> io::Result<()> {
-        match std::fs::remove_file(self.path(container)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        crate::ignore_not_found(std::fs::remove_file(self.path(container)))
     }
 
     /// Reads all records, and deletes unreadable ones. Their containers were never connected, because a record is

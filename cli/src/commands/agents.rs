@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Dual, OptionalText, Row, optional};
+use crate::output::{self, Dual, OptionalText, columns, optional};
 use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
@@ -75,39 +75,20 @@ struct AgentRow {
     disk_full: bool,
 }
 
-impl Row for AgentRow {
-    const TITLES: &'static [&'static str] = &[
-        "ID",
-        "HOST",
-        "ADDRESS",
-        "STATE",
-        "TOTAL",
-        "ALLOCATED",
-        "OFFERED",
-        "ATTRIBUTES",
-    ];
-
-    fn cells(&self) -> Vec<String> {
-        let since = self.unreachable_since_ms.map(|millis| TimeInfo {
-            nanoseconds: millis * 1_000_000,
-        });
-        let attributes = self.attributes.iter().map(|(name, value)| format!("{name}:{value}"));
-        vec![
-            self.id.clone(),
-            self.hostname.clone(),
-            self.address.to_string(),
-            match since {
-                Some(since) => format!("{} since {}", self.state, format_time(since)),
-                None if self.disk_full => format!("{} (disk full)", self.state),
-                None => self.state.to_owned(),
-            },
-            self.total.to_string(),
-            self.allocated.to_string(),
-            self.offered.to_string(),
-            attributes.collect::<Vec<_>>().join(";"),
-        ]
-    }
-}
+columns!(row: AgentRow {
+    "ID" => row.id,
+    "HOST" => row.hostname,
+    "ADDRESS" => row.address,
+    "STATE" => match row.unreachable_since_ms {
+        Some(millis) => format!("{} since {}", row.state, format_time(TimeInfo { nanoseconds: millis * 1_000_000 })),
+        None if row.disk_full => format!("{} (disk full)", row.state),
+        None => row.state.to_owned(),
+    },
+    "TOTAL" => row.total,
+    "ALLOCATED" => row.allocated,
+    "OFFERED" => row.offered,
+    "ATTRIBUTES" => Vec::from_iter(row.attributes.iter().map(|(name, value)| format!("{name}:{value}"))).join(";"),
+});
 
 /// Returns the address that an agent registered with.
 pub(crate) fn address(agent: &Agent) -> String {
@@ -327,6 +308,7 @@ fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<TypedValue>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::Row;
 
     fn info(id: &str, hostname: &str) -> AgentInfo {
         AgentInfo {

@@ -14,7 +14,7 @@ use super::OutputArgs;
 use crate::command_line;
 use crate::exit::{Failure, FailureKind};
 use crate::multicall::PROGRAMS;
-use crate::output::{self, Dual, Row};
+use crate::output::{self, Dual, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -142,13 +142,11 @@ fn typed(flag: &Arg, matches: &ArgMatches, setting: &Effective) -> Value {
     }
 }
 
-impl Row for SettingRow {
-    const TITLES: &'static [&'static str] = &["SETTING", "VALUE", "FROM"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.setting.clone(), self.value.to_string(), self.from.clone()]
-    }
-}
+columns!(row: SettingRow {
+    "SETTING" => row.setting,
+    "VALUE" => row.value,
+    "FROM" => row.from,
+});
 
 fn show(output: &OutputArgs, program: &str, flags: Vec<OsString>) -> Result<(), Failure> {
     let arguments: Vec<OsString> = std::iter::once(program.into()).chain(flags).collect();

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::FormatArgs;
 use crate::credentials::{self, Context, Contexts, LOCAL};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, or_dash};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ContextCommand {
@@ -41,20 +41,13 @@ struct ContextRow {
     token_ends: Option<String>,
 }
 
-impl Row for ContextRow {
-    const TITLES: &'static [&'static str] = &["CURRENT", "NAME", "USER", "MASTERS", "EXPIRES"];
-
-    fn cells(&self) -> Vec<String> {
-        let never = if self.has_token { "never" } else { "no token" };
-        vec![
-            if self.current { "*" } else { "" }.to_owned(),
-            self.name.clone(),
-            self.user.as_deref().unwrap_or("-").to_owned(),
-            self.masters.join(","),
-            self.token_ends.as_deref().unwrap_or(never).to_owned(),
-        ]
-    }
-}
+columns!(row: ContextRow {
+    "CURRENT" => if row.current { "*" } else { "" },
+    "NAME" => row.name,
+    "USER" => or_dash(row.user.as_ref()),
+    "MASTERS" => row.masters.join(","),
+    "EXPIRES" => row.token_ends.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
+});
 
 pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
     match command {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
-use crate::output::{self, Row, RowPrinter};
+use crate::output::{self, RowPrinter, columns};
 use crate::times::format_time;
 
 /// Timeout of one long poll for new events.
@@ -43,22 +43,15 @@ struct EventRow {
     framework: Option<String>,
 }
 
-impl Row for EventRow {
-    const TITLES: &'static [&'static str] = &["TIME", "EVENT", "OBJECT", "MESSAGE"];
-
-    fn cells(&self) -> Vec<String> {
-        let subject = match &self.framework {
-            Some(framework) => format!("{} ({framework})", self.subject),
-            None => self.subject.clone(),
-        };
-        vec![
-            self.time.clone(),
-            self.event.clone(),
-            subject,
-            self.message.clone().unwrap_or_default(),
-        ]
-    }
-}
+columns!(row: EventRow {
+    "TIME" => row.time,
+    "EVENT" => row.event,
+    "OBJECT" => match &row.framework {
+        Some(framework) => format!("{} ({framework})", row.subject),
+        None => row.subject.clone(),
+    },
+    "MESSAGE" => row.message.as_deref().unwrap_or_default(),
+});
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &EventsArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();

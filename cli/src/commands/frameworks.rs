@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, all_tasks, is_active, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum FrameworksCommand {
@@ -38,21 +38,15 @@ struct FrameworkRow {
     offers: usize,
 }
 
-impl Row for FrameworkRow {
-    const TITLES: &'static [&'static str] = &["ID", "NAME", "USER", "ROLES", "STATE", "OFFERS", "ALLOCATED"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.name.clone(),
-            self.user.clone(),
-            self.roles.join(","),
-            self.state.to_owned(),
-            self.offers.to_string(),
-            self.allocated.to_string(),
-        ]
-    }
-}
+columns!(row: FrameworkRow {
+    "ID" => row.id,
+    "NAME" => row.name,
+    "USER" => row.user,
+    "ROLES" => row.roles.join(","),
+    "STATE" => row.state,
+    "OFFERS" => row.offers,
+    "ALLOCATED" => row.allocated,
+});
 
 /// Removes a framework.
 pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use super::{ClusterArgs, FormatArgs, access};
 use crate::cluster_selection::{AddressRefresh, ClusterSelection};
 use crate::credentials::{self, Context, Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
-use crate::output::{self, Format, Row};
+use crate::output::{self, Format, columns, or_dash};
 
 /// Input limit, far above the size of any token.
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -132,20 +132,14 @@ struct CallerRow {
     token_ends: Option<String>,
 }
 
-impl Row for CallerRow {
-    const TITLES: &'static [&'static str] = &["NAME", "CONTEXT", "MASTERS", "PERMISSIONS", "USERS", "EXPIRES"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.as_deref().unwrap_or("-").to_owned(),
-            self.context.as_deref().unwrap_or("-").to_owned(),
-            self.masters.join(","),
-            self.rights.to_string(),
-            self.users.join(","),
-            self.token_ends.as_deref().unwrap_or("never").to_owned(),
-        ]
-    }
-}
+columns!(row: CallerRow {
+    "NAME" => or_dash(row.name.as_ref()),
+    "CONTEXT" => or_dash(row.context.as_ref()),
+    "MASTERS" => row.masters.join(","),
+    "PERMISSIONS" => row.rights,
+    "USERS" => row.users.join(","),
+    "EXPIRES" => row.token_ends.as_deref().unwrap_or("never"),
+});
 
 /// Prints the caller's identity and permissions.
 pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result<(), Failure> {

@@ -11,19 +11,14 @@ use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
 use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, or_dash};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MaintenanceCommand {
     /// List scheduled maintenance with its times, remaining tasks, and responses of frameworks.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Schedule maintenance of machines; frameworks are asked to move their tasks first.
     Schedule {
         #[command(flatten)]
@@ -102,30 +97,20 @@ impl MachineRow {
     }
 }
 
-impl Row for MachineRow {
-    const TITLES: &'static [&'static str] = &[
-        "MACHINE", "STATE", "RUNNING", "IN", "FOR", "ACCEPTED", "DECLINED", "ASKED",
-    ];
-
-    fn cells(&self) -> Vec<String> {
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        let span = self.for_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        vec![
-            self.machine.clone(),
-            self.displayed_state().to_owned(),
-            or_dash(self.running.map(|running| running.to_string())),
-            or_dash(self.time_until_start().map(format_duration)),
-            or_dash(span.map(Duration::from_secs).map(format_duration)),
-            self.accepted.join(","),
-            self.declined.join(","),
-            self.asked.join(","),
-        ]
-    }
-}
+columns!(row: MachineRow {
+    "MACHINE" => row.machine,
+    "STATE" => row.displayed_state(),
+    "RUNNING" => or_dash(row.running),
+    "IN" => or_dash(row.time_until_start().map(format_duration)),
+    "FOR" => or_dash(row.for_seconds.and_then(|span| Some(format_duration(Duration::from_secs(span.try_into().ok()?))))),
+    "ACCEPTED" => row.accepted.join(","),
+    "DECLINED" => row.declined.join(","),
+    "ASKED" => row.asked.join(","),
+});
 
 pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
     match command {
-        MaintenanceCommand::Ls { cluster, output } => list(&cluster, &output).await,
+        MaintenanceCommand::Ls(ListArgs { cluster, output }) => list(&cluster, &output).await,
         MaintenanceCommand::Schedule {
             cluster,
             machines,

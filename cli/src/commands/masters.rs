@@ -9,20 +9,15 @@ use proffer_proto::masters::{Master, MastersList, master::Role};
 use proffer_sdk::operator::GroupClient;
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs};
+use super::{ClusterArgs, ListArgs, OutputArgs};
 use crate::cluster_selection::AddressRefresh;
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, or_dash, yes_or_no};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MastersCommand {
     /// List masters.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Promote a master that has joined (`proffer master --join`) to a voting member.
     Add {
         #[command(flatten)]
@@ -114,31 +109,15 @@ struct MasterRow {
     receives_snapshot: Option<bool>,
 }
 
-impl Row for MasterRow {
-    const TITLES: &'static [&'static str] = &["ID", "ADDRESS", "ROLE", "LEADS", "VERSION", "REACHABLE", "BEHIND"];
-
-    fn cells(&self) -> Vec<String> {
-        let behind = match (self.behind, self.receives_snapshot) {
-            (_, Some(true)) => "snapshot".to_owned(),
-            (Some(entries), _) => entries.to_string(),
-            (None, _) => "-".to_owned(),
-        };
-        let reachable = match self.reachable {
-            Some(true) => "yes",
-            Some(false) => "no",
-            None => "-",
-        };
-        vec![
-            self.id.clone(),
-            self.address.clone(),
-            self.role.to_owned(),
-            if self.leads { "yes" } else { "no" }.to_owned(),
-            self.version.clone(),
-            reachable.to_owned(),
-            behind,
-        ]
-    }
-}
+columns!(row: MasterRow {
+    "ID" => row.id,
+    "ADDRESS" => row.address,
+    "ROLE" => row.role,
+    "LEADS" => yes_or_no(row.leads),
+    "VERSION" => row.version,
+    "REACHABLE" => or_dash(row.reachable.map(yes_or_no)),
+    "BEHIND" => if row.receives_snapshot == Some(true) { "snapshot".to_owned() } else { or_dash(row.behind) },
+});
 
 pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
     let (cluster, output, result) = match command {
@@ -149,7 +128,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             file,
         } => return backup::create(&cluster, &output, work_dir.as_deref(), &file).await,
         MastersCommand::Restore { output, work_dir, file } => return backup::restore(&output, &work_dir, &file),
-        MastersCommand::Ls { cluster, output } => {
+        MastersCommand::Ls(ListArgs { cluster, output }) => {
             let listed = group(&cluster).list().await;
             (cluster, output, listed)
         }
@@ -228,6 +207,7 @@ fn rows(list: MastersList) -> Vec<MasterRow> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::Row;
 
     #[test]
     fn what_only_the_leader_knows_is_left_open_by_others() {

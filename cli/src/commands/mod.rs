@@ -108,6 +108,35 @@ pub(crate) struct OutputArgs {
     pub(crate) watch: Option<u64>,
 }
 
+/// The arguments of a command, and the cluster that it is sent to.
+#[derive(Debug, clap::Args)]
+pub(crate) struct OnCluster<A: clap::Args> {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    #[command(flatten)]
+    pub(crate) args: A,
+}
+
+/// The arguments of a list command without options of its own.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// The arguments of a list command with options of its own.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Listing<A: clap::Args> {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+    #[command(flatten)]
+    pub(crate) args: A,
+}
+
 /// `--output` for a command that is not repeated with `--watch`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct FormatArgs {

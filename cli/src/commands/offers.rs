@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, Serialize)]
 struct OfferRow {
@@ -19,20 +19,14 @@ struct OfferRow {
     resources: ResourcesField,
 }
 
-impl Row for OfferRow {
-    const TITLES: &'static [&'static str] = &["ID", "FRAMEWORK", "ROLE", "AGENT", "HOST", "RESOURCES"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.framework.clone(),
-            self.role.clone(),
-            self.agent_id.clone(),
-            self.hostname.clone(),
-            self.resources.to_string(),
-        ]
-    }
-}
+columns!(row: OfferRow {
+    "ID" => row.id,
+    "FRAMEWORK" => row.framework,
+    "ROLE" => row.role,
+    "AGENT" => row.agent_id,
+    "HOST" => row.hostname,
+    "RESOURCES" => row.resources,
+});
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();

@@ -8,19 +8,14 @@ use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
 use proffer_proto::v1::value;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, dash_if_empty, yes_or_no};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the quota and usage of each role.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Set the quota of one role, or of several in one step.
     Set {
         #[command(flatten)]
@@ -79,21 +74,14 @@ struct QuotaRow {
     reserved: Amounts,
 }
 
-impl Row for QuotaRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "GUARANTEE", "LIMIT", "ALLOCATED", "OFFERED", "RESERVED"];
-
-    fn cells(&self) -> Vec<String> {
-        let amounts = [
-            &self.guarantees,
-            &self.limits,
-            &self.allocated,
-            &self.offered,
-            &self.reserved,
-        ];
-        let amounts = amounts.into_iter().map(show_amounts);
-        std::iter::once(self.role.clone()).chain(amounts).collect()
-    }
-}
+columns!(row: QuotaRow {
+    "ROLE" => row.role,
+    "GUARANTEE" => show_amounts(&row.guarantees),
+    "LIMIT" => show_amounts(&row.limits),
+    "ALLOCATED" => show_amounts(&row.allocated),
+    "OFFERED" => show_amounts(&row.offered),
+    "RESERVED" => show_amounts(&row.reserved),
+});
 
 /// One role's quota in a `--file`.
 #[derive(Debug, Deserialize)]
@@ -115,19 +103,13 @@ struct ViolationRow {
     forcible: bool,
 }
 
-impl Row for ViolationRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "FIELD", "PROBLEM", "ACCEPTED", "FORCIBLE"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.role.clone(),
-            self.field.clone(),
-            self.problem.clone(),
-            self.accepted.clone(),
-            if self.forcible { "yes" } else { "no" }.to_owned(),
-        ]
-    }
-}
+columns!(row: ViolationRow {
+    "ROLE" => row.role,
+    "FIELD" => row.field,
+    "PROBLEM" => row.problem,
+    "ACCEPTED" => row.accepted,
+    "FORCIBLE" => yes_or_no(row.forcible),
+});
 
 pub(super) fn amounts_of(amounts: &BTreeMap<String, value::Scalar>) -> Amounts {
     let amounts = amounts.iter();
@@ -145,11 +127,7 @@ pub(super) fn show_amounts(amounts: &Amounts) -> String {
         .iter()
         .map(|(name, amount)| format!("{name}:{amount}"))
         .collect();
-    if parts.is_empty() {
-        "-".to_owned()
-    } else {
-        parts.join(";")
-    }
+    dash_if_empty(parts.join(";"))
 }
 
 /// Parses `cpus:4;ports:10` or `none`.
@@ -180,7 +158,7 @@ fn parse(text: &str, option: &str) -> Result<Amounts, Failure> {
 
 pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     match command {
-        QuotaCommand::Ls { cluster, output } => {
+        QuotaCommand::Ls(ListArgs { cluster, output }) => {
             let mut operator = cluster.operator();
             let status = operator.get_quota().await;
             let rows = rows(&status.map_err(|error| cluster.failure(error))?);

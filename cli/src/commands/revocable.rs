@@ -7,7 +7,7 @@ use super::resources::{self, ResourcesField};
 use super::why::seconds_until;
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, or_dash};
 
 #[derive(Debug, Serialize)]
 struct RevocableRow {
@@ -25,24 +25,14 @@ struct RevocableRow {
     killed_in: Option<f64>,
 }
 
-impl Row for RevocableRow {
-    const TITLES: &'static [&'static str] = &["AGENT", "FRAMEWORK", "ROLE", "TASK", "RESOURCES", "PREEMPTED FOR"];
-
-    fn cells(&self) -> Vec<String> {
-        let wanted = match self.killed_in {
-            Some(seconds) => format!("{} in {seconds:.0} s", self.wanted_by.join(",")),
-            None => "-".to_owned(),
-        };
-        vec![
-            self.agent.clone(),
-            self.framework.clone(),
-            self.role.clone(),
-            self.task.clone().unwrap_or_else(|| "(offered)".to_owned()),
-            self.resources.to_string(),
-            wanted,
-        ]
-    }
-}
+columns!(row: RevocableRow {
+    "AGENT" => row.agent,
+    "FRAMEWORK" => row.framework,
+    "ROLE" => row.role,
+    "TASK" => row.task.as_deref().unwrap_or("(offered)"),
+    "RESOURCES" => row.resources,
+    "PREEMPTED FOR" => or_dash(row.killed_in.map(|seconds| format!("{} in {seconds:.0} s", row.wanted_by.join(",")))),
+});
 
 fn row(agent: &Agent, loan: &Loan) -> RevocableRow {
     let wanted = agent.recall.iter().flat_map(|recall| &recall.wanted);

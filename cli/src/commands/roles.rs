@@ -9,7 +9,7 @@ use super::quota::{Amounts, amounts_of, show_amounts};
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, Serialize)]
 struct RoleRow {
@@ -22,20 +22,14 @@ struct RoleRow {
     limits: Amounts,
 }
 
-impl Row for RoleRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "WEIGHT", "FRAMEWORKS", "GUARANTEE", "LIMIT", "RESOURCES"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.role.clone(),
-            self.weight.to_string(),
-            self.frameworks.join(","),
-            show_amounts(&self.guarantees),
-            show_amounts(&self.limits),
-            self.resources.to_string(),
-        ]
-    }
-}
+columns!(row: RoleRow {
+    "ROLE" => row.role,
+    "WEIGHT" => row.weight,
+    "FRAMEWORKS" => row.frameworks.join(","),
+    "GUARANTEE" => show_amounts(&row.guarantees),
+    "LIMIT" => show_amounts(&row.limits),
+    "RESOURCES" => row.resources,
+});
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();

@@ -8,9 +8,9 @@ use proffer_sdk::state::{Key, State};
 use serde::Serialize;
 
 use super::state::failure;
-use super::{ClusterArgs, OutputArgs};
+use super::{ClusterArgs, ListArgs};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum SecretCommand {
@@ -22,12 +22,7 @@ pub(crate) enum SecretCommand {
         name: String,
     },
     /// List the secrets of the roles for which you have `run`.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Remove a secret. Running tasks keep their copy.
     Rm {
         #[command(flatten)]
@@ -43,13 +38,10 @@ struct SecretRow {
     version: u64,
 }
 
-impl Row for SecretRow {
-    const TITLES: &'static [&'static str] = &["NAME", "VERSION"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.name.clone(), self.version.to_string()]
-    }
-}
+columns!(row: SecretRow {
+    "NAME" => row.name,
+    "VERSION" => row.version,
+});
 
 pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
     match command {
@@ -59,7 +51,7 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
             eprintln!("{name} is stored as version {version}");
             Ok(())
         }
-        SecretCommand::Ls { cluster, output } => {
+        SecretCommand::Ls(ListArgs { cluster, output }) => {
             let keys = secrets(&cluster).keys("").await;
             let keys = keys.map_err(failure(&cluster))?;
             let row = |key: Key| SecretRow {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
-use crate::output::{self, Format, Row};
+use crate::output::{self, Format, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum StateCommand {
@@ -87,13 +87,10 @@ struct KeyRow {
     version: u64,
 }
 
-impl Row for KeyRow {
-    const TITLES: &'static [&'static str] = &["KEY", "VERSION"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.key.clone(), self.version.to_string()]
-    }
-}
+columns!(row: KeyRow {
+    "KEY" => row.key,
+    "VERSION" => row.version,
+});
 
 /// The machine-readable form of an entry.
 #[derive(Debug, Serialize)]

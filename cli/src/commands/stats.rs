@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, is_active, session};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, or_dash};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatsArgs {
@@ -50,49 +50,24 @@ struct StatsRow {
     io_pressure_percent: Option<f64>,
 }
 
-impl Row for StatsRow {
-    const TITLES: &'static [&'static str] = &[
-        "TASK",
-        "CPUS",
-        "LIMIT",
-        "THROTTLED",
-        "MEM",
-        "PEAK",
-        "LIMIT",
-        "THREADS",
-        "READ",
-        "WRITTEN",
-        "RECEIVED",
-        "SENT",
-        "PRESSURE",
-    ];
+columns!(row: StatsRow {
+    "TASK" => row.task_id,
+    "CPUS" => or_dash(row.cpus.map(|cpus| format!("{cpus:.2}"))),
+    "LIMIT" => or_dash(row.cpus_limit.map(|cpus| format!("{cpus:.2}"))),
+    "THROTTLED" => percent(row.throttled_percent),
+    "MEM" => or_dash(row.mem_bytes.map(format_bytes)),
+    "PEAK" => or_dash(row.mem_peak_bytes.map(format_bytes)),
+    "LIMIT" => or_dash(row.mem_limit_bytes.map(format_bytes)),
+    "THREADS" => or_dash(row.threads),
+    "READ" => or_dash(row.disk_read_bytes.map(format_bytes)),
+    "WRITTEN" => or_dash(row.disk_written_bytes.map(format_bytes)),
+    "RECEIVED" => or_dash(row.net_rx_bytes.map(format_bytes)),
+    "SENT" => or_dash(row.net_tx_bytes.map(format_bytes)),
+    "PRESSURE" => [row.cpu_pressure_percent, row.memory_pressure_percent, row.io_pressure_percent].map(percent).join("/"),
+});
 
-    fn cells(&self) -> Vec<String> {
-        let number = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}"));
-        let percent = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.0}%"));
-        let bytes = |value: Option<u64>| value.map_or("-".into(), format_bytes);
-        let pressures = [
-            self.cpu_pressure_percent,
-            self.memory_pressure_percent,
-            self.io_pressure_percent,
-        ];
-        vec![
-            self.task_id.clone(),
-            number(self.cpus),
-            number(self.cpus_limit),
-            percent(self.throttled_percent),
-            bytes(self.mem_bytes),
-            bytes(self.mem_peak_bytes),
-            bytes(self.mem_limit_bytes),
-            self.threads.map_or("-".into(), |count| count.to_string()),
-            bytes(self.disk_read_bytes),
-            bytes(self.disk_written_bytes),
-            bytes(self.net_rx_bytes),
-            bytes(self.net_tx_bytes),
-            // Pressure stall percentages of CPU, memory and I/O.
-            pressures.map(percent).join("/"),
-        ]
-    }
+fn percent(value: Option<f64>) -> String {
+    or_dash(value.map(|value| format!("{value:.0}%")))
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &StatsArgs) -> Result<(), Failure> {

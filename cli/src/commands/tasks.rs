@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, agents, all_tasks, is_active, state_name, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, OptionalText, Row, optional};
+use crate::output::{self, OptionalText, columns, optional};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TasksArgs {
@@ -34,21 +34,15 @@ struct TaskRow {
     message: OptionalText,
 }
 
-impl Row for TaskRow {
-    const TITLES: &'static [&'static str] = &["ID", "FRAMEWORK", "AGENT", "HOST", "STATE", "RESOURCES", "MESSAGE"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.framework_id.clone(),
-            self.agent_id.clone(),
-            self.hostname.to_string(),
-            self.state.to_owned(),
-            self.resources.to_string(),
-            self.message.to_string(),
-        ]
-    }
-}
+columns!(row: TaskRow {
+    "ID" => row.id,
+    "FRAMEWORK" => row.framework_id,
+    "AGENT" => row.agent_id,
+    "HOST" => row.hostname,
+    "STATE" => row.state,
+    "RESOURCES" => row.resources,
+    "MESSAGE" => row.message,
+});
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &TasksArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();

@@ -9,19 +9,14 @@ use proffer_sdk::operations;
 use serde::Serialize;
 
 use super::reservations::reserved;
-use super::{ClusterArgs, OutputArgs, agents, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OutputArgs, agents, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum VolumesCommand {
     /// List persistent volumes.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Create a persistent volume from disk space that is reserved for its role.
     Create {
         #[command(flatten)]
@@ -87,26 +82,20 @@ struct VolumeRow {
     state: &'static str,
 }
 
-impl Row for VolumeRow {
-    const TITLES: &'static [&'static str] = &["ID", "ROLE", "AGENT", "HOST", "MIB", "PATH", "STATE"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.role.clone(),
-            self.agent.clone(),
-            self.hostname.clone(),
-            self.size_mib.to_string(),
-            self.path.clone(),
-            self.state.to_owned(),
-        ]
-    }
-}
+columns!(row: VolumeRow {
+    "ID" => row.id,
+    "ROLE" => row.role,
+    "AGENT" => row.agent,
+    "HOST" => row.hostname,
+    "MIB" => row.size_mib,
+    "PATH" => row.path,
+    "STATE" => row.state,
+});
 
 /// Lists or changes volumes.
 pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     let (cluster, target) = match &command {
-        VolumesCommand::Ls { cluster, output } => return list(cluster, output).await,
+        VolumesCommand::Ls(ListArgs { cluster, output }) => return list(cluster, output).await,
         VolumesCommand::Create { cluster, volume, .. }
         | VolumesCommand::Destroy { cluster, volume }
         | VolumesCommand::Grow { cluster, volume, .. }
@@ -159,7 +148,7 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
                 subtract: value::Scalar { value: *by },
             });
         }
-        VolumesCommand::Ls { .. } => {}
+        VolumesCommand::Ls(_) => {}
     }
     operator.submit(call).await.map_err(|error| cluster.failure(error))?;
     Ok(())

@@ -3,19 +3,14 @@
 use proffer_proto::v1::WeightInfo;
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs};
+use super::{ClusterArgs, ListArgs};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum WeightsCommand {
     /// List weights that were set; other roles have 1.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Set the weights of roles in one step.
     Set {
         #[command(flatten)]
@@ -32,13 +27,10 @@ struct WeightRow {
     weight: f64,
 }
 
-impl Row for WeightRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "WEIGHT"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.role.clone(), self.weight.to_string()]
-    }
-}
+columns!(row: WeightRow {
+    "ROLE" => row.role,
+    "WEIGHT" => row.weight,
+});
 
 fn weight(text: &str) -> Result<WeightInfo, String> {
     let (role, weight) = text.rsplit_once('=').ok_or("expected ROLE=WEIGHT")?;
@@ -53,7 +45,7 @@ fn weight(text: &str) -> Result<WeightInfo, String> {
 
 pub(crate) async fn run(command: WeightsCommand) -> Result<(), Failure> {
     match command {
-        WeightsCommand::Ls { cluster, output } => {
+        WeightsCommand::Ls(ListArgs { cluster, output }) => {
             let weights = cluster.operator().get_weights().await;
             let weights = weights.map_err(|error| cluster.failure(error))?;
             let rows: Vec<WeightRow> = weights

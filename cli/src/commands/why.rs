@@ -13,7 +13,7 @@ use super::{ClusterArgs, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::Failure;
 #[cfg(any(feature = "services", feature = "streaming"))]
 use crate::exit::FailureKind;
-use crate::output::{self, Row};
+use crate::output::{self, columns, dash_if_empty};
 
 /// Arguments of `proffer why`.
 #[derive(Debug, Clone, clap::Args)]
@@ -43,20 +43,13 @@ struct ReasonRow {
     detail: String,
 }
 
-impl Row for ReasonRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "FRAMEWORK", "AGENTS", "LARGEST", "WHY"];
-
-    fn cells(&self) -> Vec<String> {
-        let largest = Some(self.largest.to_string()).filter(|text| !text.is_empty());
-        vec![
-            self.role.clone(),
-            self.framework.clone(),
-            self.agents.to_string(),
-            largest.unwrap_or_else(|| "-".to_owned()),
-            self.detail.clone(),
-        ]
-    }
-}
+columns!(row: ReasonRow {
+    "ROLE" => row.role,
+    "FRAMEWORK" => row.framework,
+    "AGENTS" => row.agents,
+    "LARGEST" => dash_if_empty(row.largest.to_string()),
+    "WHY" => row.detail,
+});
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::exit::Failure;
-use crate::output::{self, Format, Row};
+use crate::output::{self, Format, columns};
 
 /// The measurements of one run.
 #[derive(Debug, Serialize)]
@@ -87,14 +87,11 @@ struct StepRow {
     holds: bool,
 }
 
-impl Row for StepRow {
-    const TITLES: &'static [&'static str] = &["", "STEP", "RESULT"];
-
-    fn cells(&self) -> Vec<String> {
-        let mark = if self.holds { "ok" } else { "FAILED" };
-        vec![mark.to_owned(), self.what.to_owned(), self.result.clone()]
-    }
-}
+columns!(row: StepRow {
+    "" => if row.holds { "ok" } else { "FAILED" },
+    "STEP" => row.what,
+    "RESULT" => row.result,
+});
 
 impl Summary {
     /// Returns the messages of the checks that failed.

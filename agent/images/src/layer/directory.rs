@@ -57,11 +57,7 @@ impl LayerDirectory {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Ok(path);
         };
-        if self
-            .cached_parent
-            .as_ref()
-            .is_some_and(|(cached_parent, _)| cached_parent == parent)
-        {
+        if self.cached_parent.as_ref().is_some_and(|(cached, _)| cached == parent) {
             return Ok(path);
         }
         match self.find_directory(parent) {
@@ -70,10 +66,7 @@ impl LayerDirectory {
                 let resolution = LayerStack(vec![self.path.clone()]).walk(parent, true)?;
                 let mut resolved: PathBuf = resolution.directories.into_iter().map(|(name, _)| name).collect();
                 // The link points to a file.
-                if let Some(file) = resolution
-                    .merged_entry
-                    .filter(|merged_entry| !merged_entry.metadata.is_dir())
-                {
+                if let Some(file) = resolution.entry.filter(|entry| !entry.metadata.is_dir()) {
                     resolved.extend(file.path.file_name());
                 }
                 for part in resolution.missing {
@@ -244,8 +237,7 @@ impl LayerDirectory {
         if is_directory(parent, name)? {
             self.cached_parent = None;
             std::fs::remove_dir_all(self.path.join(path))?;
-            self.implicit_directories
-                .retain(|implicit_directories| !implicit_directories.starts_with(path));
+            self.implicit_directories.retain(|implicit| !implicit.starts_with(path));
         } else {
             rustix::fs::unlinkat(parent, name, AtFlags::empty())?;
         }
@@ -262,11 +254,7 @@ impl LayerDirectory {
 
     /// Opens a directory, creating it if necessary.
     fn open_or_create(&mut self, path: &Path) -> io::Result<BorrowedFd<'_>> {
-        if self
-            .cached_parent
-            .as_ref()
-            .is_none_or(|(cached_parent, _)| cached_parent != path)
-        {
+        if self.cached_parent.as_ref().is_none_or(|(cached, _)| cached != path) {
             let directory = match self.find_directory(path) {
                 Err(Errno::NOENT) => {
                     self.create_implicit_directories(path)?;

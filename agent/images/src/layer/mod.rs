@@ -286,7 +286,7 @@ fn copy(
         let chunk_size = usize::try_from(limit).unwrap_or(usize::MAX).min(buffer.len());
         let count = match from.read(&mut buffer[..chunk_size]) {
             Ok(0) if limit == u64::MAX => return Ok(()),
-            Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")),
+            Ok(0) => return Err(crate::tar::truncated()),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),

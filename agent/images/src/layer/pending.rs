@@ -37,33 +37,26 @@ impl PendingLayer {
     /// Completes the layer from the lower layers.
     pub(crate) fn finish(mut self, lower_layers: &LayerStack) -> io::Result<()> {
         for path in std::mem::take(&mut self.directory.implicit_directories) {
-            let Some(merged_entry) = lower_layers
-                .find(&path, false)?
-                .filter(|merged_entry| merged_entry.metadata.is_dir())
-            else {
+            let Some(entry) = lower_layers.find(&path, false)?.filter(|entry| entry.metadata.is_dir()) else {
                 continue;
             };
             let directory = self.directory.path.join(&path);
-            chown(
-                &directory,
-                Some(merged_entry.metadata.uid()),
-                Some(merged_entry.metadata.gid()),
-            )?;
-            rustix::fs::chmod(&directory, Mode::from_raw_mode(merged_entry.metadata.mode() & 0o7777))?;
+            chown(&directory, Some(entry.metadata.uid()), Some(entry.metadata.gid()))?;
+            rustix::fs::chmod(&directory, Mode::from_raw_mode(entry.metadata.mode() & 0o7777))?;
         }
         for (path, target) in &self.links {
             // The target may be a link that was just created.
             if self.directory.create_hard_link(path, target)? {
                 continue;
             }
-            let merged_entry = lower_layers
+            let entry = lower_layers
                 .find(target, false)?
-                .filter(|merged_entry| !merged_entry.metadata.is_dir());
-            let merged_entry = merged_entry.ok_or_else(|| {
+                .filter(|entry| !entry.metadata.is_dir());
+            let entry = entry.ok_or_else(|| {
                 let (path, target) = (path.display(), target.display());
                 io::Error::other(format!("entry `{path}`: hard link target `{target}` does not exist"))
             })?;
-            self.directory.link_to_lower_layer(path, &merged_entry.path)?;
+            self.directory.link_to_lower_layer(path, &entry.path)?;
         }
         for (path, times) in &self.times {
             self.directory.set_times(path, times)?;

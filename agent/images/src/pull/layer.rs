@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
@@ -288,7 +288,7 @@ struct UnpackJob {
 
 impl UnpackJob {
     fn unpack(self, input: io::Result<impl BufRead>) -> (StagingDirectory, io::Result<PendingLayer>) {
-        let unpacked = input.and_then(|input| self.unpack_all(input, self.prefix.as_deref()));
+        let unpacked = input.and_then(|input| self.unpack_all(input));
         match unpacked.as_ref().map(PendingLayer::note) {
             Ok(None) => {}
             Ok(Some(note)) => self.progress.note(&note),
@@ -297,11 +297,12 @@ impl UnpackJob {
         (self.staging, unpacked)
     }
 
-    fn unpack_all(&self, input: impl BufRead, prefix: Option<&Path>) -> io::Result<PendingLayer> {
+    fn unpack_all(&self, input: impl BufRead) -> io::Result<PendingLayer> {
         let mut input = HashingReader {
             input: decompress(input)?,
             hasher: Hasher::new(),
         };
+        let prefix = self.prefix.as_deref();
         let pending = layer::unpack(&mut input, &self.staging.0, prefix, self.ids, &self.budget)?;
         let found = input.hasher.finish();
         match self.archive {

@@ -139,7 +139,7 @@ impl<R: Read> Reader<R> {
         let rest = remaining.saturating_add(padding);
         let required = if self.is_padding_optional { remaining } else { rest };
         if io::copy(&mut (&mut self.input).take(rest), &mut io::sink())? < required {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
+            return Err(truncated());
         }
         if self.is_finished {
             return Ok(None);
@@ -153,7 +153,7 @@ impl<R: Read> Reader<R> {
             return Ok(None);
         }
         if bytes.len() as u64 != BLOCK_BYTES {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
+            return Err(truncated());
         }
         header.as_mut_bytes().copy_from_slice(&bytes);
         // The checksum field counts as spaces. Some writers sum signed bytes.
@@ -240,7 +240,7 @@ impl<R: Read> Read for Reader<R> {
         }
         let count = self.input.read(&mut buffer[..limit])?;
         if count == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
+            return Err(truncated());
         }
         self.remaining -= count as u64;
         Ok(count)
@@ -272,6 +272,10 @@ impl Extensions {
         }
         Ok(())
     }
+}
+
+pub(crate) fn truncated() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")
 }
 
 /// Parses `LENGTH KEY=VALUE\n`. The length covers the whole record, and the value may contain any byte.

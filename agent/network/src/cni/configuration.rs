@@ -40,7 +40,7 @@ impl Configuration {
             return Err("the network configuration has no `name`".into());
         }
         let plugins = match file.remove("plugins") {
-            Some(Value::Array(plugins)) => plugins.into_iter().filter_map(as_object).collect(),
+            Some(Value::Array(plugins)) => plugins.iter().filter_map(Value::as_object).cloned().collect(),
             Some(_) => return Err("`plugins` in the network configuration is not a list".into()),
             None => vec![file],
         };
@@ -89,13 +89,6 @@ impl Configuration {
                 .is_some_and(|value| value["portMappings"] == true)
                 || plugin.get("type").is_some_and(|kind| kind == "mesos-cni-port-mapper")
         })
-    }
-}
-
-fn as_object(value: Value) -> Option<Map<String, Value>> {
-    match value {
-        Value::Object(object) => Some(object),
-        _ => None,
     }
 }
 

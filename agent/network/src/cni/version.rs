@@ -9,7 +9,6 @@ const FIRST_WITH_RESULT_AT_DELETE: &str = "0.4.0";
 
 /// Returns the newest version that the configuration lists and all plugins support.
 pub(super) fn choose<'a>(configured: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
-    let rank = |version: &str| SUPPORTED.iter().position(|candidate| *candidate == version);
     let candidate = configured.iter().filter(|version| rank(version).is_some());
     let candidate = candidate.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
     if let Some(newest) = candidate.max_by_key(|version| rank(version)) {
@@ -31,6 +30,10 @@ pub(super) fn choose<'a>(configured: &'a [String], plugins: &[(String, Vec<Strin
     })
 }
 
+fn rank(version: &str) -> Option<usize> {
+    SUPPORTED.iter().position(|supported| *supported == version)
+}
+
 /// Parses the response to VERSION.
 pub(super) fn read(response: &Map<String, Value>) -> Vec<String> {
     let versions = response.get("supportedVersions").and_then(Value::as_array);
@@ -44,7 +47,6 @@ pub(super) fn oldest() -> Vec<String> {
 }
 
 pub(super) fn passes_result_to_delete(version: &str) -> bool {
-    let rank = |version: &str| SUPPORTED.iter().position(|candidate| *candidate == version);
     rank(version) >= rank(FIRST_WITH_RESULT_AT_DELETE)
 }
 

@@ -32,9 +32,7 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         match &state.table {
             None => self.set_up(sockets, &mut state, false),
-            Some(current)
-                if self.table(current.forwards_containers_only).is_intact(&sockets.rules)? && is_forwarding()? =>
-            {
+            Some(current) if self.table(current.containers_only).is_intact(&sockets.rules)? && is_forwarding()? => {
                 Ok(())
             }
             Some(_) => self.repair(sockets, &mut state),
@@ -69,27 +67,24 @@ impl DefaultNetwork {
     }
 
     /// Returns the desired table. It is recomputed, because the host's DNS server may have changed.
-    fn table(&self, forwards_containers_only: bool) -> Table {
+    fn table(&self, containers_only: bool) -> Table {
         Table {
             name: self.config.table.clone(),
             subnet: self.config.subnet,
             dns_server: self.config.resolver.primary(),
             is_dns_explicit: self.config.resolver.is_explicit(),
             agent: self.config.agent.filter(|agent| !agent.ip().is_unspecified()),
-            forwards_containers_only,
+            containers_only,
         }
     }
 
     fn set_up(&self, sockets: &Sockets, state: &mut State, is_marked: bool) -> io::Result<()> {
         let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.rules)?.is_some();
-        let forwards_containers_only = was_off && !self.config.forwards_for_others;
-        self.mark_forwarding(forwards_containers_only)?;
-        self.apply(sockets, state, self.table(forwards_containers_only))?;
+        let containers_only = was_off && !self.config.forwards_for_others;
+        self.mark_forwarding(containers_only)?;
+        self.apply(sockets, state, self.table(containers_only))?;
         if enable_forwarding()? {
-            tracing::info!(
-                for_containers_only = forwards_containers_only,
-                "enabled net.ipv4.ip_forward"
-            );
+            tracing::info!(for_containers_only = containers_only, "enabled net.ipv4.ip_forward");
         }
         Ok(())
     }
@@ -98,7 +93,7 @@ impl DefaultNetwork {
         let Some(current) = state.table.clone() else {
             return Ok(());
         };
-        let table = self.table(current.forwards_containers_only);
+        let table = self.table(current.containers_only);
         let is_outdated = table != current;
         if self.apply(sockets, state, table)? && !is_outdated {
             tracing::warn!(

@@ -64,8 +64,8 @@ impl Expression<'_> {
             Expression::LocalDestination => {
                 // `RTN_LOCAL` is the type of the destination's address.
                 let (result_type, of_destination, local) = (3u32, 2u32, 2u32);
-                let rule = append_expression(rule, "fib", |fib| {
-                    with_u32(with_u32(with_u32(fib, 1, FIRST), 2, result_type), 3, of_destination)
+                let rule = append(rule, "fib", |fib| {
+                    with_numbers(fib, &[(1, FIRST), (2, result_type), (3, of_destination)])
                 });
                 compare(rule, true, &local.to_ne_bytes())
             }
@@ -79,8 +79,8 @@ impl Expression<'_> {
             Expression::Forwarded => connection(rule, 2, 1 << 5),
             Expression::ForwardBy(map) => {
                 let rule = destination_port(meta(rule, 16), SECOND);
-                let rule = append_expression(rule, "lookup", |lookup| {
-                    with_u32(with_u32(lookup.with_text(1, map), 2, FIRST), 3, FIRST)
+                let rule = append(rule, "lookup", |lookup| {
+                    with_numbers(lookup.with_text(1, map), &[(2, FIRST), (3, FIRST)])
                 });
                 forward(rule)
             }
@@ -88,19 +88,19 @@ impl Expression<'_> {
                 let rule = immediate(rule, FIRST, &to.ip().octets());
                 forward(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
-            Expression::Masquerade => append_expression(rule, "masq", |masquerade| masquerade),
-            Expression::FromDestination => append_expression(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
+            Expression::Masquerade => append(rule, "masq", |masquerade| masquerade),
+            Expression::FromDestination => append(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
                 let (source, ipv4) = (0, 2);
-                with_u32(with_u32(with_u32(nat, 1, source), 2, ipv4), 3, FIRST)
+                with_numbers(nat, &[(1, source), (2, ipv4), (3, FIRST)])
             }),
             Expression::NeitherIn(set) => [12, 16].into_iter().fold(rule, |rule, offset| {
                 let inverted = 1;
-                append_expression(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
-                    with_u32(with_u32(lookup.with_text(1, set), 2, FIRST), 5, inverted)
+                append(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
+                    with_numbers(lookup.with_text(1, set), &[(2, FIRST), (5, inverted)])
                 })
             }),
             Expression::ClampSegmentSize => clamp_segment_size(rule),
-            Expression::Count => append_expression(rule, "counter", |counter| counter),
+            Expression::Count => append(rule, "counter", |counter| counter),
             Expression::Accept => verdict(rule, 1),
             Expression::Drop => verdict(rule, 0),
         }
@@ -122,49 +122,34 @@ fn clamp_segment_size(rule: Message) -> Message {
     let (flags, syn, route_segment_size, to_network_order, option, of_tcp) = (13, 2, 3, 1, 2, 1);
     let rule = payload(compare(meta(rule, 16), true, &[TCP]), FIRST, 2, flags, 1);
     let rule = compare(mask(rule, [syn, 0, 0, 0]), false, &[0]);
-    let rule = append_expression(rule, "rt", |route| {
-        with_u32(with_u32(route, 1, FIRST), 2, route_segment_size)
+    let rule = append(rule, "rt", |route| {
+        with_numbers(route, &[(1, FIRST), (2, route_segment_size)])
     });
-    let rule = append_expression(rule, "byteorder", |swap| {
-        with_u32(
-            with_u32(
-                with_u32(with_u32(with_u32(swap, 1, FIRST), 2, FIRST), 3, to_network_order),
-                4,
-                2,
-            ),
-            5,
-            2,
-        )
+    let rule = append(rule, "byteorder", |swap| {
+        with_numbers(swap, &[(1, FIRST), (2, FIRST), (3, to_network_order), (4, 2), (5, 2)])
     });
-    append_expression(rule, "exthdr", |header| {
-        with_u32(
-            with_u32(with_u32(with_u32(header.with(2, &[option]), 3, 2), 4, 2), 6, of_tcp),
-            7,
-            FIRST,
-        )
+    append(rule, "exthdr", |header| {
+        with_numbers(header.with(2, &[option]), &[(3, 2), (4, 2), (6, of_tcp), (7, FIRST)])
     })
 }
 
-fn append_expression(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Message {
+fn append(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Message {
     rule.with_nested(ELEMENT, |element| element.with_text(NAME, name).with_nested(DATA, fill))
 }
 
-/// Appends a `u32` attribute in network byte order.
-fn with_u32(message: Message, kind: u16, number: u32) -> Message {
-    message.with(kind, &number.to_be_bytes())
+/// Appends `u32` attributes, given as type and value, in network byte order.
+pub(super) fn with_numbers(message: Message, numbers: &[(u16, u32)]) -> Message {
+    let append = |message: Message, (kind, number): &(u16, u32)| message.with(*kind, &number.to_be_bytes());
+    numbers.iter().fold(message, append)
 }
 
 fn meta(rule: Message, key: u32) -> Message {
-    append_expression(rule, "meta", |meta| with_u32(with_u32(meta, 1, FIRST), 2, key))
+    append(rule, "meta", |meta| with_numbers(meta, &[(1, FIRST), (2, key)]))
 }
 
 fn payload(rule: Message, register: u32, base: u32, offset: u32, length: u32) -> Message {
-    append_expression(rule, "payload", |payload| {
-        with_u32(
-            with_u32(with_u32(with_u32(payload, 1, register), 2, base), 3, offset),
-            4,
-            length,
-        )
+    append(rule, "payload", |payload| {
+        with_numbers(payload, &[(1, register), (2, base), (3, offset), (4, length)])
     })
 }
 
@@ -174,15 +159,15 @@ fn destination_port(rule: Message, register: u32) -> Message {
 
 fn compare(rule: Message, is_equal: bool, value: &[u8]) -> Message {
     let differs = u32::from(!is_equal);
-    append_expression(rule, "cmp", |compare| {
-        with_u32(with_u32(compare, 1, FIRST), 2, differs).with_nested(3, |data| data.with(VALUE, value))
+    append(rule, "cmp", |compare| {
+        with_numbers(compare, &[(1, FIRST), (2, differs)]).with_nested(3, |data| data.with(VALUE, value))
     })
 }
 
 /// Masks the first register.
 fn mask(rule: Message, mask: [u8; 4]) -> Message {
-    append_expression(rule, "bitwise", |bitwise| {
-        with_u32(with_u32(with_u32(bitwise, 1, FIRST), 2, FIRST), 3, 4)
+    append(rule, "bitwise", |bitwise| {
+        with_numbers(bitwise, &[(1, FIRST), (2, FIRST), (3, 4)])
             .with_nested(4, |data| data.with(VALUE, &mask))
             .with_nested(5, |data| data.with(VALUE, &[0; 4]))
     })
@@ -195,34 +180,30 @@ fn in_subnet(rule: Message, offset: u32, subnet: Subnet, is_match: bool) -> Mess
 
 /// Matches if a conntrack field has one of these bits.
 fn connection(rule: Message, key: u32, bits: u32) -> Message {
-    let rule = append_expression(rule, "ct", |connection| {
-        with_u32(with_u32(connection, 1, FIRST), 2, key)
+    let rule = append(rule, "ct", |connection| {
+        with_numbers(connection, &[(1, FIRST), (2, key)])
     });
     compare(mask(rule, bits.to_ne_bytes()), false, &[0; 4])
 }
 
 fn immediate(rule: Message, register: u32, value: &[u8]) -> Message {
-    append_expression(rule, "immediate", |immediate| {
-        with_u32(immediate, 1, register).with_nested(2, |data| data.with(VALUE, value))
+    append(rule, "immediate", |immediate| {
+        with_numbers(immediate, &[(1, register)]).with_nested(2, |data| data.with(VALUE, value))
     })
 }
 
 /// DNAT to the address in the first register and the port in the second.
 fn forward(rule: Message) -> Message {
     let (destination, ipv4) = (1, 2);
-    append_expression(rule, "nat", |nat| {
-        with_u32(
-            with_u32(with_u32(with_u32(nat, 1, destination), 2, ipv4), 3, FIRST),
-            5,
-            SECOND,
-        )
+    append(rule, "nat", |nat| {
+        with_numbers(nat, &[(1, destination), (2, ipv4), (3, FIRST), (5, SECOND)])
     })
 }
 
 fn verdict(rule: Message, code: u32) -> Message {
-    append_expression(rule, "immediate", |immediate| {
-        with_u32(immediate, 1, VERDICT).with_nested(2, |data| {
-            data.with_nested(DATA_VERDICT, |verdict| with_u32(verdict, 1, code))
+    append(rule, "immediate", |immediate| {
+        with_numbers(immediate, &[(1, VERDICT)]).with_nested(2, |data| {
+            data.with_nested(DATA_VERDICT, |verdict| with_numbers(verdict, &[(1, code)]))
         })
     })
 }

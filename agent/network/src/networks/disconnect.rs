@@ -162,10 +162,7 @@ impl Inner {
     }
 
     fn remove_files(&self, container: &str) -> io::Result<()> {
-        match std::fs::remove_dir_all(self.directory(container)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        crate::ignore_not_found(std::fs::remove_dir_all(self.directory(container)))
     }
 
     /// Removes directories of containers without a record, which were never connected.

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::grants;
 use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, columns, dash_if_empty};
 
 #[derive(Debug, Serialize)]
 struct PrincipalRow {
@@ -20,28 +20,13 @@ struct PrincipalRow {
     token_ends: Option<String>,
 }
 
-impl Row for PrincipalRow {
-    const TITLES: &'static [&'static str] = &["NAME", "PERMISSIONS", "USERS", "NAMESPACES", "EXPIRES"];
-
-    fn cells(&self) -> Vec<String> {
-        let list = |names: &[String]| match names.is_empty() {
-            true => "-".to_owned(),
-            false => names.join(","),
-        };
-        let ends = match (&self.token_ends, self.has_token) {
-            (Some(ends), _) => ends.clone(),
-            (None, true) => "never".to_owned(),
-            (None, false) => "no token".to_owned(),
-        };
-        vec![
-            self.name.clone(),
-            self.rights.to_string(),
-            list(&self.users),
-            list(&self.namespaces),
-            ends,
-        ]
-    }
-}
+columns!(row: PrincipalRow {
+    "NAME" => row.name,
+    "PERMISSIONS" => row.rights,
+    "USERS" => dash_if_empty(row.users.join(",")),
+    "NAMESPACES" => dash_if_empty(row.namespaces.join(",")),
+    "EXPIRES" => row.token_ends.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
+});
 
 impl From<&Principal> for PrincipalRow {
     fn from(principal: &Principal) -> Self {

@@ -15,19 +15,14 @@ use std::path::PathBuf;
 use proffer_identity::Authority;
 use proffer_proto::permissions::ALL;
 
-use super::{ClusterArgs, FormatArgs, OutputArgs};
+use super::{ClusterArgs, FormatArgs, ListArgs, OnCluster};
 use crate::exit::Failure;
 use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AccessCommand {
     /// Add a principal (a user or a program) and print its token.
-    Add {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: add::AddArgs,
-    },
+    Add(OnCluster<add::AddArgs>),
     /// Remove a principal, invalidate its tokens and close its connections.
     Rm {
         #[command(flatten)]
@@ -36,40 +31,15 @@ pub(crate) enum AccessCommand {
         name: String,
     },
     /// Grant a permission to a principal.
-    Grant {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: change::ChangeArgs,
-    },
+    Grant(OnCluster<change::ChangeArgs>),
     /// Revoke a permission from a principal.
-    Revoke {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: change::ChangeArgs,
-    },
+    Revoke(OnCluster<change::ChangeArgs>),
     /// Issue a new token for a principal.
-    Renew {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: renew::RenewArgs,
-    },
+    Renew(OnCluster<renew::RenewArgs>),
     /// List principals and their permissions.
-    Ls {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Ls(ListArgs),
     /// Show whether authentication is required, and list unauthenticated callers.
-    Status {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Status(ListArgs),
     /// Print all principals and permissions, as YAML by default.
     Export {
         #[command(flatten)]
@@ -78,12 +48,7 @@ pub(crate) enum AccessCommand {
         format: FormatArgs,
     },
     /// Apply a file of principals and permissions. Principals that are not in the file are removed.
-    Apply {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        args: file::ApplyArgs,
-    },
+    Apply(OnCluster<file::ApplyArgs>),
     /// Require authentication: reject callers without a credential.
     #[command(alias = "close")]
     RequireAuth {
@@ -95,10 +60,7 @@ pub(crate) enum AccessCommand {
     },
     /// Stop requiring authentication: callers without a credential get all permissions.
     #[command(alias = "open")]
-    AllowAnonymous {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-    },
+    AllowAnonymous(ClusterArgs),
     /// Generate and print a cluster key, for masters that form a group with --peers.
     ///
     /// Each master needs a copy as `cluster.key` in its work directory. The key gives full control of the cluster.
@@ -107,10 +69,7 @@ pub(crate) enum AccessCommand {
     ///
     /// All masters must be up. They restart, with the same effect as an election. Connected agents and programs get new
     /// credentials automatically.
-    RotateKey {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-    },
+    RotateKey(ClusterArgs),
     /// Print the cluster's CA certificate, for `curl --cacert` or `ca_file` in Prometheus.
     ///
     /// The certificate is public. Clients verify masters as `master.proffer.internal` or by host name, and agents as
@@ -134,7 +93,7 @@ pub(crate) enum AccessCommand {
 
 pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
     match command {
-        AccessCommand::Add { cluster, args } => add::run(&cluster, &args).await,
+        AccessCommand::Add(OnCluster { cluster, args }) => add::run(&cluster, &args).await,
         AccessCommand::Ca { request: true, key, .. } => Ok(output::text(&join::authority(&key)?.request_pem())?),
         AccessCommand::Ca { cluster, .. } => {
             if matches!(cluster.master.credential(), Ok(None)) {
@@ -149,25 +108,25 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
             let removed = cluster.access().remove(&name).await;
             removed.map_err(|error| cluster.failure(error))
         }
-        AccessCommand::Grant { cluster, args } => change::grant(&cluster, &args).await,
-        AccessCommand::Revoke { cluster, args } => change::revoke(&cluster, &args).await,
-        AccessCommand::Renew { cluster, args } => renew::run(&cluster, &args).await,
-        AccessCommand::Ls { cluster, output } => ls::run(&cluster, &output).await,
-        AccessCommand::Status { cluster, output } => status::run(&cluster, &output).await,
+        AccessCommand::Grant(OnCluster { cluster, args }) => change::grant(&cluster, &args).await,
+        AccessCommand::Revoke(OnCluster { cluster, args }) => change::revoke(&cluster, &args).await,
+        AccessCommand::Renew(OnCluster { cluster, args }) => renew::run(&cluster, &args).await,
+        AccessCommand::Ls(ListArgs { cluster, output }) => ls::run(&cluster, &output).await,
+        AccessCommand::Status(ListArgs { cluster, output }) => status::run(&cluster, &output).await,
         AccessCommand::Export { cluster, format } => file::export(&cluster, format.output).await,
-        AccessCommand::Apply { cluster, args } => file::apply(&cluster, &args).await,
+        AccessCommand::Apply(OnCluster { cluster, args }) => file::apply(&cluster, &args).await,
         AccessCommand::RequireAuth { cluster, force } => {
             let closed = cluster.access().close(force).await;
             closed.map_err(|error| cluster.failure(error))
         }
-        AccessCommand::AllowAnonymous { cluster } => {
+        AccessCommand::AllowAnonymous(cluster) => {
             let opened = cluster.access().open().await;
             opened.map_err(|error| cluster.failure(error))?;
             eprintln!("authentication is no longer required: unauthenticated callers have all permissions");
             Ok(())
         }
         AccessCommand::Key => Ok(output::text(&Authority::generate().to_pem())?),
-        AccessCommand::RotateKey { cluster } => rotate_key::run(&cluster).await,
+        AccessCommand::RotateKey(cluster) => rotate_key::run(&cluster).await,
         AccessCommand::Join(args) => join::run(&args),
     }
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
-use crate::output::{self, Format, Row};
+use crate::output::{self, Format, columns, or_dash};
 use crate::suggestion;
 
 #[derive(Debug, Serialize)]
@@ -26,13 +26,10 @@ struct OutdatedRow {
     hostname: String,
 }
 
-impl Row for OutdatedRow {
-    const TITLES: &'static [&'static str] = &["AGENT WITH OUTDATED CERTIFICATE", "HOST"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.id.clone(), self.hostname.clone()]
-    }
-}
+columns!(row: OutdatedRow {
+    "AGENT WITH OUTDATED CERTIFICATE" => row.id,
+    "HOST" => row.hostname,
+});
 
 #[derive(Debug, Serialize)]
 struct UnauthenticatedRow {
@@ -42,15 +39,11 @@ struct UnauthenticatedRow {
     last: String,
 }
 
-impl Row for UnauthenticatedRow {
-    const TITLES: &'static [&'static str] = &["UNAUTHENTICATED CALLER", "ADDRESS", "LAST SEEN"];
-
-    fn cells(&self) -> Vec<String> {
-        let last = if self.connected { "connected" } else { &self.last };
-        let address = self.address.clone().unwrap_or_else(|| "-".to_owned());
-        vec![self.name.clone(), address, last.to_owned()]
-    }
-}
+columns!(row: UnauthenticatedRow {
+    "UNAUTHENTICATED CALLER" => row.name,
+    "ADDRESS" => or_dash(row.address.as_ref()),
+    "LAST SEEN" => if row.connected { "connected" } else { row.last.as_str() },
+});
 
 impl From<UnknownCaller> for UnauthenticatedRow {
     fn from(caller: UnknownCaller) -> Self {

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::group;
 use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Row};
+use crate::output::{self, columns};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Parent of the state directories of systemd units.
@@ -31,19 +31,13 @@ struct BackupRow {
     state_keys: usize,
 }
 
-impl Row for BackupRow {
-    const TITLES: &'static [&'static str] = &["FILE", "CLUSTER", "AGENTS", "FRAMEWORKS", "STATE KEYS"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.file.clone(),
-            self.cluster.clone(),
-            self.agents.to_string(),
-            self.frameworks.to_string(),
-            self.state_keys.to_string(),
-        ]
-    }
-}
+columns!(row: BackupRow {
+    "FILE" => row.file,
+    "CLUSTER" => row.cluster,
+    "AGENTS" => row.agents,
+    "FRAMEWORKS" => row.frameworks,
+    "STATE KEYS" => row.state_keys,
+});
 
 fn row(path: &Path, backup: &Backup) -> BackupRow {
     BackupRow {

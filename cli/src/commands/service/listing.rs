@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print, printable};
+use crate::output::{Dual, Format, OptionalText, columns, document, lines, optional, print, printable, yes_or_no};
 
 /// Maximum number of instances that one line names.
 const NAMES_MAX: usize = 5;
@@ -31,23 +31,16 @@ struct ServiceRow {
     role: OptionalText,
 }
 
-impl Row for ServiceRow {
-    const TITLES: &'static [&'static str] = &[
-        "ID", "VERSION", "WANTED", "RUNNING", "READY", "UPDATE", "RESTARTS", "ROLE",
-    ];
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.version.to_string(),
-            self.wanted.to_string(),
-            self.running.to_string(),
-            self.ready.to_string(),
-            self.update.clone(),
-            self.restarts.to_string(),
-            self.role.to_string(),
-        ]
-    }
-}
+columns!(row: ServiceRow {
+    "ID" => row.id,
+    "VERSION" => row.version,
+    "WANTED" => row.wanted,
+    "RUNNING" => row.running,
+    "READY" => row.ready,
+    "UPDATE" => row.update,
+    "RESTARTS" => row.restarts,
+    "ROLE" => row.role,
+});
 
 /// Lists services.
 pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
@@ -98,38 +91,19 @@ struct InstanceRow<'a> {
     update: &'a Value,
 }
 
-impl Row for InstanceRow<'_> {
-    const TITLES: &'static [&'static str] = &[
-        "INDEX",
-        "STATE",
-        "READY",
-        "VERSION",
-        "HOST",
-        "PORTS",
-        "TASK",
-        "LAST EXIT",
-    ];
-    fn cells(&self) -> Vec<String> {
-        let state = match self.silent {
-            true => "silent".to_owned(),
-            false => self.state.to_string(),
-        };
-        let ended = match self.last_end_ago.to_string().as_str() {
-            "" => self.last_end.to_string(),
-            ago => format!("{ago}: {}", self.last_end),
-        };
-        vec![
-            self.index.to_string(),
-            state,
-            if self.ready { "yes" } else { "no" }.to_owned(),
-            self.version.to_string(),
-            self.host.to_string(),
-            self.ports.to_string(),
-            self.task.to_string(),
-            ended,
-        ]
-    }
-}
+columns!(row: InstanceRow<'_> {
+    "INDEX" => row.index,
+    "STATE" => if row.silent { "silent".to_owned() } else { row.state.to_string() },
+    "READY" => yes_or_no(row.ready),
+    "VERSION" => row.version,
+    "HOST" => row.host,
+    "PORTS" => row.ports,
+    "TASK" => row.task,
+    "LAST EXIT" => match row.last_end_ago.to_string().as_str() {
+        "" => row.last_end.to_string(),
+        ago => format!("{ago}: {}", row.last_end),
+    },
+});
 
 /// Prints the instances of a service and the status of its update.
 pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
@@ -247,12 +221,10 @@ struct WaitReasonRow {
     why: String,
 }
 
-impl Row for WaitReasonRow {
-    const TITLES: &'static [&'static str] = &["INSTANCE", "WHY"];
-    fn cells(&self) -> Vec<String> {
-        vec![self.instance.clone(), self.why.clone()]
-    }
-}
+columns!(row: WaitReasonRow {
+    "INSTANCE" => row.instance,
+    "WHY" => row.why,
+});
 
 /// Lists what the instances of a service wait for.
 pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
@@ -364,28 +336,15 @@ struct VersionRow {
     reverts: OptionalText,
 }
 
-impl Row for VersionRow {
-    const TITLES: &'static [&'static str] = &[
-        "VERSION",
-        "INSTANCE VERSION",
-        "INSTANCES",
-        "WHEN",
-        "BY",
-        "STABLE",
-        "REVERTS",
-    ];
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.version.to_string(),
-            self.instance_version.to_string(),
-            self.instances.to_string(),
-            seconds_since(&self.at_ms.into()).map(ago).unwrap_or_default(),
-            self.by.to_string(),
-            if self.done { "yes".to_owned() } else { String::new() },
-            self.reverts.to_string(),
-        ]
-    }
-}
+columns!(row: VersionRow {
+    "VERSION" => row.version,
+    "INSTANCE VERSION" => row.instance_version,
+    "INSTANCES" => row.instances,
+    "WHEN" => seconds_since(&row.at_ms.into()).map(ago).unwrap_or_default(),
+    "BY" => row.by,
+    "STABLE" => if row.done { "yes" } else { "" },
+    "REVERTS" => row.reverts,
+});
 
 /// Lists versions, newest first.
 pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Failure> {

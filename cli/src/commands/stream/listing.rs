@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::follow;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{self, Dual, Format, Row, print as rows};
+use crate::output::{self, Dual, Format, columns, print as rows};
 
 /// Prints untrusted text with control characters escaped.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
@@ -41,20 +41,18 @@ struct JobRow {
     role: Option<String>,
 }
 
-impl Row for JobRow {
-    const TITLES: &'static [&'static str] = &[
-        "NAME", "PHASE", "WORKERS", "VERSION", "ATTEMPT", "RESTARTS", "EPOCH", "LAG", "ROLE", "TROUBLE",
-    ];
-    fn cells(&self) -> Vec<String> {
-        let numbers = [self.version, self.attempt, self.restarts, self.epoch];
-        let mut cells = vec![self.name.clone(), self.phase.clone(), self.workers.to_string()];
-        cells.extend(numbers.map(|number| number.to_string()));
-        cells.push(self.lag_ms.map(format_millis).unwrap_or_default());
-        cells.push(self.role.clone().unwrap_or_default());
-        cells.push(self.trouble.clone().unwrap_or_default());
-        cells
-    }
-}
+columns!(row: JobRow {
+    "NAME" => row.name,
+    "PHASE" => row.phase,
+    "WORKERS" => row.workers,
+    "VERSION" => row.version,
+    "ATTEMPT" => row.attempt,
+    "RESTARTS" => row.restarts,
+    "EPOCH" => row.epoch,
+    "LAG" => row.lag_ms.map(format_millis).unwrap_or_default(),
+    "ROLE" => row.role.as_deref().unwrap_or_default(),
+    "TROUBLE" => row.trouble.as_deref().unwrap_or_default(),
+});
 
 /// Lists jobs.
 pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
@@ -121,13 +119,13 @@ struct WorkerRow {
     task: String,
 }
 
-impl Row for WorkerRow {
-    const TITLES: &'static [&'static str] = &["INDEX", "HOST", "PORT", "AGENT", "TASK"];
-    fn cells(&self) -> Vec<String> {
-        let (index, port) = (self.index.to_string(), self.port.to_string());
-        vec![index, self.host.clone(), port, self.agent.clone(), self.task.clone()]
-    }
-}
+columns!(row: WorkerRow {
+    "INDEX" => row.index,
+    "HOST" => row.host,
+    "PORT" => row.port,
+    "AGENT" => row.agent,
+    "TASK" => row.task,
+});
 
 /// Shows a job with its workers.
 pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
@@ -193,12 +191,10 @@ struct ReasonRow {
     why: String,
 }
 
-impl Row for ReasonRow {
-    const TITLES: &'static [&'static str] = &["JOB", "WHY"];
-    fn cells(&self) -> Vec<String> {
-        vec![self.job.clone(), self.why.clone()]
-    }
-}
+columns!(row: ReasonRow {
+    "JOB" => row.job,
+    "WHY" => row.why,
+});
 
 /// Lists what a job waits for, and what else is wrong with it.
 pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
@@ -229,14 +225,11 @@ struct SavepointRow {
     manifest: String,
 }
 
-impl Row for SavepointRow {
-    const TITLES: &'static [&'static str] = &["EPOCH", "AGE", "MANIFEST"];
-    fn cells(&self) -> Vec<String> {
-        let now = unix_time::now().as_millis() as u64;
-        let age = i64::try_from(now.saturating_sub(self.at_ms)).unwrap_or_default();
-        vec![self.epoch.to_string(), format_millis(age), self.manifest.clone()]
-    }
-}
+columns!(row: SavepointRow {
+    "EPOCH" => row.epoch,
+    "AGE" => format_duration(unix_time::now().saturating_sub(Duration::from_millis(row.at_ms))),
+    "MANIFEST" => row.manifest,
+});
 
 /// Lists the savepoints of a job.
 pub(super) fn savepoints(output: &OutputArgs, value: &Value) -> Result<(), Failure> {

@@ -34,20 +34,14 @@ pub(crate) enum StreamCommand {
         detach: bool,
     },
     /// Show the query plan of a script, without a cluster.
-    Plan {
-        #[command(flatten)]
-        spec: SpecArgs,
-    },
+    Plan(SpecArgs),
     /// Print the statement that declares a file as a source, with its columns.
     Peek {
         /// Text, CSV, JSON or Parquet file.
         file: std::path::PathBuf,
     },
     /// Run a script in this process, without a cluster.
-    Try {
-        #[command(flatten)]
-        args: local::TryArgs,
-    },
+    Try(local::TryArgs),
     /// List jobs.
     Ls {
         #[command(flatten)]
@@ -216,9 +210,9 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
                 false => follow::wait_for_end(&client, &spec.name).await,
             }
         }
-        StreamCommand::Plan { spec } => local::plan(&spec.read_unchecked()?),
+        StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?),
         StreamCommand::Peek { file } => local::peek(&file),
-        StreamCommand::Try { args } => local::run(&args).await,
+        StreamCommand::Try(args) => local::run(&args).await,
         StreamCommand::Ls { jobs, output } => {
             let all = jobs.find().await?.request("GET", "/v1/jobs", None).await?;
             listing::jobs(&output, &all)

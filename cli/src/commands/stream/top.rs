@@ -11,7 +11,7 @@ use super::listing::{format_millis, jobs, read};
 use crate::commands::OutputArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
-use crate::output::{Format, Row, print as rows, text};
+use crate::output::{Format, columns, print as rows, text};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The escape sequence that clears the screen.
@@ -20,35 +20,17 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 #[derive(Serialize)]
 struct Step(Vertex);
 
-impl Row for Step {
-    const TITLES: &'static [&'static str] = &[
-        "STEP",
-        "IN/S",
-        "OUT/S",
-        "BUSY",
-        "BACKPRESSURE",
-        "STATE",
-        "LAG",
-        "LATE",
-        "REJECTED",
-    ];
-    fn cells(&self) -> Vec<String> {
-        let Vertex { name, busy, .. } = &self.0;
-        let rate = |rate: f64| format!("{rate:.0}");
-        let share = |share: f64| format!("{:.0} %", share * 100.0);
-        vec![
-            name.clone(),
-            rate(self.0.rows_in_per_s),
-            rate(self.0.rows_out_per_s),
-            share(*busy),
-            share(self.0.held_back),
-            proffer_units::format_bytes(self.0.state_bytes),
-            self.0.lag_ms.map(format_millis).unwrap_or_default(),
-            self.0.late.to_string(),
-            self.0.rejected.to_string(),
-        ]
-    }
-}
+columns!(row: Step {
+    "STEP" => row.0.name,
+    "IN/S" => format!("{:.0}", row.0.rows_in_per_s),
+    "OUT/S" => format!("{:.0}", row.0.rows_out_per_s),
+    "BUSY" => format!("{:.0} %", row.0.busy * 100.0),
+    "BACKPRESSURE" => format!("{:.0} %", row.0.held_back * 100.0),
+    "STATE" => proffer_units::format_bytes(row.0.state_bytes),
+    "LAG" => row.0.lag_ms.map(format_millis).unwrap_or_default(),
+    "LATE" => row.0.late,
+    "REJECTED" => row.0.rejected,
+});
 
 /// Refreshes the table on a terminal; prints it once otherwise.
 pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Option<&str>) -> Result<(), Failure> {
