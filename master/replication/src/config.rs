@@ -85,7 +85,7 @@ impl Settings {
 
     /// Returns true if the bug is enabled.
     #[cfg(feature = "planted-bugs")]
-    pub(crate) fn plants(&self, bug: PlantedBug) -> bool {
+    pub(crate) fn has_planted_bug(&self, bug: PlantedBug) -> bool {
         self.planted == Some(bug)
     }
 }

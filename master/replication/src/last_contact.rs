@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 pub(crate) struct LastContact(BTreeMap<u64, usize>);
 
 impl LastContact {
-    pub(crate) fn heard(&mut self, id: u64) {
+    pub(crate) fn record_message(&mut self, id: u64) {
         self.0.insert(id, 0);
     }
 
     pub(crate) fn tick(&mut self, timeout_ticks: usize) {
-        self.0.retain(|_, silent| {
-            *silent += 1;
-            *silent < timeout_ticks
+        self.0.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks < timeout_ticks
         });
     }
 

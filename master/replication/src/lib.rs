@@ -37,7 +37,7 @@ pub use member::{Error, Member, Progress, Role, Start, Status};
 pub use membership::{GroupChange, GroupRefusal};
 pub use output::{Outcome, Write};
 pub use snapshot::{Mark, Position, bootstrap, position};
-pub use wire::{Refusal, decode, encode};
+pub use wire::{MessageError, decode, encode};
 
 pub use raft::eraftpb;
 

@@ -26,10 +26,8 @@ pub enum GroupRefusal {
     /// The leader would remove itself.
     #[error("member {0} is the leader: transfer the leadership first")]
     IsLeader(u64),
-    /// There is no such member.
     #[error("member {0} is not in the group")]
     Unknown(u64),
-    /// The id is already a member.
     #[error("member {0} is in the group already")]
     Present(u64),
     /// The member is not a learner.
@@ -44,7 +42,8 @@ pub enum GroupRefusal {
     },
     /// The group would lose its quorum.
     #[error(
-        "only {reachable} of the {voters} voters after this change answer, which is no majority; start or remove the others first"
+        "only {reachable} of the {voters} voters after this change are reachable, which is no majority; start \
+         or remove the others first"
     )]
     NoMajority {
         /// The number of reachable voters after the change.

@@ -9,11 +9,11 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::snapshot::{Position, position};
 
-/// Holds the entries after `before`, which is at or before the snapshot's position.
+/// Holds the entries after `log_start`, which is at or before the snapshot's position.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryStorage {
     snapshot: Snapshot,
-    before: Position,
+    log_start: Position,
     entries: VecDeque<Entry>,
     /// The hard state at startup. Raft reads it once.
     hard_state: HardState,
@@ -21,16 +21,16 @@ pub(crate) struct MemoryStorage {
     /// Members that need a snapshot but are missing from the current one's configuration.
     snapshot_waiters: RefCell<Vec<u64>>,
     #[cfg(feature = "planted-bugs")]
-    pub(crate) hands_out_any: bool,
+    pub(crate) serves_any_snapshot: bool,
 }
 
 impl MemoryStorage {
-    /// `entries` follow `before`, which must not be after the snapshot.
-    pub(crate) fn new(snapshot: Snapshot, before: Position, entries: Vec<Entry>, hard_state: HardState) -> Self {
+    /// `entries` follow `log_start`, which must not be after the snapshot.
+    pub(crate) fn new(snapshot: Snapshot, log_start: Position, entries: Vec<Entry>, hard_state: HardState) -> Self {
         Self {
             conf_state: snapshot.get_metadata().get_conf_state().clone(),
             snapshot,
-            before,
+            log_start,
             entries: entries.into(),
             hard_state,
             ..Self::default()
@@ -38,7 +38,7 @@ impl MemoryStorage {
     }
 
     pub(crate) fn last(&self) -> u64 {
-        self.before.index + self.entries.len() as u64
+        self.log_start.index + self.entries.len() as u64
     }
 
     pub(crate) fn snapshot_index(&self) -> u64 {
@@ -58,14 +58,14 @@ impl MemoryStorage {
     }
 
     /// Returns true if the current configuration contains the member.
-    pub(crate) fn knows(&self, id: u64) -> bool {
-        has(&self.conf_state, id)
+    pub(crate) fn is_member(&self, id: u64) -> bool {
+        contains_member(&self.conf_state, id)
     }
 
     /// Appends entries, replacing any that overlap.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        let keep = first.index.saturating_sub(self.before.index + 1);
+        let keep = first.index.saturating_sub(self.log_start.index + 1);
         self.entries.truncate(keep as usize);
         self.entries.extend(entries.iter().cloned());
     }
@@ -73,7 +73,7 @@ impl MemoryStorage {
     /// Stores a local snapshot, and drops the entries that it covers except for a tail.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, tail_entries_max: usize, tail_bytes_max: u64) {
         self.snapshot = snapshot;
-        let covered = self.snapshot_index().saturating_sub(self.before.index) as usize;
+        let covered = self.snapshot_index().saturating_sub(self.log_start.index) as usize;
         let mut bytes = 0;
         let tail = self.entries.range(..covered.min(self.entries.len())).rev();
         let tail = tail.take(tail_entries_max).take_while(|entry| {
@@ -82,7 +82,7 @@ impl MemoryStorage {
         });
         let dropped = covered.min(self.entries.len()) - tail.count();
         if let Some(last) = self.entries.drain(..dropped).next_back() {
-            self.before = Position {
+            self.log_start = Position {
                 index: last.index,
                 term: last.term,
             };
@@ -94,7 +94,7 @@ impl MemoryStorage {
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         self.entries.clear();
         self.conf_state = snapshot.get_metadata().get_conf_state().clone();
-        self.before = position(&snapshot);
+        self.log_start = position(&snapshot);
         self.snapshot = snapshot;
     }
 
@@ -104,22 +104,22 @@ impl MemoryStorage {
     }
 
     fn entry(&self, index: u64) -> Option<&Entry> {
-        let offset = index.checked_sub(self.before.index + 1)?;
+        let offset = index.checked_sub(self.log_start.index + 1)?;
         self.entries.get(offset as usize)
     }
 
     #[cfg(feature = "planted-bugs")]
-    fn may_have(&self, to: u64) -> bool {
-        self.hands_out_any || has(self.snapshot.get_metadata().get_conf_state(), to)
+    fn snapshot_includes(&self, to: u64) -> bool {
+        self.serves_any_snapshot || contains_member(self.snapshot.get_metadata().get_conf_state(), to)
     }
 
     #[cfg(not(feature = "planted-bugs"))]
-    fn may_have(&self, to: u64) -> bool {
-        has(self.snapshot.get_metadata().get_conf_state(), to)
+    fn snapshot_includes(&self, to: u64) -> bool {
+        contains_member(self.snapshot.get_metadata().get_conf_state(), to)
     }
 }
 
-fn has(state: &ConfState, id: u64) -> bool {
+fn contains_member(state: &ConfState, id: u64) -> bool {
     [&state.voters, &state.learners, &state.voters_outgoing]
         .iter()
         .any(|ids| ids.contains(&id))
@@ -142,14 +142,14 @@ impl Storage for MemoryStorage {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.before.index {
+        if low <= self.log_start.index {
             return Err(Error::Store(StorageError::Compacted));
         }
         if high > self.last() + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
         let max_size = max_size.into().unwrap_or(u64::MAX);
-        let first = (low - self.before.index - 1) as usize;
+        let first = (low - self.log_start.index - 1) as usize;
         let mut bytes = 0u64;
         let mut found = Vec::new();
         for entry in self.entries.range(first..first + high.saturating_sub(low) as usize) {
@@ -163,10 +163,10 @@ impl Storage for MemoryStorage {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.before.index {
-            return Ok(self.before.term);
+        if index == self.log_start.index {
+            return Ok(self.log_start.term);
         }
-        if index < self.before.index {
+        if index < self.log_start.index {
             return Err(Error::Store(StorageError::Compacted));
         }
         let entry = self.entry(index);
@@ -176,7 +176,7 @@ impl Storage for MemoryStorage {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.before.index + 1)
+        Ok(self.log_start.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -187,7 +187,7 @@ impl Storage for MemoryStorage {
     /// member gets only a snapshot that was taken after it joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let index = self.snapshot_index();
-        if index == 0 || index < request_index || !self.may_have(to) {
+        if index == 0 || index < request_index || !self.snapshot_includes(to) {
             let mut snapshot_waiters = self.snapshot_waiters.borrow_mut();
             if !snapshot_waiters.contains(&to) {
                 snapshot_waiters.push(to);
@@ -207,9 +207,9 @@ mod tests {
     /// Builds entries 2 to `last`, of ten bytes each, after the first snapshot.
     fn filled(last: u64) -> MemoryStorage {
         let snapshot = bootstrap(&[1], Vec::new());
-        let before = position(&snapshot);
+        let log_start = position(&snapshot);
         let entries = (2..=last).map(|index| entry(index, index / 3 + 1, "0123456789"));
-        MemoryStorage::new(snapshot, before, entries.collect(), HardState::default())
+        MemoryStorage::new(snapshot, log_start, entries.collect(), HardState::default())
     }
 
     fn snapshot_at(memory: &MemoryStorage, index: u64) -> Snapshot {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_is_replaced_also_in_the_tail() {
+    fn overlapping_entries_are_replaced() {
         let mut memory = filled(20);
         let snapshot = snapshot_at(&memory, 10);
         memory.compact(snapshot, 5, u64::MAX);
@@ -273,6 +273,6 @@ mod tests {
         (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (50, 9);
         memory.install(snapshot);
         assert_eq!((memory.first_index().unwrap(), memory.last()), (51, 50));
-        assert_eq!((memory.term(50).unwrap(), memory.knows(2)), (9, true));
+        assert_eq!((memory.term(50).unwrap(), memory.is_member(2)), (9, true));
     }
 }

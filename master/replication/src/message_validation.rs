@@ -6,7 +6,7 @@ use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapsh
 use raft::{Raft, StateRole};
 
 use crate::memory_storage::MemoryStorage;
-use crate::wire::Refusal;
+use crate::wire::MessageError;
 
 /// The bound for terms and indices, so that arithmetic cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
@@ -14,7 +14,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Pass the message to raft.
-    Taken,
+    Accepted,
     /// The message is valid but irrelevant here.
     Ignored,
     /// The sender knows that this member had an entry that its log now lacks.
@@ -25,25 +25,25 @@ pub(crate) enum Verdict {
 }
 
 /// Validates a message against raft's current state.
-pub(crate) fn validate(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, Refusal> {
+pub(crate) fn validate(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, MessageError> {
     if message.to != raft.id {
-        return Err(Refusal::NotMine(message.to));
+        return Err(MessageError::WrongRecipient(message.to));
     }
     if message.from == 0 || message.from == raft.id {
-        return Err(wrong("its sender is 0 or this member"));
+        return Err(invalid("the sender id is 0 or the id of this member"));
     }
     check_kind(message.get_msg_type())?;
     check_numbers(message)?;
     check_content(raft, message)?;
     if message.term < raft.term {
         // Raft responds with its own term, or ignores the message.
-        return Ok(Verdict::Taken);
+        return Ok(Verdict::Accepted);
     }
     check_sender(raft, message)?;
-    in_term(raft, message)
+    check_against_log(raft, message)
 }
 
-fn check_kind(kind: MessageType) -> Result<(), Refusal> {
+fn check_kind(kind: MessageType) -> Result<(), MessageError> {
     use MessageType as Kind;
     match kind {
         Kind::MsgAppend
@@ -65,13 +65,13 @@ fn check_kind(kind: MessageType) -> Result<(), Refusal> {
         | Kind::MsgCheckQuorum
         | Kind::MsgTransferLeader
         | Kind::MsgReadIndex
-        | Kind::MsgReadIndexResp => Err(Refusal::Kind(format!("{kind:?}"))),
+        | Kind::MsgReadIndexResp => Err(MessageError::UnexpectedType(format!("{kind:?}"))),
     }
 }
 
-fn check_numbers(message: &Message) -> Result<(), Refusal> {
+fn check_numbers(message: &Message) -> Result<(), MessageError> {
     if message.term == 0 {
-        return Err(wrong("it has no term"));
+        return Err(invalid("the term is 0"));
     }
     let Message {
         term,
@@ -86,25 +86,25 @@ fn check_numbers(message: &Message) -> Result<(), Refusal> {
         .iter()
         .any(|number| *number >= NUMBER_MAX)
     {
-        return Err(wrong("a number is out of range"));
+        return Err(invalid("a term or log index is 2^62 or more"));
     }
     if message.request_snapshot != 0 {
-        return Err(wrong("it asks for a snapshot"));
+        return Err(invalid("`request_snapshot` is set, which masters never do"));
     }
     // An unknown kind of message or entry decodes as a known one with an unknown field.
     if message.unknown_fields.fields.is_some() {
-        return Err(wrong("it has unknown fields"));
+        return Err(invalid("it has protobuf fields that this version does not know"));
     }
     Ok(())
 }
 
-fn check_content(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
+fn check_content(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), MessageError> {
     let kind = message.get_msg_type();
     if kind != MessageType::MsgAppend && !message.entries.is_empty() {
-        return Err(wrong("it has unexpected entries"));
+        return Err(invalid("it has log entries, but is not a MsgAppend"));
     }
     if kind != MessageType::MsgSnapshot && message.has_snapshot() {
-        return Err(wrong("it has an unexpected snapshot"));
+        return Err(invalid("it has a snapshot, but is not a MsgSnapshot"));
     }
     match kind {
         MessageType::MsgAppend => check_entries(raft, message),
@@ -113,45 +113,53 @@ fn check_content(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Re
     }
 }
 
-fn check_entries(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
+fn check_entries(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), MessageError> {
     if (message.index == 0) != (message.log_term == 0) || message.log_term > message.term {
-        return Err(wrong("its index and log term are inconsistent"));
+        return Err(invalid("the previous log index and log term are inconsistent"));
     }
     let (mut index, mut term) = (message.index, message.log_term);
     for entry in message.entries.iter() {
         if entry.index != index + 1 || entry.term < term.max(1) || entry.term > message.term {
-            return Err(wrong("its entries are not consecutive"));
+            return Err(invalid(
+                "the log entries do not have consecutive indices and valid terms",
+            ));
         }
         (index, term) = (entry.index, entry.term);
         check_entry(entry)?;
     }
     // A member that replayed the log from its first entry would have no configuration.
     if raft.store().conf_state().voters.is_empty() && message.index == 0 && !message.entries.is_empty() {
-        return Err(wrong("it has entries for a new member that needs a snapshot"));
+        return Err(invalid(
+            "it appends from the start of the log, but this new member needs a snapshot first",
+        ));
     }
     Ok(())
 }
 
-fn check_entry(entry: &Entry) -> Result<(), Refusal> {
+fn check_entry(entry: &Entry) -> Result<(), MessageError> {
     if entry.unknown_fields.fields.is_some() {
-        return Err(wrong("an entry has unknown fields"));
+        return Err(invalid(
+            "a log entry has protobuf fields that this version does not know",
+        ));
     }
     match entry.get_entry_type() {
         EntryType::EntryNormal => Ok(()),
         EntryType::EntryConfChangeV2 if ConfChangeV2::parse_from_bytes(&entry.data).is_ok() => Ok(()),
-        _ => Err(wrong("an entry has an unsupported membership change")),
+        _ => Err(invalid("a log entry has an unsupported membership change")),
     }
 }
 
-fn check_snapshot(raft: &Raft<MemoryStorage>, term: u64, snapshot: &Snapshot) -> Result<(), Refusal> {
+fn check_snapshot(raft: &Raft<MemoryStorage>, term: u64, snapshot: &Snapshot) -> Result<(), MessageError> {
     let metadata = snapshot.get_metadata();
-    let place = (1..NUMBER_MAX).contains(&metadata.index) && (1..=term).contains(&metadata.term);
-    if !place {
-        return Err(wrong("its snapshot has an invalid index or term"));
+    let has_valid_position = (1..NUMBER_MAX).contains(&metadata.index) && (1..=term).contains(&metadata.term);
+    if !has_valid_position {
+        return Err(invalid("the snapshot has an invalid index or term"));
     }
     let log = &raft.raft_log;
     if metadata.index == log.committed && log.term(metadata.index).is_ok_and(|term| term != metadata.term) {
-        return Err(wrong("its snapshot contradicts the committed log"));
+        return Err(invalid(
+            "the snapshot's term differs from that of the committed log entry at its index",
+        ));
     }
     let state = metadata.get_conf_state();
     let mut ids = [&state.voters[..], &state.learners[..]].concat();
@@ -161,35 +169,37 @@ fn check_snapshot(raft: &Raft<MemoryStorage>, term: u64, snapshot: &Snapshot) ->
     let mut outgoing = state.voters_outgoing.clone();
     outgoing.sort_unstable();
     outgoing.dedup();
-    let sets = ids.len() == count && outgoing.len() == state.voters_outgoing.len();
-    let learners = state.learners.iter().all(|id| !outgoing.contains(id));
-    let named = !ids.contains(&0) && !outgoing.contains(&0) && !state.voters.is_empty();
+    let has_no_duplicates = ids.len() == count && outgoing.len() == state.voters_outgoing.len();
+    let learners_are_disjoint = state.learners.iter().all(|id| !outgoing.contains(id));
+    let has_valid_ids = !ids.contains(&0) && !outgoing.contains(&0) && !state.voters.is_empty();
     // Voters are never demoted, and joint configurations are left explicitly.
-    let ours = state.learners_next.is_empty() && !state.auto_leave;
-    if !(sets && learners && named && ours) {
-        return Err(wrong("its snapshot has an impossible configuration"));
+    let is_supported = state.learners_next.is_empty() && !state.auto_leave;
+    if !(has_no_duplicates && learners_are_disjoint && has_valid_ids && is_supported) {
+        return Err(invalid("the snapshot has an invalid set of voters and learners"));
     }
     // Raft would ignore the snapshot, and this member would wait forever.
     if !ids.contains(&raft.id) && !outgoing.contains(&raft.id) {
-        return Err(wrong("its snapshot lacks this member"));
+        return Err(invalid("the snapshot's configuration does not contain this member"));
     }
     Ok(())
 }
 
 /// Checks that a term has only one leader.
-fn check_sender(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
-    let of_leader = matches!(
+fn check_sender(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), MessageError> {
+    let is_leader_message = matches!(
         message.get_msg_type(),
         MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot | MessageType::MsgTimeoutNow
     );
-    let another = raft.leader_id != 0 && raft.leader_id != message.from;
-    if of_leader && message.term == raft.term && another {
-        return Err(wrong("another member leads in its term"));
+    let has_other_leader = raft.leader_id != 0 && raft.leader_id != message.from;
+    if is_leader_message && message.term == raft.term && has_other_leader {
+        return Err(invalid(
+            "it is a leader's message, but another member is the leader of this term",
+        ));
     }
     Ok(())
 }
 
-fn in_term(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, Refusal> {
+fn check_against_log(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, MessageError> {
     let last = raft.raft_log.last_index();
     match message.get_msg_type() {
         // This member acknowledged that entry earlier, and logs do not shrink.
@@ -201,14 +211,14 @@ fn in_term(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, Ref
         MessageType::MsgAppendResponse
             if raft.state == StateRole::Leader && message.term == raft.term && message.index > last =>
         {
-            Err(wrong("it acknowledges entries that do not exist"))
+            Err(invalid("it acknowledges entries beyond the end of the leader's log"))
         }
         // A transfer from a leader that this member has never seen.
         MessageType::MsgTimeoutNow if message.term > raft.term => Ok(Verdict::Ignored),
-        _ => Ok(Verdict::Taken),
+        _ => Ok(Verdict::Accepted),
     }
 }
 
-fn wrong(problem: &'static str) -> Refusal {
-    Refusal::Wrong(problem)
+fn invalid(problem: &'static str) -> MessageError {
+    MessageError::Invalid(problem)
 }

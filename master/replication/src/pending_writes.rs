@@ -15,7 +15,7 @@ use crate::output::Write;
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
     /// The number of the newest write.
-    handed: u64,
+    last_number: u64,
     /// Writes that must be synced and are not durable yet.
     waiting: VecDeque<PendingWrite>,
     /// Batches of messages, each with the write that it waits for.
@@ -23,10 +23,10 @@ pub(crate) struct PendingWrites {
     /// Snapshots from the leader, which are reported once they are durable.
     restoring: VecDeque<(u64, Restored)>,
     /// The newest write that changes the term or the vote.
-    election: u64,
+    election_write: u64,
     hard_state: HardState,
     /// The ticks for which a new commit index has been unwritten.
-    kept: Option<u32>,
+    unwritten_commit_ticks: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct PendingWrite {
     /// The number of raft's `Ready`.
     ready: u64,
     /// True if the write changes the log.
-    log: bool,
+    changes_log: bool,
 }
 
 /// A snapshot from the leader.
@@ -66,46 +66,46 @@ impl PendingWrites {
     pub(crate) fn write(&mut self, ready: &mut Ready) -> Option<Write> {
         if let Some(state) = ready.hs() {
             if (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote) {
-                self.election = self.handed + 1;
+                self.election_write = self.last_number + 1;
             }
             self.hard_state = state.clone();
-            self.kept.get_or_insert(0);
+            self.unwritten_commit_ticks.get_or_insert(0);
         }
         if !ready.must_sync() {
             return None;
         }
         let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().clone());
-        self.handed += 1;
+        self.last_number += 1;
         self.waiting.push_back(PendingWrite {
-            number: self.handed,
+            number: self.last_number,
             ready: ready.number(),
-            log: snapshot.is_some() || !ready.entries().is_empty(),
+            changes_log: snapshot.is_some() || !ready.entries().is_empty(),
         });
         if let Some(snapshot) = &snapshot {
             let index = snapshot.get_metadata().index;
             let data = snapshot.data.clone();
-            self.restoring.push_back((self.handed, Restored { index, data }));
+            self.restoring.push_back((self.last_number, Restored { index, data }));
         }
         Some(Write {
-            number: self.handed,
+            number: self.last_number,
             snapshot,
             entries: ready.take_entries(),
-            hard_state: self.kept.take().map(|_| self.hard_state.clone()),
+            hard_state: self.unwritten_commit_ticks.take().map(|_| self.hard_state.clone()),
             must_sync: true,
         })
     }
 
     /// Advances one tick. Returns the write of a commit index that has waited long enough.
     pub(crate) fn tick(&mut self) -> Option<Write> {
-        let kept = self.kept.as_mut()?;
-        *kept += 1;
-        if *kept < 2 {
+        let unwritten_commit_ticks = self.unwritten_commit_ticks.as_mut()?;
+        *unwritten_commit_ticks += 1;
+        if *unwritten_commit_ticks < 2 {
             return None;
         }
-        self.kept = None;
-        self.handed += 1;
+        self.unwritten_commit_ticks = None;
+        self.last_number += 1;
         Some(Write {
-            number: self.handed,
+            number: self.last_number,
             hard_state: Some(self.hard_state.clone()),
             ..Write::default()
         })
@@ -127,12 +127,12 @@ impl PendingWrites {
     /// Returns the messages that may be sent now, and holds the others until the disk catches up. A leader's messages
     /// depend only on its term being durable. A sole voter wins before its vote is durable, and after a crash could
     /// otherwise lead twice in one term.
-    pub(crate) fn hold(&mut self, messages: Vec<Message>, leads: bool) -> Vec<Message> {
+    pub(crate) fn hold(&mut self, messages: Vec<Message>, is_leader: bool) -> Vec<Message> {
         let newest = self.waiting.back().map(|write| write.number);
         let oldest = self.waiting.front().map(|write| write.number);
         let wait_for = match (oldest, newest) {
-            (Some(oldest), _) if leads && oldest <= self.election => Some(self.election),
-            (_, newest) if !leads => newest,
+            (Some(oldest), _) if is_leader && oldest <= self.election_write => Some(self.election_write),
+            (_, newest) if !is_leader => newest,
             _ => None,
         };
         let Some(write) = wait_for else { return messages };
@@ -145,11 +145,11 @@ impl PendingWrites {
     /// Drops everything pending, and returns a final write.
     pub(crate) fn last_write(&mut self, hard_state: HardState) -> Write {
         *self = Self {
-            handed: self.handed + 1,
+            last_number: self.last_number + 1,
             ..Self::default()
         };
         Write {
-            number: self.handed,
+            number: self.last_number,
             hard_state: Some(hard_state),
             must_sync: true,
             ..Write::default()
@@ -162,8 +162,8 @@ impl PendingWrites {
     }
 
     /// Returns true if entries or a snapshot are pending.
-    pub(crate) fn log_waits(&self) -> bool {
-        self.waiting.iter().any(|write| write.log)
+    pub(crate) fn has_pending_log_write(&self) -> bool {
+        self.waiting.iter().any(|write| write.changes_log)
     }
 
     /// Returns true if a snapshot from the leader is pending.

@@ -19,8 +19,8 @@ impl Proposals {
 
     /// Removes and returns the proposal that matches a committed entry.
     pub(crate) fn take(&mut self, term: u64, index: u64) -> Option<u64> {
-        let (at, proposal) = *self.waiting.front()?;
-        if (at, self.term) != (index, term) {
+        let (expected_index, proposal) = *self.waiting.front()?;
+        if (expected_index, self.term) != (index, term) {
             return None;
         }
         self.waiting.pop_front();

@@ -11,7 +11,7 @@ use crate::output::Outcome;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    gathering: Vec<u64>,
+    queued: Vec<u64>,
     round: Option<Round>,
     /// Confirmed reads, with the index that must be delivered first.
     confirmed: VecDeque<(u64, Vec<u64>)>,
@@ -24,13 +24,13 @@ struct Round {
     context: Vec<u8>,
     reads: Vec<u64>,
     ticks: usize,
-    repeat: bool,
+    needs_retry: bool,
 }
 
 impl Reads {
     /// Queues a read for the next round.
-    pub(crate) fn ask(&mut self, read: u64) {
-        self.gathering.push(read);
+    pub(crate) fn enqueue(&mut self, read: u64) {
+        self.queued.push(read);
     }
 
     /// Advances one tick. A round is retried after `timeout_ticks`.
@@ -38,7 +38,7 @@ impl Reads {
         if let Some(round) = &mut self.round {
             round.ticks += 1;
             if round.ticks >= timeout_ticks {
-                round.repeat = true;
+                round.needs_retry = true;
             }
         }
     }
@@ -46,8 +46,8 @@ impl Reads {
     /// Returns true if a round must be started or retried.
     pub(crate) fn wants_round(&self) -> bool {
         match &self.round {
-            Some(round) => round.repeat,
-            None => !self.gathering.is_empty(),
+            Some(round) => round.needs_retry,
+            None => !self.queued.is_empty(),
         }
     }
 
@@ -57,13 +57,13 @@ impl Reads {
         let context = [id, term, self.contexts].map(u64::to_be_bytes).concat();
         let reads = match self.round.take() {
             Some(round) => round.reads,
-            None => std::mem::take(&mut self.gathering),
+            None => std::mem::take(&mut self.queued),
         };
         self.round = Some(Round {
             context: context.clone(),
             reads,
             ticks: 0,
-            repeat: false,
+            needs_retry: false,
         });
         context
     }
@@ -90,7 +90,7 @@ impl Reads {
         let round = self.round.take().map(|round| round.reads);
         let reads = confirmed
             .chain(round.into_iter().flatten())
-            .chain(self.gathering.drain(..));
+            .chain(self.queued.drain(..));
         outcomes.extend(reads.map(|read| Outcome::Unreadable { read }));
     }
 }

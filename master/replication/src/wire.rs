@@ -5,18 +5,16 @@ use raft::eraftpb::Message;
 
 /// The reason why a message is rejected. The sender has a bug, belongs to another group, or is not a master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    #[error("the message cannot be decoded: {0}")]
+pub enum MessageError {
+    #[error("the raft message cannot be decoded: {0}")]
     Undecodable(String),
-    /// It is for another member.
-    #[error("the message is for member {0}")]
-    NotMine(u64),
-    /// The message type is never sent between members.
-    #[error("message type {0} is never sent between masters")]
-    Kind(String),
+    #[error("the raft message is addressed to member {0}, not to this one")]
+    WrongRecipient(u64),
+    #[error("raft message type {0} is never sent between masters")]
+    UnexpectedType(String),
     /// The message is inconsistent.
-    #[error("the message is invalid: {0}")]
-    Wrong(&'static str),
+    #[error("the raft message is invalid: {0}")]
+    Invalid(&'static str),
     #[error("this member was removed from the group")]
     Removed,
 }
@@ -29,11 +27,11 @@ pub fn encode(message: &Message) -> Vec<u8> {
 /// Decodes a message. [`crate::Member::receive`] validates it.
 ///
 /// # Errors
-/// [`Refusal::Undecodable`].
-pub fn decode(bytes: &[u8]) -> Result<Message, Refusal> {
+/// [`MessageError::Undecodable`].
+pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
     check_fields(bytes, MESSAGE)
-        .ok_or_else(|| Refusal::Undecodable("it has protobuf groups or is truncated".to_owned()))?;
-    Message::parse_from_bytes(bytes).map_err(|error| Refusal::Undecodable(error.to_string()))
+        .ok_or_else(|| MessageError::Undecodable("the encoding is truncated or contains protobuf groups".to_owned()))?;
+    Message::parse_from_bytes(bytes).map_err(|error| MessageError::Undecodable(error.to_string()))
 }
 
 /// The field numbers of a message's nested messages.
@@ -70,10 +68,10 @@ fn check_fields(mut bytes: &[u8], nested: &Nested) -> Option<()> {
 /// Reads a base-128 varint.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
-    for place in 0..10 {
+    for position in 0..10 {
         let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
-        value |= u64::from(byte & 0x7f) << (7 * place);
+        value |= u64::from(byte & 0x7f) << (7 * position);
         if byte & 0x80 == 0 {
             return Some(value);
         }
@@ -88,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_reads_back() -> Result<(), Refusal> {
+    fn a_message_reads_back() -> Result<(), MessageError> {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppend);
         (message.from, message.to, message.term) = (1, u64::MAX, 300);
@@ -109,7 +107,7 @@ mod tests {
     fn nested_groups_do_not_exhaust_the_stack() {
         // Field 20, a group that is never closed.
         let groups = [0xa3, 0x01].repeat(1_000_000);
-        assert!(matches!(decode(&groups), Err(Refusal::Undecodable(_))));
+        assert!(matches!(decode(&groups), Err(MessageError::Undecodable(_))));
         let mut inside = Message::default();
         let mut snapshot = Snapshot::default();
         snapshot
@@ -132,6 +130,6 @@ mod tests {
         metadata.extend(&groups);
         length(&mut bytes, metadata.len());
         bytes.extend(&metadata);
-        assert!(matches!(decode(&bytes), Err(Refusal::Undecodable(_))));
+        assert!(matches!(decode(&bytes), Err(MessageError::Undecodable(_))));
     }
 }

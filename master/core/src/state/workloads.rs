@@ -27,7 +27,7 @@ pub(crate) struct Workloads {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Published {
-    pub(crate) subject: Arc<Subject>,
+    pub(crate) workload: Arc<Subject>,
     pub(crate) at: Timestamp,
     bytes: usize,
 }
@@ -39,20 +39,20 @@ fn key(kind: &str, name: &str) -> String {
 
 impl Workloads {
     /// Returns the total size after adding or replacing this workload.
-    pub(crate) fn bytes_with(&self, subject: &Subject) -> usize {
-        let before = self.by_name.get(&*key(&subject.kind, &subject.name));
-        self.bytes - before.map_or(0, |published| published.bytes) + subject.encoded_len()
+    pub(crate) fn bytes_with(&self, workload: &Subject) -> usize {
+        let previous = self.by_name.get(&*key(&workload.kind, &workload.name));
+        self.bytes - previous.map_or(0, |published| published.bytes) + workload.encoded_len()
     }
 
-    pub(crate) fn put(&mut self, subject: Subject, at: Timestamp) {
-        self.take(&subject.kind, &subject.name);
+    pub(crate) fn put(&mut self, workload: Subject, at: Timestamp) {
+        self.take(&workload.kind, &workload.name);
         let published = Published {
-            bytes: subject.encoded_len(),
+            bytes: workload.encoded_len(),
             at,
-            subject: Arc::new(subject),
+            workload: Arc::new(workload),
         };
         self.bytes += published.bytes;
-        let key = key(&published.subject.kind, &published.subject.name);
+        let key = key(&published.workload.kind, &published.workload.name);
         self.by_name.insert(key.into(), published);
     }
 
@@ -61,7 +61,7 @@ impl Workloads {
         if self.removed.len() == REMOVED_MAX {
             self.removed.pop_front();
         }
-        let role = published.subject.role.clone();
+        let role = published.workload.role.clone();
         self.removed.push_back(Arc::new((name.to_owned(), role)));
     }
 
@@ -74,8 +74,8 @@ impl Workloads {
     /// Returns the role of the workload that a report names. Only a removal report can refer to a removed workload. Any
     /// other refers to a new one of that name, whose role may differ.
     pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
-        if let Some(published) = self.iter().find(|published| published.subject.name == name) {
-            return published.subject.role.as_deref();
+        if let Some(published) = self.iter().find(|published| published.workload.name == name) {
+            return published.workload.role.as_deref();
         }
         let removed = self.removed.iter().rfind(|removed| is_removal && removed.0 == name)?;
         removed.1.as_deref()
@@ -83,9 +83,9 @@ impl Workloads {
 
     /// Removes expired workloads, and returns the time of the next expiry.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
-        let is_old = |published: &Published| now.since(published.at) >= WORKLOAD_TTL;
-        let old = self.by_name.extract_if(.., |_, published| is_old(published));
-        self.bytes -= old.map(|(_, published)| published.bytes).sum::<usize>();
+        let is_expired = |published: &Published| now.since(published.at) >= WORKLOAD_TTL;
+        let expired = self.by_name.extract_if(.., |_, published| is_expired(published));
+        self.bytes -= expired.map(|(_, published)| published.bytes).sum::<usize>();
         let oldest = self.by_name.values().map(|published| published.at).min();
         oldest.map(|oldest| oldest.plus(WORKLOAD_TTL))
     }
@@ -99,7 +99,7 @@ impl Workloads {
 mod tests {
     use super::*;
 
-    fn subject(name: &str, text: &str) -> Subject {
+    fn workload(name: &str, text: &str) -> Subject {
         Subject {
             kind: "service".to_owned(),
             name: name.to_owned(),
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn their_size_is_that_of_all_that_are_kept() {
+    fn the_size_is_the_sum_of_all_workloads() {
         let mut subjects = Workloads::default();
-        let (long, short) = (subject("web", &"x".repeat(1000)), subject("web", "x"));
+        let (long, short) = (workload("web", &"x".repeat(1000)), workload("web", "x"));
         subjects.put(long, Timestamp(0));
         assert_eq!(subjects.bytes_with(&short), short.encoded_len());
         subjects.put(short.clone(), Timestamp(5));
-        subjects.put(subject("db", "x"), Timestamp(7));
-        assert_eq!(subjects.bytes, short.encoded_len() + subject("db", "x").encoded_len());
+        subjects.put(workload("db", "x"), Timestamp(7));
+        assert_eq!(subjects.bytes, short.encoded_len() + workload("db", "x").encoded_len());
         let next = subjects.expire(Timestamp(5).plus(WORKLOAD_TTL));
         assert_eq!(next, Some(Timestamp(7).plus(WORKLOAD_TTL)));
         subjects.remove("service", "db");
@@ -125,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_removal_has_the_role_of_a_removed_subject() {
+    fn only_a_removal_has_the_role_of_a_removed_workload() {
         let mut subjects = Workloads::default();
         let role = Some("a".to_owned());
         subjects.put(
             Subject {
                 role,
-                ..subject("web", "")
+                ..workload("web", "")
             },
             Timestamp(0),
         );

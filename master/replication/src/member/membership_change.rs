@@ -20,18 +20,18 @@ pub(crate) struct Change {
 }
 
 impl Member {
-    pub(crate) fn begin_change(&mut self, number: u64, what: GroupChange) -> Result<(), GroupRefusal> {
+    pub(crate) fn begin_change(&mut self, number: u64, requested: GroupChange) -> Result<(), GroupRefusal> {
         if !self.is_established_leader() {
             return Err(GroupRefusal::NotLeader);
         }
-        let change = self.planned(what)?;
+        let change = self.to_conf_change(requested)?;
         let raft = &self.node.raft;
         // Raft would silently append an empty entry instead.
         let busy = raft.has_pending_conf() || raft.lead_transferee.is_some() || self.node.store().is_joint();
         if busy || self.change.is_some() {
             return Err(GroupRefusal::Busy);
         }
-        self.check_majority(what)?;
+        self.check_majority(requested)?;
         if self.node.propose_conf_change(Vec::new(), change).is_err() {
             return Err(GroupRefusal::Busy);
         }
@@ -45,47 +45,47 @@ impl Member {
     }
 
     /// Validates the change and converts it for raft.
-    fn planned(&self, what: GroupChange) -> Result<ConfChangeV2, GroupRefusal> {
+    fn to_conf_change(&self, requested: GroupChange) -> Result<ConfChangeV2, GroupRefusal> {
         let state = self.node.store().conf_state();
-        let votes = |id: u64| state.voters.contains(&id) || state.voters_outgoing.contains(&id);
-        let learns = |id: u64| state.learners.contains(&id);
-        match what {
+        let is_voter = |id: u64| state.voters.contains(&id) || state.voters_outgoing.contains(&id);
+        let is_learner = |id: u64| state.learners.contains(&id);
+        match requested {
             GroupChange::AddLearner(0) => Err(GroupRefusal::Unknown(0)),
-            GroupChange::AddLearner(id) if votes(id) || learns(id) => Err(GroupRefusal::Present(id)),
-            GroupChange::AddLearner(id) => Ok(simple(ConfChangeType::AddLearnerNode, id)),
-            GroupChange::Promote { id, .. } if votes(id) => Err(GroupRefusal::Votes(id)),
-            GroupChange::Promote { id, .. } if !learns(id) => Err(GroupRefusal::Unknown(id)),
+            GroupChange::AddLearner(id) if is_voter(id) || is_learner(id) => Err(GroupRefusal::Present(id)),
+            GroupChange::AddLearner(id) => Ok(simple_change(ConfChangeType::AddLearnerNode, id)),
+            GroupChange::Promote { id, .. } if is_voter(id) => Err(GroupRefusal::Votes(id)),
+            GroupChange::Promote { id, .. } if !is_learner(id) => Err(GroupRefusal::Unknown(id)),
             GroupChange::Promote {
                 replaces: Some(old), ..
-            } if !votes(old) => Err(GroupRefusal::Unknown(old)),
+            } if !is_voter(old) => Err(GroupRefusal::Unknown(old)),
             GroupChange::Promote {
                 replaces: Some(old), ..
             } if old == self.settings.id => Err(GroupRefusal::IsLeader(old)),
             GroupChange::Promote { id, replaces } => {
                 self.check_caught_up(id)?;
                 Ok(match replaces {
-                    None => simple(ConfChangeType::AddNode, id),
-                    Some(old) => replacement(id, old),
+                    None => simple_change(ConfChangeType::AddNode, id),
+                    Some(old) => joint_replacement(id, old),
                 })
             }
             GroupChange::Remove(id) if state.voters == [id] => Err(GroupRefusal::Last(id)),
             GroupChange::Remove(id) if id == self.settings.id => Err(GroupRefusal::IsLeader(id)),
-            GroupChange::Remove(id) if !votes(id) && !learns(id) => Err(GroupRefusal::Unknown(id)),
-            GroupChange::Remove(id) => Ok(simple(ConfChangeType::RemoveNode, id)),
+            GroupChange::Remove(id) if !is_voter(id) && !is_learner(id) => Err(GroupRefusal::Unknown(id)),
+            GroupChange::Remove(id) => Ok(simple_change(ConfChangeType::RemoveNode, id)),
         }
     }
 
     /// Rejects a change that leaves no reachable majority, since no later change could undo it.
-    fn check_majority(&self, what: GroupChange) -> Result<(), GroupRefusal> {
-        let (joins, leaves) = match what {
+    fn check_majority(&self, requested: GroupChange) -> Result<(), GroupRefusal> {
+        let (added, removed) = match requested {
             GroupChange::AddLearner(_) => return Ok(()),
             GroupChange::Promote { id, replaces } => (Some(id), replaces),
             GroupChange::Remove(id) => (None, Some(id)),
         };
-        let present = self.node.store().conf_state().voters.iter().copied();
-        let after = present.filter(|id| Some(*id) != leaves).chain(joins);
-        let voters = after.clone().count();
-        let reachable = after.filter(|id| self.reaches(*id)).count();
+        let current = self.node.store().conf_state().voters.iter().copied();
+        let new_voters = current.filter(|id| Some(*id) != removed).chain(added);
+        let voters = new_voters.clone().count();
+        let reachable = new_voters.filter(|id| self.is_reachable(*id)).count();
         if reachable <= voters / 2 {
             return Err(GroupRefusal::NoMajority { reachable, voters });
         }
@@ -118,7 +118,7 @@ impl Member {
     }
 
     /// Updates the pending change after a configuration was applied.
-    pub(crate) fn change_applied(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
+    pub(crate) fn on_change_applied(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
         let joint = self.node.store().is_joint();
         let Some(change) = &mut self.change else { return };
         if (change.index, change.term) == (entry.index, entry.term) {
@@ -134,9 +134,9 @@ impl Member {
     }
 
     /// Drops the pending change if an ordinary entry was committed at its index.
-    pub(crate) fn change_lost_at(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
-        let here = |change: &Change| !change.joint && change.index == entry.index;
-        if self.change.as_ref().is_some_and(here) {
+    pub(crate) fn drop_change_if_overwritten(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
+        let is_at_index = |change: &Change| !change.joint && change.index == entry.index;
+        if self.change.as_ref().is_some_and(is_at_index) {
             self.drop_change(outcomes);
         }
     }
@@ -153,12 +153,12 @@ impl Member {
         let state = self.node.store().conf_state();
         let others = state.voters.iter().filter(|id| **id != self.settings.id);
         let rank = |id: u64| {
-            let silent = self.contacts.silent_ticks(id).unwrap_or(usize::MAX);
+            let silent_ticks = self.contacts.silent_ticks(id).unwrap_or(usize::MAX);
             let matched = self.node.raft.prs().get(id).map(|progress| progress.matched);
             (
-                silent < self.settings.election_ticks,
+                silent_ticks < self.settings.election_ticks,
                 matched,
-                Reverse(silent),
+                Reverse(silent_ticks),
                 Reverse(id),
             )
         };
@@ -169,25 +169,27 @@ impl Member {
     }
 }
 
-fn single(kind: ConfChangeType, id: u64) -> ConfChangeSingle {
+fn single_change(kind: ConfChangeType, id: u64) -> ConfChangeSingle {
     let mut single = ConfChangeSingle::default();
     single.set_change_type(kind);
     single.node_id = id;
     single
 }
 
-fn simple(kind: ConfChangeType, id: u64) -> ConfChangeV2 {
+fn simple_change(kind: ConfChangeType, id: u64) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
-    change.mut_changes().push(single(kind, id));
+    change.mut_changes().push(single_change(kind, id));
     change
 }
 
 /// Builds a joint change with an explicit transition, because raft's automatic one may never happen if the leader
 /// changes.
-fn replacement(id: u64, old: u64) -> ConfChangeV2 {
+fn joint_replacement(id: u64, old: u64) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     change.set_transition(ConfChangeTransition::Explicit);
-    change.mut_changes().push(single(ConfChangeType::AddNode, id));
-    change.mut_changes().push(single(ConfChangeType::RemoveNode, old));
+    change.mut_changes().push(single_change(ConfChangeType::AddNode, id));
+    change
+        .mut_changes()
+        .push(single_change(ConfChangeType::RemoveNode, old));
     change
 }

@@ -21,7 +21,7 @@ use crate::pending_writes::PendingWrites;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::snapshot::{Mark, Position};
-use crate::wire::Refusal;
+use crate::wire::MessageError;
 use crate::{election_timeout, logger};
 use membership_change::Change;
 
@@ -77,17 +77,17 @@ pub struct Member {
     /// The term in which the last `drive` saw this member lead, or 0.
     pub(crate) leader_term: u64,
     /// True once `Led` was reported for that term.
-    pub(crate) led: bool,
+    pub(crate) leadership_reported: bool,
     pub(crate) reported_leader: u64,
     pub(crate) removed: bool,
     /// True until the first `drive`, in which a sole member campaigns immediately.
-    pub(crate) begins: bool,
+    pub(crate) is_first_drive: bool,
     /// The ticks until a snapshot may be requested again. Zero if none was requested.
-    pub(crate) snapshot_asked: usize,
+    pub(crate) snapshot_retry_ticks: usize,
     /// The followers that wait for a newer snapshot.
     pub(crate) snapshot_waiters: Vec<u64>,
     /// An index that this member acknowledged, according to the leader, but that its log lacks.
-    pub(crate) lost: Option<u64>,
+    pub(crate) lost_index: Option<u64>,
 }
 
 impl std::fmt::Debug for Member {
@@ -109,10 +109,10 @@ impl Member {
     /// The persisted state is inconsistent.
     pub fn start(start: Start, settings: Settings) -> Result<Self, Error> {
         #[allow(unused_mut)]
-        let mut memory = recovery::memory(start, &settings)?;
+        let mut memory = recovery::build_storage(start, &settings)?;
         #[cfg(feature = "planted-bugs")]
         {
-            memory.hands_out_any = settings.plants(crate::config::PlantedBug::SnapshotIgnored);
+            memory.serves_any_snapshot = settings.has_planted_bug(crate::config::PlantedBug::SnapshotIgnored);
         }
         let applied = memory.snapshot_index();
         let node = RawNode::new(&settings.raft(applied), memory, &logger::logger()).map_err(|source| {
@@ -131,23 +131,23 @@ impl Member {
             applied,
             delivered_bytes: 0,
             leader_term: 0,
-            led: false,
+            leadership_reported: false,
             reported_leader: 0,
             removed: false,
-            begins: true,
-            snapshot_asked: 0,
+            is_first_drive: true,
+            snapshot_retry_ticks: 0,
             snapshot_waiters: Vec::new(),
-            lost: None,
+            lost_index: None,
         };
-        member.settle();
+        member.reset_election_timeout();
         Ok(member)
     }
 
     /// Sends the leader's heartbeat without advancing time.
     pub fn beat(&mut self) {
-        if !self.removed && self.leads() {
+        if !self.removed && self.is_leader() {
             self.node.ping();
-            self.settle();
+            self.reset_election_timeout();
         }
     }
 
@@ -158,10 +158,10 @@ impl Member {
         self.outbox.extend(self.disk.tick().map(Outcome::Write));
         self.reads.tick(2 * self.settings.heartbeat_ticks);
         self.contacts.tick(CONTACT_TIMEOUTS * self.settings.election_ticks);
-        self.snapshot_asked = self.snapshot_asked.saturating_sub(1);
-        if self.leads() || self.may_campaign() {
+        self.snapshot_retry_ticks = self.snapshot_retry_ticks.saturating_sub(1);
+        if self.is_leader() || self.may_campaign() {
             self.node.tick();
-            self.settle();
+            self.reset_election_timeout();
         }
     }
 
@@ -169,31 +169,31 @@ impl Member {
     ///
     /// # Errors
     /// No correct member of this group could have sent the message. Nothing is changed.
-    pub fn receive(&mut self, message: Message) -> Result<(), Refusal> {
+    pub fn receive(&mut self, message: Message) -> Result<(), MessageError> {
         if self.removed {
-            return Err(Refusal::Removed);
+            return Err(MessageError::Removed);
         }
         match message_validation::validate(&self.node.raft, &message)? {
-            Verdict::Taken => {}
+            Verdict::Accepted => {}
             Verdict::Ignored => return Ok(()),
-            Verdict::Lost { known } => {
+            Verdict::Lost { known: acknowledged } => {
                 // The next `drive` returns the fatal error.
-                self.lost = Some(known);
+                self.lost_index = Some(acknowledged);
                 return Ok(());
             }
         }
-        self.contacts.heard(message.from);
-        let unwanted = match message.get_msg_type() {
+        self.contacts.record_message(message.from);
+        let is_premature = match message.get_msg_type() {
             MessageType::MsgTimeoutNow => !self.may_campaign(),
             // The request has not been sent yet, so this cannot be its response.
-            MessageType::MsgRequestVoteResponse => self.disk.is_busy() && !self.sends_early(),
-            MessageType::MsgRequestPreVoteResponse => self.disk.log_waits(),
+            MessageType::MsgRequestVoteResponse => self.disk.is_busy() && !self.skips_durability_wait(),
+            MessageType::MsgRequestPreVoteResponse => self.disk.has_pending_log_write(),
             _ => false,
         };
-        if !unwanted {
+        if !is_premature {
             // An error only means that the message is obsolete.
             let _ = self.node.step(message);
-            self.settle();
+            self.reset_election_timeout();
         }
         Ok(())
     }
@@ -248,11 +248,11 @@ impl Member {
             return;
         }
         #[cfg(feature = "planted-bugs")]
-        if self.settings.plants(crate::config::PlantedBug::StaleRead) {
+        if self.settings.has_planted_bug(crate::config::PlantedBug::StaleRead) {
             self.outbox.push(Outcome::Readable { read });
             return;
         }
-        self.reads.ask(read);
+        self.reads.enqueue(read);
     }
 
     /// Starts a membership change. `ChangeDone` follows once the configuration is no longer joint, or else
@@ -260,8 +260,8 @@ impl Member {
     ///
     /// # Errors
     /// The change was rejected and has not started.
-    pub fn change_group(&mut self, change: u64, what: GroupChange) -> Result<(), GroupRefusal> {
-        self.begin_change(change, what)
+    pub fn change_group(&mut self, change: u64, requested: GroupChange) -> Result<(), GroupRefusal> {
+        self.begin_change(change, requested)
     }
 
     /// Transfers leadership to a voter that has caught up, by default the one with the longest log. Returns false if
@@ -272,7 +272,7 @@ impl Member {
         }
         let Some(to) = self.successor(to) else { return false };
         self.node.transfer_leader(to);
-        self.settle();
+        self.reset_election_timeout();
         true
     }
 
@@ -295,21 +295,21 @@ impl Member {
                 data: restored.data,
             });
         }
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// Reports that messages to a member were lost.
     pub fn unreachable(&mut self, id: u64) {
-        if self.leads() {
+        if self.is_leader() {
             self.node.report_unreachable(id);
         }
     }
 
     /// Reports the result of sending a snapshot. Required for every `MsgSnapshot`, or replication to the receiver
     /// stalls.
-    pub fn snapshot_sent(&mut self, id: u64, whole: bool) {
-        if self.leads() {
-            let status = if whole {
+    pub fn snapshot_sent(&mut self, id: u64, succeeded: bool) {
+        if self.is_leader() {
+            let status = if succeeded {
                 SnapshotStatus::Finish
             } else {
                 SnapshotStatus::Failure
@@ -346,7 +346,7 @@ impl Member {
     /// Like [`Member::compact`], with the application state as of the mark. Does nothing if a newer snapshot has
     /// arrived from the leader meanwhile.
     pub fn compact_to(&mut self, mark: Mark, data: Vec<u8>) {
-        self.snapshot_asked = 0;
+        self.snapshot_retry_ticks = 0;
         if self.removed || mark.position.index <= self.node.store().snapshot_index() {
             return;
         }
@@ -356,7 +356,7 @@ impl Member {
         let (entries, bytes) = (self.settings.tail_entries_max, self.settings.tail_bytes_max);
         self.node.mut_store().compact(snapshot, entries, bytes);
         for id in std::mem::take(&mut self.snapshot_waiters) {
-            if self.leads() && self.node.raft.prs().get(id).is_some() {
+            if self.is_leader() && self.node.raft.prs().get(id).is_some() {
                 self.node.raft.send_append(id);
             }
         }
@@ -384,45 +384,46 @@ impl Member {
     }
 
     pub fn status(&self) -> Status {
-        status::of(self)
+        status::collect(self)
     }
 
     #[cfg(feature = "planted-bugs")]
-    pub(crate) fn sends_early(&self) -> bool {
-        self.settings.plants(crate::config::PlantedBug::VoteBeforeDurable)
+    pub(crate) fn skips_durability_wait(&self) -> bool {
+        self.settings
+            .has_planted_bug(crate::config::PlantedBug::VoteBeforeDurable)
     }
 
     #[cfg(not(feature = "planted-bugs"))]
     #[allow(clippy::unused_self)]
-    pub(crate) fn sends_early(&self) -> bool {
+    pub(crate) fn skips_durability_wait(&self) -> bool {
         false
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         !self.removed && self.node.raft.state == StateRole::Leader
     }
 
     /// Returns true for this member, and for any member with a recent message.
-    pub(crate) fn reaches(&self, id: u64) -> bool {
+    pub(crate) fn is_reachable(&self, id: u64) -> bool {
         id == self.settings.id || self.contacts.silent_ticks(id).is_some()
     }
 
     /// Returns true if this member leads and the last `drive` has seen that.
     pub(crate) fn is_established_leader(&self) -> bool {
-        self.leads() && self.leader_term == self.node.raft.term
+        self.is_leader() && self.leader_term == self.node.raft.term
     }
 
     /// Returns true if raft may start an election. It may not while a snapshot from the leader is being written,
     /// because raft would read entries that the snapshot replaced. Nor may a sole voter with pending writes, which
     /// would lead with a log that is not durable.
     pub(crate) fn may_campaign(&self) -> bool {
-        let unready_alone = self.node.raft.prs().is_singleton() && self.disk.is_busy();
-        !(unready_alone || self.disk.is_restoring())
+        let is_sole_voter_writing = self.node.raft.prs().is_singleton() && self.disk.is_busy();
+        !(is_sole_voter_writing || self.disk.is_restoring())
     }
 
     /// Overrides raft's random election timeout. Call it after anything that may change the term or role, because raft
     /// then draws a new one.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn reset_election_timeout(&mut self) {
         let Settings {
             seed,
             id,

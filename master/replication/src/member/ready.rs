@@ -19,9 +19,12 @@ impl Member {
     /// # Errors
     /// A fatal error: the member must stop.
     pub fn drive(&mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
-        if let Some(known) = self.lost {
+        if let Some(acknowledged) = self.lost_index {
             let last = self.node.raft.raft_log.last_index();
-            return Err(Error::LogTooShort { last, known });
+            return Err(Error::LogTooShort {
+                last,
+                known: acknowledged,
+            });
         }
         while !self.removed {
             while !self.removed && self.node.has_ready() {
@@ -30,13 +33,13 @@ impl Member {
                 self.process_ready(ready, outcomes);
             }
             self.observe_leadership(outcomes);
-            if self.removed || !self.start_own_work() {
+            if self.removed || !self.start_internal_work() {
                 break;
             }
         }
         outcomes.append(&mut self.outbox);
         self.reads.release(self.applied, outcomes);
-        self.ask_for_snapshot(outcomes);
+        self.request_snapshot(outcomes);
         let leader = if self.removed { 0 } else { self.node.raft.leader_id };
         if leader != self.reported_leader {
             self.reported_leader = leader;
@@ -48,11 +51,11 @@ impl Member {
 
     fn process_ready(&mut self, mut ready: Ready, outcomes: &mut Vec<Outcome>) {
         let write = self.disk.write(&mut ready);
-        let leads = self.node.raft.state == StateRole::Leader;
+        let is_leader = self.node.raft.state == StateRole::Leader;
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
-        if !self.sends_early() {
-            messages = self.disk.hold(messages, leads);
+        if !self.skips_durability_wait() {
+            messages = self.disk.hold(messages, is_leader);
         }
         self.send(messages);
         outcomes.append(&mut self.outbox);
@@ -78,16 +81,16 @@ impl Member {
                 self.node.advance_apply_to(self.applied);
             }
         }
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// Starts the member's own work: campaigning, leaving a joint configuration, and read rounds. Returns true if there
     /// is a new `Ready`.
-    fn start_own_work(&mut self) -> bool {
-        if std::mem::take(&mut self.begins) && self.is_alone() && self.may_campaign() {
+    fn start_internal_work(&mut self) -> bool {
+        if std::mem::take(&mut self.is_first_drive) && self.is_alone() && self.may_campaign() {
             // No other member could lead, so do not wait for an election timeout.
             let _ = self.node.campaign();
-            self.settle();
+            self.reset_election_timeout();
         }
         if self.is_established_leader() {
             self.leave_joint();
@@ -109,7 +112,7 @@ impl Member {
             self.delivered_bytes += entry.data.len() as u64;
             match entry.get_entry_type() {
                 // A new leader's first entry is empty.
-                EntryType::EntryNormal if entry.data.is_empty() => self.change_lost_at(&entry, outcomes),
+                EntryType::EntryNormal if entry.data.is_empty() => self.drop_change_if_overwritten(&entry, outcomes),
                 EntryType::EntryNormal => outcomes.push(Outcome::Committed {
                     index: entry.index,
                     proposal: self.proposals.take(entry.term, entry.index),
@@ -120,8 +123,8 @@ impl Member {
             if self.removed {
                 return;
             }
-            if !self.led && self.leads() && self.leader_term == entry.term {
-                self.led = true;
+            if !self.leadership_reported && self.is_leader() && self.leader_term == entry.term {
+                self.leadership_reported = true;
                 outcomes.push(Outcome::Led { term: entry.term });
             }
         }
@@ -141,7 +144,7 @@ impl Member {
             Err(error) => {
                 // Every member rejects it the same way, and the entry counts as applied.
                 tracing::warn!(%error, index = entry.index, "failed to apply a membership change");
-                self.change_lost_at(entry, outcomes);
+                self.drop_change_if_overwritten(entry, outcomes);
                 return;
             }
         };
@@ -152,10 +155,10 @@ impl Member {
         let joint = self.node.store().is_joint();
         let index = entry.index;
         outcomes.push(Outcome::GroupChanged { index, joint });
-        self.change_applied(entry, outcomes);
-        if !self.node.store().knows(self.settings.id) {
+        self.on_change_applied(entry, outcomes);
+        if !self.node.store().is_member(self.settings.id) {
             self.leave_group(outcomes);
-        } else if self.leads() && !self.node.raft.promotable() {
+        } else if self.is_leader() && !self.node.raft.promotable() {
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, 0);
         }
@@ -164,7 +167,10 @@ impl Member {
     /// Stops a member that was removed. Otherwise raft would keep leading, and panic later.
     fn leave_group(&mut self, outcomes: &mut Vec<Outcome>) {
         #[cfg(feature = "planted-bugs")]
-        if self.settings.plants(crate::config::PlantedBug::RemovedLeaderStays) {
+        if self
+            .settings
+            .has_planted_bug(crate::config::PlantedBug::RemovedLeaderStays)
+        {
             return;
         }
         let term = self.node.raft.term;
@@ -184,7 +190,7 @@ impl Member {
             return;
         }
         self.leader_term = leader_term;
-        if std::mem::take(&mut self.led) {
+        if std::mem::take(&mut self.leadership_reported) {
             outcomes.push(Outcome::LostLeadership);
         }
         let dropped = self.proposals.drain();
@@ -192,11 +198,11 @@ impl Member {
         self.reads.fail(outcomes);
         self.drop_change(outcomes);
         self.snapshot_waiters.clear();
-        self.snapshot_asked = 0;
+        self.snapshot_retry_ticks = 0;
     }
 
     /// Requests a snapshot from the application while a new member needs one, repeating until it arrives.
-    fn ask_for_snapshot(&mut self, outcomes: &mut Vec<Outcome>) {
+    fn request_snapshot(&mut self, outcomes: &mut Vec<Outcome>) {
         let snapshot_waiters = self.node.store().take_snapshot_waiters();
         if !self.is_established_leader() || snapshot_waiters.is_empty() {
             return;
@@ -206,22 +212,22 @@ impl Member {
                 self.snapshot_waiters.push(id);
             }
         }
-        if self.snapshot_asked == 0 {
-            self.snapshot_asked = self.settings.election_ticks;
+        if self.snapshot_retry_ticks == 0 {
+            self.snapshot_retry_ticks = self.settings.election_ticks;
             outcomes.push(Outcome::SnapshotWanted);
         }
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
-        let sound = messages.into_iter().filter(is_sound);
+        let consistent = messages.into_iter().filter(is_consistent);
         self.outbox
-            .extend(sound.map(|message| Outcome::Send(Box::new(message))));
+            .extend(consistent.map(|message| Outcome::Send(Box::new(message))));
     }
 }
 
 /// Returns false for an inconsistent append. Raft adds entries to an unsent message, and may have rewound in between.
 /// Such a message is treated as lost.
-fn is_sound(message: &Message) -> bool {
+fn is_consistent(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() != MessageType::MsgAppend || first.is_none_or(|entry| entry.index == message.index + 1)
 }

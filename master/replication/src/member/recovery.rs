@@ -8,29 +8,32 @@ use crate::memory_storage::MemoryStorage;
 use crate::snapshot::{Position, position};
 
 /// Builds the storage that raft starts with.
-pub(crate) fn memory(start: Start, settings: &Settings) -> Result<MemoryStorage, Error> {
+pub(crate) fn build_storage(start: Start, settings: &Settings) -> Result<MemoryStorage, Error> {
     let Start {
         hard_state,
         snapshot,
         entries,
         committed,
     } = start;
-    let place = position(&snapshot);
+    let snapshot_position = position(&snapshot);
     check_snapshot(&snapshot, &entries, settings.id)?;
-    let (before, entries) = continuing(place, entries)?;
-    let last = entries.last().map_or(place, |entry| Position {
+    let (log_start, entries) = check_entries(snapshot_position, entries)?;
+    let last = entries.last().map_or(snapshot_position, |entry| Position {
         index: entry.index,
         term: entry.term,
     });
-    let known = hard_state.commit.max(committed);
-    if known > last.index {
+    let commit_index = hard_state.commit.max(committed);
+    if commit_index > last.index {
         let last = last.index;
-        return Err(Error::LogTooShort { last, known });
+        return Err(Error::LogTooShort {
+            last,
+            known: commit_index,
+        });
     }
-    let hard_state = fit(hard_state, last.term, known.max(place.index))?;
-    let mut memory = MemoryStorage::new(snapshot.clone(), before, entries, hard_state);
-    memory.compact(snapshot, settings.tail_entries_max, settings.tail_bytes_max);
-    Ok(memory)
+    let hard_state = reconcile_hard_state(hard_state, last.term, commit_index.max(snapshot_position.index))?;
+    let mut storage = MemoryStorage::new(snapshot.clone(), log_start, entries, hard_state);
+    storage.compact(snapshot, settings.tail_entries_max, settings.tail_bytes_max);
+    Ok(storage)
 }
 
 fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(), Error> {
@@ -40,7 +43,7 @@ fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(),
         // A member that replayed the log from its first entry would have no configuration, so it needs a snapshot
         // first.
         if !entries.is_empty() || ids.iter().any(|ids| !ids.is_empty()) {
-            return Err(inconsistent("there are entries or members, but no snapshot"));
+            return Err(inconsistent("the log has entries or members, but no snapshot"));
         }
         return Ok(());
     }
@@ -48,16 +51,18 @@ fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(),
         return Err(inconsistent("the snapshot has no term or no voters"));
     }
     if !ids.iter().any(|ids| ids.contains(&id)) {
-        return Err(inconsistent("this member is not in the group of the snapshot"));
+        return Err(inconsistent(
+            "the snapshot's configuration does not contain this member",
+        ));
     }
     Ok(())
 }
 
 /// Returns the entries and the position before them. Entries that the snapshot covers are kept as a tail for followers,
 /// if they reach up to it.
-fn continuing(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, Vec<Entry>), Error> {
-    let follow = |pair: &[Entry]| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term;
-    if !entries.windows(2).all(follow) {
+fn check_entries(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, Vec<Entry>), Error> {
+    let is_consecutive = |pair: &[Entry]| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term;
+    if !entries.windows(2).all(is_consecutive) {
         return Err(inconsistent("the entries are not consecutive"));
     }
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
@@ -79,15 +84,15 @@ fn continuing(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, 
     if covered.term != snapshot.term {
         return Err(inconsistent("the entries do not continue the snapshot"));
     }
-    let before = entries.remove(0);
-    let before = Position {
-        index: before.index,
-        term: before.term,
+    let log_start = entries.remove(0);
+    let log_start = Position {
+        index: log_start.index,
+        term: log_start.term,
     };
-    Ok((before, entries))
+    Ok((log_start, entries))
 }
 
-fn fit(mut hard_state: HardState, last_term: u64, commit: u64) -> Result<HardState, Error> {
+fn reconcile_hard_state(mut hard_state: HardState, last_term: u64, commit: u64) -> Result<HardState, Error> {
     if hard_state == HardState::default() {
         // A founding member has only a snapshot.
         hard_state.term = last_term;
@@ -112,7 +117,7 @@ mod tests {
     use crate::tests::cluster::{entry, hard_state};
 
     fn begin(start: Start) -> Result<MemoryStorage, Error> {
-        memory(start, &Settings::new(1, 0))
+        build_storage(start, &Settings::new(1, 0))
     }
 
     /// Builds a snapshot at index 10 in term 3, and entries from `first` to 15.
@@ -150,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused() {
+    fn inconsistent_state_is_rejected() {
         let inconsistent = |change: fn(&mut Start)| {
             let mut start = compacted(5);
             change(&mut start);

@@ -59,7 +59,7 @@ pub struct Progress {
     pub snapshot: bool,
 }
 
-pub(crate) fn of(member: &Member) -> Status {
+pub(crate) fn collect(member: &Member) -> Status {
     let raft = &member.node.raft;
     let state = member.node.store().conf_state();
     let sorted = |ids: &[u64]| {
@@ -94,16 +94,16 @@ fn role(member: &Member, state: &ConfState) -> Role {
 }
 
 fn progress(member: &Member) -> Vec<Progress> {
-    if !member.leads() {
+    if !member.is_leader() {
         return Vec::new();
     }
-    let all = member.node.raft.prs().iter().map(|(id, progress)| Progress {
+    let peers = member.node.raft.prs().iter().map(|(id, progress)| Progress {
         id: *id,
         matched: progress.matched,
-        active: member.reaches(*id),
+        active: member.is_reachable(*id),
         snapshot: progress.state == ProgressState::Snapshot,
     });
-    let mut all: Vec<Progress> = all.collect();
-    all.sort_unstable_by_key(|progress| progress.id);
-    all
+    let mut peers: Vec<Progress> = peers.collect();
+    peers.sort_unstable_by_key(|progress| progress.id);
+    peers
 }

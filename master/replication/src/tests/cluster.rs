@@ -287,7 +287,7 @@ impl Cluster {
             let message = crate::decode(&bytes).expect("a message that was just encoded");
             let result = self.with(to, |member| member.receive(message));
             assert!(
-                matches!(result, Ok(()) | Err(crate::Refusal::Removed)),
+                matches!(result, Ok(()) | Err(crate::MessageError::Removed)),
                 "{result:?}: {bytes:?}"
             );
         }

@@ -6,7 +6,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType, ConfChangeV2, EntryType, Message
 use protobuf::Message as _;
 
 use super::cluster::{Cluster, entry, hard_state};
-use crate::{Error, GroupChange, Member, Outcome, Refusal, Role, Settings, Start, bootstrap};
+use crate::{Error, GroupChange, Member, MessageError, Outcome, Role, Settings, Start, bootstrap};
 
 fn message(kind: MessageType, from: u64, to: u64, term: u64) -> Message {
     let mut message = Message::default();
@@ -83,7 +83,10 @@ fn p3_a_removed_leader_steps_down_and_does_nothing_more() {
     }
     assert_eq!(cluster.sent.len(), sent);
     let vote = message(MessageType::MsgRequestVote, 3, 2, 99);
-    assert_eq!(cluster.with(2, |member| member.receive(vote)), Err(Refusal::Removed));
+    assert_eq!(
+        cluster.with(2, |member| member.receive(vote)),
+        Err(MessageError::Removed)
+    );
     cluster.restart(1);
     cluster.ticks(60);
     let leader = cluster.leader().expect("a leader without the removed member");
@@ -95,7 +98,7 @@ fn p4_a_newcomer_takes_no_entries_before_a_snapshot_and_does_not_vote() {
     let mut newcomer = Member::start(Start::default(), Settings::new(4, 0)).unwrap();
     let mut append = message(MessageType::MsgAppend, 1, 4, 2);
     append.set_entries(vec![entry(1, 1, "a")].into());
-    assert!(matches!(newcomer.receive(append), Err(Refusal::Wrong(_))));
+    assert!(matches!(newcomer.receive(append), Err(MessageError::Invalid(_))));
     let mut vote = message(MessageType::MsgRequestVote, 1, 4, 2);
     (vote.index, vote.log_term) = (9, 1);
     assert_eq!(newcomer.receive(vote), Ok(()));
@@ -128,7 +131,7 @@ fn p5_a_snapshot_without_its_receiver_is_neither_handed_out_nor_taken() {
     snapshot.set_snapshot(bootstrap(&[1, 2, 3], Vec::new()));
     assert!(matches!(
         cluster.with(4, |member| member.receive(snapshot)),
-        Err(Refusal::Wrong(_))
+        Err(MessageError::Invalid(_))
     ));
     cluster.compact(1);
     cluster.settle();
@@ -202,7 +205,10 @@ fn p8_messages_at_which_raft_panics_are_refused() {
         MessageType::MsgReadIndexResp,
     ] {
         let refused = cluster.with(1, |member| member.receive(message(kind, 2, 1, term)));
-        assert!(matches!(refused, Err(Refusal::Kind(_))), "{kind:?}: {refused:?}");
+        assert!(
+            matches!(refused, Err(MessageError::UnexpectedType(_))),
+            "{kind:?}: {refused:?}"
+        );
     }
     let refused = |cluster: &mut Cluster, to, change: &dyn Fn(&mut Message), kind| {
         let from = if to == 1 { 2 } else { 1 };
@@ -237,7 +243,7 @@ fn p8_messages_at_which_raft_panics_are_refused() {
     let mut bytes = crate::encode(&message(append, 1, 2, term));
     assert_eq!(bytes[..2], [8, 3]);
     bytes[1] = 99;
-    assert!(matches!(crate::decode(&bytes), Err(Refusal::Undecodable(_))));
+    assert!(matches!(crate::decode(&bytes), Err(MessageError::Undecodable(_))));
     assert_eq!(cluster.leader(), Some(1));
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn authorize_ask(
         Permissions::Task(_) | Permissions::None => (None, Cow::Owned(Grants::default())),
     };
     let framework = &leader.frameworks[slot];
-    let workloads = framework.workloads.iter().map(|published| &*published.subject);
+    let workloads = framework.workloads.iter().map(|published| &*published.workload);
     let recipient = Recipient {
         framework: &framework.info,
         served: &served_roles(access, &framework.info),

@@ -53,7 +53,7 @@ pub(super) fn subjects(view: &View) -> GetSubjects {
     for (_, framework) in view.allocation.frameworks.iter() {
         let role = framework.framework_roles.keys().next();
         subjects.extend(framework.workloads.iter().map(|published| {
-            let mut subject = (*published.subject).clone();
+            let mut subject = (*published.workload).clone();
             subject.role = subject.role.or_else(|| role.cloned());
             get_subjects::Published {
                 framework_id: framework.id.clone(),
