@@ -200,7 +200,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         );
     }
     let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
-    let fetch_cache = layout.fetched();
+    let fetch_cache = layout.fetch_cache();
     let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
     let is_private = config.policy.hidden_sandboxes.is_some();
     file_modes::correct(&layout, &config.runtime_dir, &core.containers_alive(), is_private);
@@ -247,7 +247,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         hosts: Hosts::new(launcher.config.allowed_hosts.iter().chain([&launcher.config.hostname])),
         secret,
         access: access.clone(),
-        meter: driver.meter(),
+        usage_sampler: driver.usage_sampler(),
     };
     let executor_router = mesos_paths::with_aliases(executor_api.clone());
     let socket_server =

@@ -38,13 +38,13 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pending calls and open event streams of executors.
 #[derive(Default)]
 struct Executors {
-    numbers: u64,
-    answers: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
+    last_request_id: u64,
+    pending_replies: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
     streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
-    /// The numbers of started and completed resizes.
-    resizes: (u64, u64),
+    resizes_started: u64,
+resizes_completed: u64,
     /// Events that wait for earlier resizes, so that a new task finds its ports and memory ready.
-    held: VecDeque<(u64, Effect)>,
+    deferred_events: VecDeque<(u64, Effect)>,
 }
 
 pub(crate) struct Driver {
@@ -58,15 +58,15 @@ pub(crate) struct Driver {
     next_ticket: u64,
     sandboxes: HashMap<ContainerId, Sandbox>,
     clock: Clock,
-    releases: CleanupQueue,
+    cleanups: CleanupQueue,
     resizes: ResizeQueue,
-    layouts: VolumeQueue,
+    volume_changes: VolumeQueue,
     executors: Executors,
-    meter: UsageSampler,
+    usage_sampler: UsageSampler,
     full_disk: FullDisk,
     stopped: bool,
     /// True if the agent has left the cluster for good.
-    left: bool,
+    has_left_cluster: bool,
 }
 
 impl Driver {
@@ -86,14 +86,14 @@ impl Driver {
         }
         for (name, executor) in core.executors() {
             if let Ok(path) = layout.sandbox(&name.framework, &name.executor, executor.container.as_str()) {
-                let parts = core.size(name).map_or_else(Vec::new, |size| size.parts);
+                let parts = core.executor_resources(name).map_or_else(Vec::new, |size| size.parts);
                 let resources = parts.iter().flat_map(|part| &part.resources);
                 sandboxes.insert(executor.container.clone(), Sandbox::new(path, resources));
             }
         }
-        let releases = CleanupQueue::start(Arc::clone(&launcher));
+        let cleanups = CleanupQueue::start(Arc::clone(&launcher));
         let resizes = ResizeQueue::start(Arc::clone(&launcher), events.clone());
-        let layouts = VolumeQueue::start(Arc::clone(&launcher), events.clone());
+        let volume_changes = VolumeQueue::start(Arc::clone(&launcher), events.clone());
         Self {
             core,
             launcher,
@@ -104,19 +104,19 @@ impl Driver {
             next_ticket: 0,
             sandboxes,
             clock,
-            releases,
+            cleanups,
             resizes,
-            layouts,
+            volume_changes,
             executors: Executors::default(),
-            meter: UsageSampler::default(),
+            usage_sampler: UsageSampler::default(),
             full_disk: FullDisk::default(),
             stopped: false,
-            left: false,
+            has_left_cluster: false,
         }
     }
 
-    pub(crate) fn meter(&self) -> UsageSampler {
-        self.meter.clone()
+    pub(crate) fn usage_sampler(&self) -> UsageSampler {
+        self.usage_sampler.clone()
     }
 
     /// Runs until the agent stops. After leaving the cluster, returns the handle that keeps the stream open for the
@@ -127,27 +127,27 @@ impl Driver {
     pub(crate) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Event>,
-        mut durable: mpsc::UnboundedReceiver<Result<u64, journal::Error>>,
-        first: Vec<Effect>,
+        mut commits: mpsc::UnboundedReceiver<Result<u64, journal::Error>>,
+        initial_effects: Vec<Effect>,
     ) -> Result<Option<oneshot::Sender<()>>, journal::Error> {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let (changes, mut disk_full) = mpsc::channel(1);
         tokio::spawn(full_disk::watch(work_dir, changes));
-        self.route(first);
+        self.dispatch_effects(initial_effects);
         while !self.stopped {
             let mut wake = self.clock.instant(self.core.wake());
             if let Some(flush_at) = self.checkpoint.flush_at() {
                 wake = wake.min(flush_at);
             }
             tokio::select! {
-                Some(ticket) = durable.recv() => self.release(ticket?),
+                Some(ticket) = commits.recv() => self.release(ticket?),
                 Some(is_full) = disk_full.recv() => self.disk_changed(is_full),
                 event = inbox.recv() => {
                     let Some(event) = event else { break };
-                    self.event(event);
+                    self.handle_event(event);
                     for _ in 1..EVENTS_MAX {
                         match inbox.try_recv() {
-                            Ok(event) if !self.stopped => self.event(event),
+                            Ok(event) if !self.stopped => self.handle_event(event),
                             _ => break,
                         }
                     }
@@ -160,14 +160,14 @@ impl Driver {
                 }
             }
         }
-        if !self.left {
+        if !self.has_left_cluster {
             return Ok(None);
         }
-        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.releases.finish()).await;
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.cleanups.finish()).await;
         Ok(self.stream.map(|stream| stream.open))
     }
 
-    fn event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Input(input) => {
                 if let Input::Detached(session) = &input
@@ -181,13 +181,13 @@ impl Driver {
                     faults::ACKNOWLEDGED.pass();
                 }
                 if let Input::Launched(container, result) = &input {
-                    self.launcher.launches.end(container, result.is_ok());
+                    self.launcher.launches.record_result(container, result.is_ok());
                 }
                 // Repeated at every ping, because a message may be dropped.
-                let reports = matches!(&input, Input::Message(_, message)
+                let reports_disk = matches!(&input, Input::Message(_, message)
                     if matches!(message.body, Some(Body::Registered(_) | Body::Ping(_))));
                 self.step(input);
-                if reports {
+                if reports_disk {
                     self.report_disk();
                 }
             }
@@ -200,10 +200,10 @@ impl Driver {
                 token,
                 container,
                 call,
-                answer,
+                reply,
                 events,
             } => {
-                let (request, stream) = self.executor_request(answer, events);
+                let (request, stream) = self.executor_request(reply, events);
                 self.step(Input::Executor(ExecutorCall {
                     request,
                     stream,
@@ -213,22 +213,22 @@ impl Driver {
                 }));
             }
             Event::Resized => {
-                self.executors.resizes.1 += 1;
-                let made = self.executors.resizes.1;
-                while self.executors.held.front().is_some_and(|(after, _)| *after <= made) {
-                    if let Some((_, effect)) = self.executors.held.pop_front() {
+                self.executors.resizes_completed += 1;
+                let completed = self.executors.resizes_completed;
+                while self.executors.deferred_events.front().is_some_and(|(after, _)| *after <= completed) {
+                    if let Some((_, effect)) = self.executors.deferred_events.pop_front() {
                         self.notify_executor(effect);
                     }
                 }
             }
-            Event::Inspect(look) => look(&self.core),
+            Event::Inspect(query) => query(&self.core),
             Event::Stop => self.stopped = true,
         }
     }
 
     fn disk_changed(&mut self, is_full: bool) {
-        for (order, gate) in self.full_disk.set(is_full) {
-            self.launch(order, gate);
+        for (request, gate) in self.full_disk.set(is_full) {
+            self.launch(request, gate);
         }
         self.report_disk();
     }
@@ -241,7 +241,7 @@ impl Driver {
     }
 
     /// Cancels a launch, whether it has started or waits for disk space.
-    fn abandon(&mut self, container: ContainerId) {
+    fn cancel_launch(&mut self, container: ContainerId) {
         if !self.full_disk.cancel(&container) {
             return self.launcher.cancel(&container);
         }
@@ -256,52 +256,52 @@ impl Driver {
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
         self.core.step(self.clock.now(), input, &mut effects);
-        self.route(effects);
+        self.dispatch_effects(effects);
     }
 
     /// Journals a step's records, and executes its other effects or queues them behind the ticket.
-    fn route(&mut self, effects: Vec<Effect>) {
-        let (mut records, mut rest, mut need) = (Vec::new(), Vec::new(), Durability::Nothing);
+    fn dispatch_effects(&mut self, effects: Vec<Effect>) {
+        let (mut records, mut deferred, mut durability) = (Vec::new(), Vec::new(), Durability::Nothing);
         let (mut gates, mut launches) = (Vec::new(), Vec::new());
         for effect in effects {
             match effect {
                 Effect::Checkpoint(record) => {
-                    need = Durability::Durable;
+                    durability = Durability::Durable;
                     records.push(record);
                 }
                 Effect::Write(record) => {
-                    need = need.max(Durability::Written);
+                    durability = durability.max(Durability::Written);
                     records.push(record);
                 }
                 Effect::Note(record) => records.push(record),
-                Effect::Launch(order) => {
-                    let (gate, opened) = oneshot::channel();
+                Effect::Launch(request) => {
+                    let (gate, gate_receiver) = oneshot::channel();
                     gates.push(gate);
-                    launches.push((order, opened));
+                    launches.push((request, gate_receiver));
                 }
                 // Pongs and freed resources must not wait for the disk.
                 Effect::Send(session, message) if bypasses_journal(&message) => self.send(session, message),
-                other => rest.push(other),
+                other => deferred.push(other),
             }
         }
         let mut is_written = true;
-        if need > Durability::Nothing {
+        if durability > Durability::Nothing {
             self.next_ticket += 1;
-            is_written = self.checkpoint.append(records, need, self.next_ticket, gates);
+            is_written = self.checkpoint.append(records, durability, self.next_ticket, gates);
         } else if !records.is_empty() {
-            self.checkpoint.append(records, need, 0, gates);
+            self.checkpoint.append(records, durability, 0, gates);
         }
         // Only after waking the journal thread. Otherwise the sync might not start until the launch waits for it.
-        for (order, opened) in launches {
-            self.launch(order, opened);
+        for (request, gate_receiver) in launches {
+            self.launch(request, gate_receiver);
         }
         if !is_written {
-            self.waiting.push_back((self.next_ticket, rest));
+            self.waiting.push_back((self.next_ticket, deferred));
             return;
         }
         match self.waiting.back_mut() {
-            Some((_, waiting)) => waiting.append(&mut rest),
-            None => rest.into_iter().for_each(|effect| self.perform(effect)),
+            Some((_, waiting)) => waiting.append(&mut deferred),
+            None => deferred.into_iter().for_each(|effect| self.execute(effect)),
         }
     }
 
@@ -311,14 +311,14 @@ impl Driver {
             let Some((_, effects)) = self.waiting.pop_front() else {
                 break;
             };
-            effects.into_iter().for_each(|effect| self.perform(effect));
+            effects.into_iter().for_each(|effect| self.execute(effect));
         }
     }
 
-    fn perform(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         let containerizer = &self.launcher.containerizer;
         match effect {
-            // Handled by `route`.
+            // Handled by `dispatch_effects`.
             Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {}
             Effect::Watch(container) => self.watch(container),
             Effect::Terminate(container) => {
@@ -333,34 +333,34 @@ impl Driver {
                     tracing::error!(container_id = %container, %error, "failed to kill the task");
                 }
             }
-            Effect::Check(order) => checks::run(&self.launcher, order, &self.events),
-            Effect::CancelLaunch(container) => self.abandon(container),
+            Effect::Check(request) => checks::run(&self.launcher, request, &self.events),
+            Effect::CancelLaunch(container) => self.cancel_launch(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
-                self.releases.push(Cleanup::Container(container), sandbox);
+                self.cleanups.push(Cleanup::Container(container), sandbox);
             }
             Effect::ReleasePod(pod) => {
                 let sandbox = self.sandboxes.remove(&pod).map(|sandbox| sandbox.path);
-                self.releases.push(Cleanup::Pod(pod), sandbox);
+                self.cleanups.push(Cleanup::Pod(pod), sandbox);
             }
-            Effect::Resize(order) => {
-                self.executors.resizes.0 += 1;
-                self.resizes.push(*order);
+            Effect::Resize(request) => {
+                self.executors.resizes_started += 1;
+                self.resizes.push(*request);
             }
-            Effect::ApplyVolumes(wanted) => self.layouts.push(wanted),
+            Effect::ApplyVolumes(wanted) => self.volume_changes.push(wanted),
             Effect::Respond(request, result) => {
                 if result.is_err() {
                     self.executors.streams.remove(&request);
                 }
-                if let Some(answer) = self.executors.answers.remove(&request) {
-                    let _ = answer.send(result);
+                if let Some(reply) = self.executors.pending_replies.remove(&request) {
+                    let _ = reply.send(result);
                 }
             }
             Effect::SendToExecutor(..) | Effect::CloseExecutor(_) => {
-                let (begun, made) = self.executors.resizes;
-                match begun == made {
+                let started = self.executors.resizes_started;
+                match started == self.executors.resizes_completed {
                     true => self.notify_executor(effect),
-                    false => self.executors.held.push_back((begun, effect)),
+                    false => self.executors.deferred_events.push_back((started, effect)),
                 }
             }
             Effect::Send(session, message) => self.send(session, message),
@@ -369,7 +369,7 @@ impl Driver {
                     self.stream = None;
                 }
             }
-            Effect::Stop => (self.stopped, self.left) = (true, true),
+            Effect::Stop => (self.stopped, self.has_left_cluster) = (true, true),
         }
     }
 
@@ -391,29 +391,29 @@ impl Driver {
     }
 
     /// Starts a launch, whose program waits for the gate.
-    fn launch(&mut self, order: Box<LaunchRequest>, gate: oneshot::Receiver<()>) {
-        let Some((order, gate)) = self.full_disk.admit((order, gate)) else {
+    fn launch(&mut self, request: Box<LaunchRequest>, gate: oneshot::Receiver<()>) {
+        let Some((request, gate)) = self.full_disk.admit((request, gate)) else {
             return;
         };
-        let framework = order.framework.id.as_ref().map_or("", |id| &id.value);
+        let framework = request.framework.id.as_ref().map_or("", |id| &id.value);
         let layout = &self.launcher.layout;
-        let parts = order.executor.iter().flat_map(|executor| &executor.size.parts);
-        let resources = order
+        let parts = request.executor.iter().flat_map(|executor| &executor.size.parts);
+        let resources = request
             .task
             .resources
             .iter()
             .chain(parts.flat_map(|part| &part.resources));
-        if let Ok(path) = launcher::sandbox_path(layout, framework, &order.task, &order.container) {
+        if let Ok(path) = launcher::sandbox_path(layout, framework, &request.task, &request.container) {
             let sandbox = Sandbox::new(path, resources.clone());
-            self.sandboxes.insert(order.container.clone(), sandbox);
+            self.sandboxes.insert(request.container.clone(), sandbox);
         }
-        if let (Some(pod), Some(executor)) = (order.container.pod(), &order.executor)
+        if let (Some(pod), Some(executor)) = (request.container.pod(), &request.executor)
             && let Ok(path) = layout.sandbox(framework, executor.info.executor_id.as_str(), pod.as_str())
         {
             self.sandboxes.insert(pod, Sandbox::new(path, resources));
         }
-        self.launcher.launches.begin(&order.container);
-        self.launcher.clone().launch(order, gate, self.events.clone());
+        self.launcher.launches.record_start(&request.container);
+        self.launcher.clone().launch(request, gate, self.events.clone());
     }
 
     fn watch(&self, container: ContainerId) {
@@ -433,15 +433,15 @@ impl Driver {
 
     fn send(&mut self, session: u64, mut message: AgentMessage) {
         if let Some(agent_message::Body::Pong(pong)) = &mut message.body {
-            pong.usage = self.meter.ask(&self.launcher, &self.sandboxes);
+            pong.usage = self.usage_sampler.poll(&self.launcher, &self.sandboxes);
         }
         let Some(stream) = self.stream.as_ref().filter(|stream| stream.session == session) else {
             return;
         };
-        let once = matches!(message.body, Some(agent_message::Body::ExecutorExited(_)));
+        let must_deliver = matches!(message.body, Some(agent_message::Body::ExecutorExited(_)));
         if stream.outbound.try_send(message).is_err() {
             tracing::debug!("dropped a message, because the master reads too slowly");
-            if once {
+            if must_deliver {
                 // Reconnect, so that the next `Register` conveys the exit.
                 self.stream = None;
             }
@@ -451,12 +451,12 @@ impl Driver {
     /// Assigns an ID to a call and to the stream that it opens. The stream's end becomes an input too.
     fn executor_request(
         &mut self,
-        answer: oneshot::Sender<Result<(), Rejection>>,
+        reply: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     ) -> (u64, Option<u64>) {
-        self.executors.numbers += 1;
-        let number = self.executors.numbers;
-        self.executors.answers.insert(number, answer);
+        self.executors.last_request_id += 1;
+        let number = self.executors.last_request_id;
+        self.executors.pending_replies.insert(number, reply);
         let stream = events.map(|events| {
             let (watched, inbox) = (events.clone(), self.events.clone());
             self.executors.streams.insert(number, events);
@@ -500,8 +500,8 @@ impl Clock {
     fn instant(&self, at: Option<Timestamp>) -> Instant {
         const HOUR: u64 = 3_600_000_000_000;
         let now = self.now();
-        let span = at.map_or(HOUR, |at| at.0.saturating_sub(now.0)).min(HOUR);
-        Instant::now() + Duration::from_nanos(span)
+        let nanoseconds = at.map_or(HOUR, |at| at.0.saturating_sub(now.0)).min(HOUR);
+        Instant::now() + Duration::from_nanos(nanoseconds)
     }
 }
 

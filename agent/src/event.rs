@@ -17,7 +17,7 @@ pub(crate) enum Event {
         /// The caller's container, if it is needed and known.
         container: Option<ContainerId>,
         call: Box<v1::executor::Call>,
-        answer: oneshot::Sender<Result<(), Rejection>>,
+        reply: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     },
     /// The oldest pending resize has completed.

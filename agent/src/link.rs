@@ -32,7 +32,7 @@ const OUTBOUND_MAX: usize = 4096;
 
 /// The reason why a stream ended.
 struct Disconnect {
-    end: MasterFailure,
+    failure: MasterFailure,
     reason: String,
 }
 
@@ -45,29 +45,29 @@ pub(crate) async fn run(
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
     // The connection is reused while the master knows no leader.
-    let mut kept: Option<(String, Channel)> = None;
+    let mut cached_channel: Option<(String, Channel)> = None;
     // The last logged failure of each master.
     let mut logged: BTreeMap<String, String> = BTreeMap::new();
     for session in 1.. {
         let master = search.next_candidate();
-        let channel = match kept.take_if(|(address, _)| *address == master) {
+        let channel = match cached_channel.take_if(|(address, _)| *address == master) {
             Some((_, channel)) => Ok(channel),
             None => connect(&search, &mut identity).await,
         };
-        let Disconnect { end, reason } = match channel {
+        let Disconnect { failure, reason } = match channel {
             Ok(channel) => {
-                kept = Some((master.clone(), channel.clone()));
+                cached_channel = Some((master.clone(), channel.clone()));
                 attach(channel, session, &mut identity, &mut cluster, &events).await
             }
-            Err(ended) => ended,
+            Err(disconnect) => disconnect,
         };
         if events.is_closed() {
             return;
         }
-        if end == MasterFailure::SessionLost {
+        if failure == MasterFailure::SessionLost {
             tracing::warn!(master, reason, "lost the master");
             logged.clear();
-        } else if end == MasterFailure::Unreachable && search.is_leader_only() {
+        } else if failure == MasterFailure::Unreachable && search.is_leader_only() {
             tracing::debug!(master, reason, "the leader is unreachable");
         } else {
             // A repeated failure is logged only at debug level.
@@ -76,10 +76,10 @@ pub(crate) async fn run(
                 false => tracing::warn!(master, reason, "cannot register with the master"),
             }
         }
-        if !matches!(end, MasterFailure::NotLeader(_)) {
-            kept = None;
+        if !matches!(failure, MasterFailure::NotLeader(_)) {
+            cached_channel = None;
         }
-        tokio::time::sleep(search.failed(end)).await;
+        tokio::time::sleep(search.failed(failure)).await;
     }
 }
 
@@ -95,13 +95,13 @@ async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Chann
         .keep_alive_while_idle(true);
     identity.join(&endpoint).await.map_err(|error| match error {
         JoinError::Unreachable(reason) => Disconnect::unreachable(reason),
-        JoinError::Status(status) => Disconnect::by(&status),
+        JoinError::Status(status) => Disconnect::from_status(&status),
     })?;
     let timeout = timeout + HANDSHAKE_TIMEOUT;
     match tokio::time::timeout(timeout, identity.connect(&endpoint, search.is_leader_only())).await {
         Ok(connected) => connected.map_err(Disconnect::unreachable),
         Err(_) => Err(Disconnect::unreachable(format!(
-            "no connection within {} ms",
+            "timed out after {} ms while connecting to the master",
             timeout.as_millis()
         ))),
     }
@@ -114,7 +114,7 @@ async fn attach(
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
 ) -> Disconnect {
-    let (outbound, sending) = mpsc::channel(OUTBOUND_MAX);
+    let (outbound, outbound_receiver) = mpsc::channel(OUTBOUND_MAX);
     let (open, closed) = oneshot::channel();
     let stream = Stream {
         session,
@@ -125,24 +125,24 @@ async fn attach(
         return Disconnect::unreachable("the agent is stopping");
     }
     let mut registered = false;
-    let ended = tokio::select! {
-        ended = receive(channel, sending, (session, identity), cluster, events, &mut registered) => ended,
+    let disconnect = tokio::select! {
+        disconnect = receive(channel, outbound_receiver, (session, identity), cluster, events, &mut registered) => disconnect,
         _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Detached(session))).await;
     match registered {
         true => Disconnect {
-            end: MasterFailure::SessionLost,
-            ..ended
+            failure: MasterFailure::SessionLost,
+            ..disconnect
         },
-        false => ended,
+        false => disconnect,
     }
 }
 
 /// Forwards messages to the driver until the stream ends.
 async fn receive(
     channel: Channel,
-    sending: mpsc::Receiver<AgentMessage>,
+    outbound_receiver: mpsc::Receiver<AgentMessage>,
     (session, identity): (u64, &mut Identity),
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
@@ -151,7 +151,7 @@ async fn receive(
     let mut client = AgentLinkClient::new(channel.clone())
         .max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
-    let mut request = tonic::Request::new(ReceiverStream::new(sending));
+    let mut request = tonic::Request::new(ReceiverStream::new(outbound_receiver));
     if let Some(cluster) = cluster.as_deref().and_then(|cluster| cluster.parse().ok()) {
         request.metadata_mut().insert(CLUSTER, cluster);
     }
@@ -159,23 +159,23 @@ async fn receive(
     let attached = proffer_http::timeout(timeout, client.attach(request)).await;
     let response = match attached {
         Ok(Ok(response)) => response,
-        Ok(Err(status)) => return Disconnect::by(&status),
+        Ok(Err(status)) => return Disconnect::from_status(&status),
         Err(_) => return Disconnect::unreachable("the master did not respond"),
     };
-    let theirs = response.metadata().get(CLUSTER);
-    let theirs = theirs.and_then(|theirs| theirs.to_str().ok()).map(str::to_owned);
+    let master_cluster = response.metadata().get(CLUSTER);
+    let master_cluster = master_cluster.and_then(|master_cluster| master_cluster.to_str().ok()).map(str::to_owned);
     let mut messages = response.into_inner();
     loop {
         let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => return Disconnect::unreachable("the master closed the stream"),
-            Ok(Err(status)) => return Disconnect::by(&status),
-            Err(_) => return Disconnect::unreachable(format!("received nothing for {timeout:?}")),
+            Ok(Err(status)) => return Disconnect::from_status(&status),
+            Err(_) => return Disconnect::unreachable(format!("received no message from the master for {timeout:?}")),
         };
         match message.body {
             // Apply the policy before the next message, which may launch a task that needs its protection.
-            Some(master_message::Body::Access(told)) => {
-                identity.access().update(told).await;
+            Some(master_message::Body::Access(policy)) => {
+                identity.access().update(policy).await;
                 continue;
             }
             Some(master_message::Body::NextKey(next)) => {
@@ -187,15 +187,15 @@ async fn receive(
             })) => identity.access().set_master_time(now_ms),
             _ => {}
         }
-        if let Some(master_message::Body::Registered(answer)) = &message.body {
+        if let Some(master_message::Body::Registered(registration)) = &message.body {
             *registered = true;
-            if let Some(theirs) = theirs.clone() {
-                *cluster = Some(theirs.clone());
-                if events.send(Event::Input(Input::Cluster(theirs))).await.is_err() {
+            if let Some(master_cluster) = master_cluster.clone() {
+                *cluster = Some(master_cluster.clone());
+                if events.send(Event::Input(Input::Cluster(master_cluster))).await.is_err() {
                     return Disconnect::unreachable("the agent is stopping");
                 }
             }
-            let interval = Duration::try_from_secs_f64(answer.ping_interval_seconds).unwrap_or(REGISTER_TIMEOUT);
+            let interval = Duration::try_from_secs_f64(registration.ping_interval_seconds).unwrap_or(REGISTER_TIMEOUT);
             timeout = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
         }
         let input = Event::Input(Input::Message(session, message));
@@ -208,14 +208,14 @@ async fn receive(
 impl Disconnect {
     fn unreachable(reason: impl Into<String>) -> Self {
         Disconnect {
-            end: MasterFailure::Unreachable,
+            failure: MasterFailure::Unreachable,
             reason: reason.into(),
         }
     }
 
-    fn by(status: &tonic::Status) -> Self {
+    fn from_status(status: &tonic::Status) -> Self {
         Disconnect {
-            end: MasterFailure::from_status(status),
+            failure: MasterFailure::from_status(status),
             reason: format!("{}: {}", status.code(), status.message()),
         }
     }

@@ -28,37 +28,37 @@ struct Log {
 
 #[derive(Clone, Copy, Default)]
 struct Level {
-    now: u32,
+    current: u32,
     /// The number of changes. Only the latest change's timer resets the level.
     changes: u64,
 }
 
 pub(crate) fn start(args: &Args) {
-    let lines = tracing_subscriber::fmt()
+    let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&args.log_level))
         .with_writer(io::stderr);
     // A program that embeds the agent may have set up logging already.
     let reload: Option<Reload> = match args.log_format {
         LogFormat::Text => {
-            let lines = lines.with_ansi(rustix::termios::isatty(io::stderr()));
-            let lines = lines.with_filter_reloading();
-            let handle = lines.reload_handle();
-            let started = lines.try_init();
+            let subscriber = subscriber.with_ansi(rustix::termios::isatty(io::stderr()));
+            let subscriber = subscriber.with_filter_reloading();
+            let handle = subscriber.reload_handle();
+            let started = subscriber.try_init();
             started
                 .ok()
                 .map(|()| Box::new(move |filter| handle.reload(filter).is_ok()) as Reload)
         }
         LogFormat::Json => {
-            let lines = lines.json().with_filter_reloading();
-            let handle = lines.reload_handle();
-            let started = lines.try_init();
+            let subscriber = subscriber.json().with_filter_reloading();
+            let handle = subscriber.reload_handle();
+            let started = subscriber.try_init();
             started
                 .ok()
                 .map(|()| Box::new(move |filter| handle.reload(filter).is_ok()) as Reload)
         }
     };
     if let Some(reload) = reload {
-        let _first = LOG.set(Log {
+        let _result = LOG.set(Log {
             configured: args.log_level.clone(),
             reload,
             level: Mutex::default(),
@@ -67,7 +67,7 @@ pub(crate) fn start(args: &Args) {
 }
 
 pub(crate) fn level() -> u32 {
-    LOG.get().map_or(0, |log| log.level.lock().now)
+    LOG.get().map_or(0, |log| log.level.lock().current)
 }
 
 /// Sets the level for `duration`. Returns false if the agent does not control logging.
@@ -88,13 +88,13 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
 
 impl Log {
     /// Applies a level and returns the number of the change.
-    fn change(&self, now: u32) -> Option<u64> {
+    fn change(&self, current: u32) -> Option<u64> {
         let mut level = self.level.lock();
-        let more = ["", ",proffer=debug", ",proffer=trace"].get(now as usize)?;
-        let filter = EnvFilter::new(format!("{}{more}", self.configured));
+        let extra_directives = ["", ",proffer=debug", ",proffer=trace"].get(current as usize)?;
+        let filter = EnvFilter::new(format!("{}{extra_directives}", self.configured));
         (self.reload)(filter).then(|| {
             let changes = level.changes + 1;
-            *level = Level { now, changes };
+            *level = Level { current, changes };
             changes
         })
     }

@@ -47,12 +47,12 @@ impl ContainerId {
     }
 
     pub fn to_wire(&self) -> proffer_proto::v1::ContainerId {
-        let (pod, own) = match self.0.rsplit_once('.') {
-            Some((pod, own)) => (Some(pod), own),
+        let (pod, leaf) = match self.0.rsplit_once('.') {
+            Some((pod, leaf)) => (Some(pod), leaf),
             None => (None, self.as_str()),
         };
         proffer_proto::v1::ContainerId {
-            value: own.to_owned(),
+            value: leaf.to_owned(),
             parent: pod.map(|pod| Box::new(pod.into())),
         }
     }
@@ -118,8 +118,8 @@ pub struct Resources {
 impl Resources {
     /// Returns the container's scheduling weight, in thousandths of a CPU.
     pub fn weight_thousandths(&self) -> u64 {
-        let firm = self.cpus_thousandths.saturating_sub(self.cpus_revocable_thousandths);
-        firm + self.cpus_revocable_thousandths / REVOCABLE_WEIGHT_DIVISOR
+        let non_revocable = self.cpus_thousandths.saturating_sub(self.cpus_revocable_thousandths);
+        non_revocable + self.cpus_revocable_thousandths / REVOCABLE_WEIGHT_DIVISOR
     }
 }
 
@@ -209,7 +209,7 @@ impl ImageRoot {
     }
 
     /// Creates the writable layer, with the mount points that the image lacks.
-    pub(crate) fn make_upper(&self, sandbox: &Path) -> std::io::Result<()> {
+    pub(crate) fn create_writable_layer(&self, sandbox: &Path) -> std::io::Result<()> {
         let upper = self.upper(sandbox);
         upper.make()?;
         match self.has_places {
@@ -219,7 +219,7 @@ impl ImageRoot {
     }
 
     /// Maps a host ID to the ID inside the image. IDs outside the range are unchanged.
-    pub(crate) fn inner_id(&self, id: u32) -> u32 {
+    pub(crate) fn id_in_image(&self, id: u32) -> u32 {
         let inner = self
             .ids
             .and_then(|ids| id.checked_sub(ids.first).filter(|id| *id < ids.count));
@@ -229,7 +229,7 @@ impl ImageRoot {
 
 impl ContainerSpec {
     /// Returns the sandbox's path inside the container.
-    pub(crate) fn inner_sandbox(&self) -> &Path {
+    pub(crate) fn sandbox_in_container(&self) -> &Path {
         match self.image {
             Some(_) => Path::new(ImageRoot::SANDBOX),
             None => &self.sandbox,
@@ -253,8 +253,8 @@ impl ContainerSpec {
     }
 
     /// Returns the uid and gid as the program sees them.
-    pub(crate) fn inner_owner(&self) -> (u32, u32) {
-        let inner = |id: u32| self.image.as_ref().map_or(id, |image| image.inner_id(id));
+    pub(crate) fn owner_in_container(&self) -> (u32, u32) {
+        let inner = |id: u32| self.image.as_ref().map_or(id, |image| image.id_in_image(id));
         (inner(self.user.uid), inner(self.user.gid))
     }
 }

@@ -111,12 +111,12 @@ impl Api {
         call: Call,
         events: Option<mpsc::Sender<Event>>,
     ) -> Result<(), CallError> {
-        let (answer, response) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let event = event::Event::Executor {
             token: caller.token,
             container: caller.container,
             call: Box::new(call),
-            answer,
+            reply,
             events,
         };
         self.inbox.send(event).await.map_err(|_| CallError::Stopping)?;

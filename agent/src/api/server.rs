@@ -55,7 +55,7 @@ pub(crate) struct Api {
     /// The agent's token, which callers without a scoped token need for exec and attach.
     pub(crate) secret: AgentToken,
     pub(crate) access: Access,
-    pub(crate) meter: UsageSampler,
+    pub(crate) usage_sampler: UsageSampler,
 }
 
 pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {

@@ -3,7 +3,7 @@
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
-use super::executors::{self, Member};
+use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Ending;
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
@@ -73,7 +73,7 @@ pub(super) fn exited(
         return;
     }
     if task.executor.is_none() && !task.muted {
-        status_updates::freed(core, name, effects);
+        status_updates::report_resources_freed(core, name, effects);
     }
     let Some(task) = core.tasks.get_mut(name) else { return };
     let never_ran = task.is_starting();
@@ -111,13 +111,13 @@ pub(super) fn finish(
     draft: StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
-    let member = Member::of(core, name);
+    let membership = Membership::find(core, name);
     let succeeded = draft.state == v1::TaskState::TaskFinished;
     status_updates::push(core, now, name, draft, effects);
     effects.push(Effect::Release(container.clone()));
     core.set_timer(name);
-    if let Some(member) = member {
-        executors::task_ended(core, now, &member, succeeded, effects);
+    if let Some(membership) = membership {
+        executors::task_terminated(core, now, &membership, succeeded, effects);
     }
     terminate::leave_if_idle(core, effects);
 }
@@ -191,7 +191,7 @@ fn oom_status(oom: Oom, exit: &Exit) -> StatusDraft {
     draft
 }
 
-/// The streaming scheduler parses `exited with code`, `by signal` and `its supervisor died` from this text.
+/// Released streaming schedulers parse `exited with code`, `by signal` and `its supervisor died` from this text.
 fn describe(exit: &Exit) -> String {
     match (exit.code, exit.signal) {
         (Some(code), _) => format!("exited with code {code}"),

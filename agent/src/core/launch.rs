@@ -56,9 +56,9 @@ fn launch_task(
     };
     let mut accepted = Task::new(&record);
     let mounts = volumes::mounts(core, &record.task);
-    let refused = validate_task(&name, &record.task).or_else(|| mounts.as_ref().err().cloned());
-    let rejection = match (core.leaving, refused) {
-        (true, _) => Some(leaving()),
+    let problem = validate_task(&name, &record.task).or_else(|| mounts.as_ref().err().cloned());
+    let rejection = match (core.leaving, problem) {
+        (true, _) => Some(agent_leaving_status()),
         (false, Some(message)) => Some(
             StatusDraft::new(v1::TaskState::TaskError)
                 .by_agent(v1::task_status::Reason::TaskInvalid)
@@ -66,7 +66,7 @@ fn launch_task(
         ),
         (false, None) => None,
     };
-    let order = LaunchRequest {
+    let request = LaunchRequest {
         container: accepted.container.clone(),
         framework: framework.clone(),
         task: record.task.clone(),
@@ -78,16 +78,16 @@ fn launch_task(
         accepted.phase = Phase::Ended;
     }
     core.containers
-        .insert(ContainerId(order.container.0.clone()), Owner::Task(name.clone()));
+        .insert(ContainerId(request.container.0.clone()), Owner::Task(name.clone()));
     core.tasks.insert(name.clone(), accepted);
     match rejection {
         Some(draft) => status_updates::push(core, now, &name, draft, effects),
-        None => effects.push(Effect::Launch(Box::new(order))),
+        None => effects.push(Effect::Launch(Box::new(request))),
     }
     core.set_timer(&name);
 }
 
-pub(super) fn leaving() -> StatusDraft {
+pub(super) fn agent_leaving_status() -> StatusDraft {
     StatusDraft::new(v1::TaskState::TaskKilled)
         .by_agent(v1::task_status::Reason::TaskKilledDuringLaunch)
         .with_message("the agent is leaving the cluster")
@@ -123,11 +123,11 @@ pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<Stri
 /// Returns the validation error of a command, if any. The command may be empty if the container has an image.
 pub(super) fn validate_command(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Option<String> {
     let value = command.value.as_deref().unwrap_or_default();
-    let root_has = images::has_image(container);
-    if command.shell() && value.is_empty() && !root_has {
+    let has_image = images::has_image(container);
+    if command.shell() && value.is_empty() && !has_image {
         return Some("command.value: must be the shell command when `shell` is true".into());
     }
-    if !command.shell() && value.is_empty() && command.arguments.is_empty() && !root_has {
+    if !command.shell() && value.is_empty() && command.arguments.is_empty() && !has_image {
         return Some("command.value: must be the program when `shell` is false".into());
     }
     if value.contains('\0') || command.arguments.iter().any(|argument| argument.contains('\0')) {

@@ -57,10 +57,10 @@ pub struct Timestamp(pub u64);
 impl Timestamp {
     /// Adds a duration, saturating.
     #[must_use]
-    pub fn after(self, span: std::time::Duration) -> Self {
+    pub fn after(self, duration: std::time::Duration) -> Self {
         Self(
             self.0
-                .saturating_add(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)),
+                .saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)),
         )
     }
 
@@ -259,7 +259,7 @@ pub struct Core {
     volumes: Option<record::Volumes>,
     checks: checks::Checks,
     /// The number of tasks terminated since the process started, by state.
-    ended: BTreeMap<v1::TaskState, u64>,
+terminated_counts: BTreeMap<v1::TaskState, u64>,
     /// True if the machine rebooted since the previous agent process.
     rebooted: bool,
     /// True if the agent stops once its tasks have terminated.
@@ -324,12 +324,12 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::disk_exceeded(self, now, &name, effects),
                 None => {}
             },
-            Input::Checked(container, kind, answer) => {
+            Input::Checked(container, kind, result) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
-                    checks::handle_result(self, now, &name, kind, &answer, effects);
+                    checks::handle_result(self, now, &name, kind, &result, effects);
                 }
             }
-            Input::VolumesApplied(done) => volumes::done(self, done, effects),
+            Input::VolumesApplied(applied) => volumes::handle_applied(self, applied, effects),
             Input::Executor(call) => executors::call(self, now, call, effects),
             Input::ExecutorDetached(stream) => executors::detached(self, now, stream),
             Input::Tick => self.tick(now, effects),
@@ -338,7 +338,7 @@ impl Core {
     }
 
     fn joined(&mut self, container: ContainerId, infos: Vec<v1::NetworkInfo>) {
-        let asked = match self.containers.get(&container) {
+        let requested = match self.containers.get(&container) {
             Some(Owner::Task(name)) => self.tasks.get(name).and_then(|task| task.info.container.as_deref()),
             Some(Owner::Executor(name)) => {
                 let executor = self.executors.get(name);
@@ -346,21 +346,21 @@ impl Core {
             }
             None => return,
         };
-        let infos = networks::with_labels(infos, asked);
+        let infos = networks::with_labels(infos, requested);
         self.networks.insert(container, infos);
     }
 
     /// Returns the networks of a container or its pod; `None` for the host network.
-    fn own_networks(&self, container: &ContainerId) -> Option<&[v1::NetworkInfo]> {
-        let own = self.networks.get(container);
-        let of_pod = || self.networks.get(&container.pod()?);
-        own.or_else(of_pod).map(Vec::as_slice)
+    fn private_networks(&self, container: &ContainerId) -> Option<&[v1::NetworkInfo]> {
+        let networks = self.networks.get(container);
+        let pod_networks = || self.networks.get(&container.pod()?);
+        networks.or_else(pod_networks).map(Vec::as_slice)
     }
 
     /// Returns a container's networks and addresses, including the host network.
     pub(crate) fn networks_of(&self, container: &ContainerId) -> Vec<v1::NetworkInfo> {
-        let own = self.own_networks(container);
-        own.map_or_else(
+        let networks = self.private_networks(container);
+        networks.map_or_else(
             || vec![status_updates::host_network(self.settings.address)],
             <[_]>::to_vec,
         )
@@ -382,7 +382,7 @@ impl Core {
     }
 
     /// Returns the effect that checkpoints the agent ID and the cluster ID.
-    fn identity(&self) -> Effect {
+    fn checkpoint_identity(&self) -> Effect {
         let (id, cluster) = (self.id.clone(), self.cluster.clone());
         Effect::Checkpoint(Fact::Agent(record::Agent { id, cluster }).into())
     }
@@ -417,8 +417,8 @@ impl Core {
     }
 
     /// Returns the number of tasks terminated since the process started, by state.
-    pub fn ended(&self) -> &BTreeMap<v1::TaskState, u64> {
-        &self.ended
+    pub fn terminated_counts(&self) -> &BTreeMap<v1::TaskState, u64> {
+        &self.terminated_counts
     }
 
     /// Returns the containers that may be running or starting.
@@ -454,7 +454,7 @@ impl Core {
             }
             Some(Body::UpdateFramework(update)) => register::framework_updated(self, update.framework, effects),
             Some(Body::ShutdownExecutor(shutdown)) => executors::shutdown(self, now, shutdown, effects),
-            Some(Body::Layout(wanted)) => volumes::wanted(self, wanted, effects),
+            Some(Body::Layout(desired)) => volumes::handle_layout(self, desired, effects),
             Some(Body::Ping(ping)) => {
                 let pong = proffer_proto::link::Pong {
                     sequence: ping.sequence,

@@ -53,10 +53,10 @@ impl Core {
             .into_iter()
             .map(|(name, executor)| (name, Executor::restore(executor)))
             .collect();
-        let own = tasks.iter().filter(|(_, task)| !task.is_delegated());
-        let own = own.map(|(name, task)| (task.container.clone(), Owner::Task(name.clone())));
-        let theirs = executors.iter();
-        let theirs = theirs.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
+        let task_containers = tasks.iter().filter(|(_, task)| !task.is_delegated());
+        let task_containers = task_containers.map(|(name, task)| (task.container.clone(), Owner::Task(name.clone())));
+        let executor_containers = executors.iter();
+        let executor_containers = executor_containers.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
         let mut core = Self {
             settings,
             ids,
@@ -64,7 +64,7 @@ impl Core {
             cluster: saved.agent.cluster,
             session: Session::None,
             frameworks: saved.frameworks,
-            containers: own.chain(theirs).collect(),
+            containers: task_containers.chain(executor_containers).collect(),
             networks: BTreeMap::new(),
             tasks,
             executors,
@@ -73,7 +73,7 @@ impl Core {
             timers: BTreeSet::new(),
             checks,
             rebooted,
-            ended: BTreeMap::new(),
+terminated_counts: BTreeMap::new(),
             leaving: false,
         };
         let ended = core.tasks.iter().filter(|(_, task)| task.muted && !task.is_alive());
@@ -128,7 +128,7 @@ pub(super) fn found(
         }
         Recovered::Unknown => {
             task.phase = Phase::Ended;
-            let draft = lost(core, name, ending);
+            let draft = lost_status(core, name, ending);
             container_events::finish(core, now, name, container, draft, effects);
         }
     }
@@ -144,7 +144,7 @@ fn restore(saved: SavedTask) -> Task {
         Phase::Ended
     } else if task.is_delegated() {
         Phase::Delegated {
-            given: SentToExecutor::Yes,
+            sent: SentToExecutor::Yes,
             killed: saved.ending.map(|(_, cause)| Kill {
                 grace: Duration::ZERO,
                 cause,
@@ -161,7 +161,7 @@ fn restore(saved: SavedTask) -> Task {
     task
 }
 
-pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> StatusDraft {
+pub(super) fn lost_status(core: &Core, name: &TaskName, ending: Option<Ending>) -> StatusDraft {
     let ran = core.tasks.get(name).is_some_and(|task| !task.is_starting());
     if let (Some(ending), false) = (ending, ran) {
         let (state, reason, message) = super::cause_status(ending.cause);
@@ -170,17 +170,17 @@ pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> Stat
             .by_agent(reason)
             .with_message(format!("{message} before it ran"));
     }
-    let aware = is_partition_aware(core, &name.framework);
+    let partition_aware = is_partition_aware(core, &name.framework);
     // `TASK_RUNNING` is not synced, so after a reboot a task that looks unstarted may have run.
-    let (state, what) = match ran || core.rebooted {
+    let (state, detail) = match ran || core.rebooted {
         true => (v1::TaskState::TaskGone, "its container no longer exists"),
         false => (v1::TaskState::TaskDropped, "it had not been started"),
     };
     let message = match core.rebooted {
-        true => format!("the agent's machine was rebooted: {what}"),
-        false => format!("the agent was restarted: {what}"),
+        true => format!("the agent's machine was rebooted: {detail}"),
+        false => format!("the agent was restarted: {detail}"),
     };
-    let state = if aware { state } else { v1::TaskState::TaskLost };
+    let state = if partition_aware { state } else { v1::TaskState::TaskLost };
     StatusDraft::new(state)
         .by_agent(Reason::AgentRestarted)
         .with_message(message)

@@ -24,8 +24,8 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
     core.session = Session::None;
     core.unreported.clear();
     status_updates::remove_all_muted(core, now, effects);
-    let dying = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
-    if core.id.is_none() && dying {
+    let has_terminating_tasks = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
+    if core.id.is_none() && has_terminating_tasks {
         // Tasks from the previous agent ID are still terminating, so their resources are not free yet.
         effects.push(Effect::Close(session));
         return;
@@ -44,7 +44,7 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
             .tasks
             .iter()
             .map(|(name, task)| {
-                let mut wire = task.wire(name, user(core, &name.framework, &task.info));
+                let mut wire = task.to_wire(name, user(core, &name.framework, &task.info));
                 if wire.statuses.is_empty() {
                     // The check results were already acknowledged, so a new master learns them only here.
                     wire.statuses.extend(core.checks.latest(name, &wire));
@@ -102,7 +102,7 @@ pub(super) fn registered(
             );
         }
         core.id = Some(registered.agent_id);
-        effects.push(core.identity());
+        effects.push(core.checkpoint_identity());
     }
     core.session = Session::Registered(session);
     status_updates::remove_all_muted(core, now, effects);
@@ -117,7 +117,7 @@ pub(super) fn registered(
 pub(super) fn cluster(core: &mut Core, id: String, effects: &mut Vec<Effect>) {
     if core.cluster.as_ref() != Some(&id) {
         core.cluster = Some(id);
-        effects.push(core.identity());
+        effects.push(core.checkpoint_identity());
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) fn rejected(core: &mut Core, now: Timestamp, session: u64, rejected: 
     );
     core.session = Session::None;
     if rejected.gone() {
-        terminate::gone(core, now, effects);
+        terminate::agent_marked_gone(core, now, effects);
     }
     effects.push(Effect::Close(session));
 }
@@ -138,14 +138,14 @@ pub(super) fn framework_updated(core: &mut Core, framework: v1::FrameworkInfo, e
     let Some(id) = framework.id.as_ref().map(|id| &id.value) else {
         return;
     };
-    if let Some(known) = core.frameworks.get_mut(id) {
-        known.clone_from(&framework);
+    if let Some(stored) = core.frameworks.get_mut(id) {
+        stored.clone_from(&framework);
         effects.push(Effect::Checkpoint(Fact::Framework(framework).into()));
     }
 }
 
 /// Returns the user that a task runs as.
 fn user(core: &Core, framework: &str, task: &v1::TaskInfo) -> Option<String> {
-    let own = task.command.as_ref().and_then(|command| command.user.clone());
-    own.or_else(|| core.frameworks.get(framework).map(|framework| framework.user.clone()))
+    let task_user = task.command.as_ref().and_then(|command| command.user.clone());
+    task_user.or_else(|| core.frameworks.get(framework).map(|framework| framework.user.clone()))
 }

@@ -9,7 +9,7 @@ use proffer_proto::{redact, v1};
 use super::task::Delivery;
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
 use crate::storage::checkpoint::record::{Fact, Update};
-use crate::storage::checkpoint::state::remember;
+use crate::storage::checkpoint::state::remember_uuid;
 
 /// The status label that holds the digest of the task's image.
 const IMAGE_LABEL: &str = "image_digest";
@@ -32,7 +32,7 @@ pub(super) struct StatusDraft {
 }
 
 impl StatusDraft {
-    pub(super) fn of(state: v1::TaskState) -> Self {
+    pub(super) fn new(state: v1::TaskState) -> Self {
         let source = v1::task_status::Source::Executor;
         Self {
             state,
@@ -75,12 +75,12 @@ pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: Stat
     let Some(task) = core.tasks.get(name) else { return };
     let networks = core.networks_of(&task.container);
     let mut status = status(task, name, draft, now, core.ids.update(), networks);
-    core.checks.describe(name, &mut status);
+    core.checks.add_results(name, &mut status);
     push_status(core, now, name, status, effects);
 }
 
 /// Reports that a task's resources are free. This need not wait for the journal.
-pub(super) fn freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
+pub(super) fn report_resources_freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     let Session::Registered(session) = core.session else {
         return;
     };
@@ -109,7 +109,7 @@ pub(super) fn record_state(
     task.latest = state;
     let muted = task.muted;
     if state.is_terminal() {
-        *core.ended.entry(state).or_default() += 1;
+        *core.terminated_counts.entry(state).or_default() += 1;
     }
     if muted && state.is_terminal() {
         remove_muted(core, now, name, effects);
@@ -199,11 +199,11 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
         return;
     }
     let head = task.updates.pop_front();
-    let over = head.as_ref().is_some_and(|status| status.state().is_terminal());
+    let is_terminal = head.as_ref().is_some_and(|status| status.state().is_terminal());
     if let (Some(_), Some(uuid)) = (&task.executor, head.and_then(|status| status.uuid)) {
-        remember(&mut task.seen, uuid);
+        remember_uuid(&mut task.seen, uuid);
     }
-    if over {
+    if is_terminal {
         core.forget(&name, effects);
         return;
     }
@@ -247,12 +247,12 @@ fn send_head(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec
         latest_state: task.latest.into(),
     };
     effects.push(send(session, agent_message::Body::StatusUpdate(update)));
-    let wait = RETRY_MIN
+    let backoff = RETRY_MIN
         .saturating_mul(1 << task.delivery.attempts.min(10))
         .min(RETRY_MAX);
     task.delivery = Delivery {
         attempts: task.delivery.attempts + 1,
-        retry_at: Some(now.after(wait)),
+        retry_at: Some(now.after(backoff)),
     };
 }
 

@@ -55,7 +55,7 @@ pub enum Phase {
     /// A custom executor runs it, inside the executor's container.
     Delegated {
         /// Whether it was sent to the executor.
-        given: SentToExecutor,
+        sent: SentToExecutor,
         /// Set if it is being killed.
         killed: Option<Kill>,
     },
@@ -137,7 +137,7 @@ impl Task {
     }
 
     /// Converts the task to its v1 API form.
-    pub fn wire(&self, name: &TaskName, user: Option<String>) -> v1::Task {
+    pub fn to_wire(&self, name: &TaskName, user: Option<String>) -> v1::Task {
         let head = self.updates.front();
         let mut task = v1::Task {
             name: self.info.name.clone(),
@@ -172,10 +172,10 @@ impl Task {
 
     /// Returns the deadline from `max_completion_time`.
     pub(super) fn completion_deadline(&self) -> Option<Timestamp> {
-        let span = self.info.max_completion_time?.nanoseconds;
+        let nanoseconds = self.info.max_completion_time?.nanoseconds;
         Some(
             self.launched_at
-                .after(Duration::from_nanos(u64::try_from(span).unwrap_or(0))),
+                .after(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))),
         )
     }
 

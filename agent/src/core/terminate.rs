@@ -6,7 +6,7 @@ use proffer_proto::link::{Kill, Unregister, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 
-use super::executors::{self, Member};
+use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Ending;
 use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send};
@@ -26,21 +26,21 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
         );
         return;
     };
-    let member = Member::of(core, &name);
+    let membership = Membership::find(core, &name);
     let policy = kill.kill_policy.or(task.info.kill_policy);
-    let (mut grace, mut longest) = (grace(policy, core.settings.kill_grace), Duration::MAX);
-    let (mut cause, mut of_others) = (Cause::Killed, Cause::GroupEnded);
+    let (mut grace, mut grace_max) = (grace(policy, core.settings.kill_grace), Duration::MAX);
+    let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupEnded);
     if let Some(drain) = kill.drain {
-        (cause, of_others) = (Cause::Drained, Cause::Drained);
+        (cause, group_cause) = (Cause::Drained, Cause::Drained);
         let max = drain
             .max_grace_period
             .map(|max| u64::try_from(max.nanoseconds).unwrap_or(0));
-        longest = max.map_or(Duration::MAX, Duration::from_nanos);
-        grace = grace.min(longest);
+        grace_max = max.map_or(Duration::MAX, Duration::from_nanos);
+        grace = grace.min(grace_max);
     }
-    end(core, now, &name, cause, grace, effects);
-    if let Some(member) = member {
-        executors::end_group(core, now, &member, of_others, longest, effects);
+terminate(core, now, &name, cause, grace, effects);
+    if let Some(membership) = membership {
+        executors::terminate_group(core, now, &membership, group_cause, grace_max, effects);
     }
 }
 
@@ -55,18 +55,18 @@ pub(super) fn framework_removed(core: &mut Core, now: Timestamp, framework: &str
     for name in names {
         mute(core, now, &name, Cause::FrameworkRemoved, effects);
     }
-    executors::shut_all_down(core, now, Some(framework), Cause::FrameworkRemoved, effects);
+    executors::shut_down_all(core, now, Some(framework), Cause::FrameworkRemoved, effects);
 }
 
 /// Kills all tasks without updates, because the master has marked this agent ID as gone.
-pub(super) fn gone(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
+pub(super) fn agent_marked_gone(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     core.id = None;
-    effects.push(core.identity());
+    effects.push(core.checkpoint_identity());
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
     for name in names {
         mute(core, now, &name, Cause::AgentLeaves, effects);
     }
-    executors::shut_all_down(core, now, None, Cause::AgentLeaves, effects);
+    executors::shut_down_all(core, now, None, Cause::AgentLeaves, effects);
 }
 
 /// Kills all tasks, then leaves the cluster.
@@ -76,9 +76,9 @@ pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) 
     for name in names {
         let policy = core.tasks.get(&name).and_then(|task| task.info.kill_policy);
         let grace = grace(policy, core.settings.kill_grace);
-        end(core, now, &name, Cause::AgentLeaves, grace, effects);
+terminate(core, now, &name, Cause::AgentLeaves, grace, effects);
     }
-    executors::shut_all_down(core, now, None, Cause::AgentLeaves, effects);
+    executors::shut_down_all(core, now, None, Cause::AgentLeaves, effects);
     leave_if_idle(core, effects);
 }
 
@@ -104,7 +104,7 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
         }
         Phase::Running { .. } | Phase::Launching { cancelled: None } if overdue => {
             let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-            end(core, now, name, Cause::CompletionTime, grace, effects);
+terminate(core, now, name, Cause::CompletionTime, grace, effects);
         }
         _ => {}
     }
@@ -114,12 +114,12 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
 pub(super) fn unhealthy(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let policy = core.tasks.get(name).and_then(|task| task.info.kill_policy);
     let grace = grace(policy, core.settings.kill_grace);
-    end(core, now, name, Cause::Unhealthy, grace, effects);
+terminate(core, now, name, Cause::Unhealthy, grace, effects);
 }
 
 /// Kills a task that exceeded its disk limit, without a grace period in which it could write more.
 pub(super) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
-    end(core, now, name, Cause::Disk, Duration::ZERO, effects);
+terminate(core, now, name, Cause::Disk, Duration::ZERO, effects);
 }
 
 fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
@@ -133,12 +133,12 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
     }
     effects.push(Effect::Checkpoint(Fact::Muted(name.clone()).into()));
     let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-    end(core, now, name, cause, grace, effects);
+terminate(core, now, name, cause, grace, effects);
 }
 
 /// Terminates a task gracefully, and by force after `grace`. A second request can shorten the grace period but not
 /// extend it.
-pub(super) fn end(
+pub(super) fn terminate(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
@@ -165,7 +165,7 @@ pub(super) fn end(
                 expire(core, now, name, effects);
             } else {
                 effects.push(Effect::Terminate(task.container.clone()));
-                announce(core, now, name, cause, effects);
+                report_killing(core, now, name, cause, effects);
             }
         }
         Phase::Ending(ending) if ending.force_at.is_some_and(|at| at > force_at) => {
@@ -181,14 +181,14 @@ pub(super) fn end(
             });
             effects.push(checkpoint(name, cause, force_at));
         }
-        Phase::Delegated { .. } => executors::end_task(core, now, name, cause, grace, effects),
+        Phase::Delegated { .. } => executors::kill_delegated_task(core, now, name, cause, grace, effects),
         Phase::Ending(_) | Phase::Ended => {}
     }
     core.set_timer(name);
 }
 
 /// Sends `TASK_KILLING` if the framework has that capability.
-fn announce(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
+fn report_killing(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
     let Some(framework) = core.frameworks.get(&name.framework) else {
         return;
     };
@@ -214,8 +214,8 @@ pub(super) fn checkpoint(name: &TaskName, cause: Cause, force_at: Timestamp) -> 
 }
 
 pub(super) fn grace(policy: Option<v1::KillPolicy>, default: Duration) -> Duration {
-    let asked = policy.and_then(|policy| policy.grace_period);
-    asked.map_or(default, |grace| {
+    let requested = policy.and_then(|policy| policy.grace_period);
+    requested.map_or(default, |grace| {
         Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
     })
 }

@@ -392,7 +392,7 @@ fn checked(container: ContainerId, arguments: &[&str]) -> Input {
         "health" => CheckKind::Health,
         _ => CheckKind::Status,
     };
-    let (seen, message) = match arguments[2] {
+    let (outcome, message) = match arguments[2] {
         "connected" => (ProbeOutcome::Connected(true), ""),
         "refused" => (ProbeOutcome::Connected(false), "refused"),
         "late" => (ProbeOutcome::Nothing, "late"),
@@ -400,7 +400,7 @@ fn checked(container: ContainerId, arguments: &[&str]) -> Input {
     };
     let answer = CheckResult {
         number: arguments[1].parse().unwrap(),
-        seen,
+        outcome,
         message: message.into(),
         output: String::new(),
     };

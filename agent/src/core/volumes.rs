@@ -30,16 +30,16 @@ pub struct VolumeMount {
     pub read_only: bool,
 }
 
-pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
-    let same = core.volumes.as_ref().filter(|known| known.lineage == layout.lineage);
-    if same.is_some_and(|known| known.version > layout.version) {
+pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
+    let same_lineage = core.volumes.as_ref().filter(|known| known.lineage == layout.lineage);
+    if same_lineage.is_some_and(|known| known.version > layout.version) {
         tracing::error!(
             version = layout.version,
             "ignored an outdated volume layout from the master"
         );
         return;
     }
-    let known = same.cloned();
+    let known = same_lineage.cloned();
     if let Some(other) = core.volumes.as_ref().filter(|_| known.is_none()) {
         for volume in &other.volumes {
             tracing::warn!(
@@ -49,7 +49,7 @@ pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Ef
             );
         }
     }
-    let next = next(known.clone().unwrap_or_default(), &layout);
+    let next = merge_layout(known.clone().unwrap_or_default(), &layout);
     if known.as_ref() != Some(&next) {
         effects.push(Effect::Checkpoint(Fact::Volumes(next.clone()).into()));
     }
@@ -58,8 +58,8 @@ pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Ef
 }
 
 /// Merges a layout into the known volumes.
-fn next(known: Volumes, layout: &link::Layout) -> Volumes {
-    let same = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
+fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
+    let has_name = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
     let mut next = Volumes {
         lineage: layout.lineage,
         version: layout.version,
@@ -68,8 +68,8 @@ fn next(known: Volumes, layout: &link::Layout) -> Volumes {
     };
     for volume in &known.volumes {
         let destroyed = layout.destroyed.iter().filter_map(|destroyed| {
-            let (name, _) = describe(&destroyed.volume)?;
-            (same(volume, &name) && volume.since < destroyed.version).then_some(destroyed.version)
+            let (name, _) = parse_volume(&destroyed.volume)?;
+            (has_name(volume, &name) && volume.since < destroyed.version).then_some(destroyed.version)
         });
         if let Some(wanted) = destroyed.max() {
             next.going.push(Volume {
@@ -78,20 +78,20 @@ fn next(known: Volumes, layout: &link::Layout) -> Volumes {
             });
         }
     }
-    for (name, bytes) in layout.resources.iter().filter_map(describe) {
-        let here = known.volumes.iter().find(|volume| same(volume, &name));
-        let here = here.filter(|here| {
+    for (name, bytes) in layout.resources.iter().filter_map(parse_volume) {
+        let existing = known.volumes.iter().find(|volume| has_name(volume, &name));
+        let existing = existing.filter(|existing| {
             !next
                 .going
                 .iter()
-                .any(|going| same(going, &name) && going.since == here.since)
+                .any(|going| has_name(going, &name) && going.since == existing.since)
         });
-        next.volumes.push(match here {
-            Some(here) if here.bytes == bytes => here.clone(),
-            Some(here) => Volume {
+        next.volumes.push(match existing {
+            Some(existing) if existing.bytes == bytes => existing.clone(),
+            Some(existing) => Volume {
                 bytes,
                 wanted: layout.version,
-                ..here.clone()
+                ..existing.clone()
             },
             None => Volume {
                 role: name.0,
@@ -107,31 +107,31 @@ fn next(known: Volumes, layout: &link::Layout) -> Volumes {
 }
 
 /// Returns the role, the ID and the size of a persistent volume.
-fn describe(resource: &v1::Resource) -> Option<((String, String), u64)> {
+fn parse_volume(resource: &v1::Resource) -> Option<((String, String), u64)> {
     let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
-    let role = resource.reservations.last().and_then(|layer| layer.role.clone());
+    let role = resource.reservations.last().and_then(|reservation| reservation.role.clone());
     let mebibytes = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
     let bytes = ((mebibytes * 1000.0).round() as u64).saturating_mul(1 << 20) / 1000;
     Some(((role.unwrap_or_default(), id.clone()), bytes))
 }
 
 /// Journals the result of a layout and reports it to the master.
-pub(super) fn done(core: &mut Core, done: VolumesApplied, effects: &mut Vec<Effect>) {
-    let Some(volumes) = core.volumes.as_mut().filter(|own| own.lineage == done.wanted.lineage) else {
+pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &mut Vec<Effect>) {
+    let Some(volumes) = core.volumes.as_mut().filter(|stored| stored.lineage == result.wanted.lineage) else {
         return;
     };
-    let before = volumes.clone();
-    volumes.going.retain(|going| !done.gone.contains(going));
-    for failure in done.failures {
+    let previous = volumes.clone();
+    volumes.going.retain(|going| !result.gone.contains(going));
+    for failure in result.failures {
         let known =
-            |own: &VolumeFailure| (&own.role, &own.id, own.version) == (&failure.role, &failure.id, failure.version);
+            |stored: &VolumeFailure| (&stored.role, &stored.id, stored.version) == (&failure.role, &failure.id, failure.version);
         if !volumes.failures.iter().any(known) {
             volumes.failures.push(failure);
         }
     }
     let excess = volumes.failures.len().saturating_sub(FAILURES_MAX);
     volumes.failures.drain(..excess);
-    if *volumes != before {
+    if *volumes != previous {
         effects.push(Effect::Checkpoint(Fact::Volumes(volumes.clone()).into()));
     }
     let failures = volumes.failures.iter().map(|failure| link::VolumeFailure {
@@ -141,8 +141,8 @@ pub(super) fn done(core: &mut Core, done: VolumesApplied, effects: &mut Vec<Effe
         message: failure.message.clone(),
     });
     let applied = LayoutApplied {
-        lineage: done.wanted.lineage,
-        version: done.wanted.version,
+        lineage: result.wanted.lineage,
+        version: result.wanted.version,
         failures: failures.collect(),
     };
     if let Session::Registered(session) = core.session {
@@ -152,38 +152,38 @@ pub(super) fn done(core: &mut Core, done: VolumesApplied, effects: &mut Vec<Effe
 
 /// Returns the persistent volume mounts of a task, or a validation error.
 pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount>, String> {
-    of(core, &task.resources)
+mounts_for_resources(core, &task.resources)
 }
 
 /// Returns the persistent volume mounts among `resources`, or a validation error.
-pub(super) fn of(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
+pub(super) fn mounts_for_resources(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
     let mut mounts: Vec<VolumeMount> = Vec::new();
     for (index, resource) in resources.iter().enumerate() {
-        let Some(((role, id), _)) = describe(resource) else {
+        let Some(((role, id), _)) = parse_volume(resource) else {
             continue;
         };
-        let own = core.volumes.iter().flat_map(|volumes| &volumes.volumes);
-        let Some(volume) = own.clone().find(|volume| volume.role == role && volume.id == id) else {
+        let stored = core.volumes.iter().flat_map(|volumes| &volumes.volumes);
+        let Some(volume) = stored.clone().find(|volume| volume.role == role && volume.id == id) else {
             return Err(format!(
                 "resources[{index}].disk.persistence.id: the role `{role}` has no volume `{}` on this agent",
                 id.escape_debug()
             ));
         };
-        let place = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
-        let Some(place) = place else {
+        let mount_info = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+        let Some(mount_info) = mount_info else {
             return Err(format!(
                 "resources[{index}].disk.volume: must be set, with the path at which to mount the volume"
             ));
         };
-        if mounts.iter().any(|other| other.container_path == place.container_path) {
+        if mounts.iter().any(|other| other.container_path == mount_info.container_path) {
             return Err(format!(
                 "resources[{index}].disk.volume.container_path: another volume is mounted there"
             ));
         }
         mounts.push(VolumeMount {
             volume: volume.clone(),
-            container_path: place.container_path.clone(),
-            read_only: place.mode() == v1::volume::Mode::Ro,
+            container_path: mount_info.container_path.clone(),
+            read_only: mount_info.mode() == v1::volume::Mode::Ro,
         });
     }
     Ok(mounts)
@@ -194,7 +194,7 @@ pub(super) fn reject_on_delegated_task(task: &v1::TaskInfo) -> Option<String> {
     let index = task
         .resources
         .iter()
-        .position(|resource| describe(resource).is_some())?;
+        .position(|resource| parse_volume(resource).is_some())?;
     Some(format!(
         "resources[{index}].disk.persistence: a task of a custom executor has no container of its own; give the volume to the executor"
     ))
@@ -249,22 +249,22 @@ mod tests {
 
     #[test]
     fn only_what_the_master_destroys_and_the_agent_made_goes() {
-        let first = next(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let first = merge_layout(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
         assert_eq!(shown(&first.volumes), ["a@1:1", "b@1:2"]);
-        let again = next(first.clone(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let again = merge_layout(first.clone(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
         assert_eq!(again, first, "the same layout changes nothing");
-        let silent = next(first.clone(), &layout(2, &[("a", 1.0)], &[]));
+        let silent = merge_layout(first.clone(), &layout(2, &[("a", 1.0)], &[]));
         assert_eq!(shown(&silent.volumes), ["a@1:1"]);
         assert!(silent.going.is_empty(), "nobody said that b is destroyed");
-        let grown = next(first.clone(), &layout(2, &[("a", 3.0)], &[("b", 2)]));
+        let grown = merge_layout(first.clone(), &layout(2, &[("a", 3.0)], &[("b", 2)]));
         assert_eq!(
             (shown(&grown.volumes), shown(&grown.going)),
             (vec!["a@1:3".into()], vec!["b@1:2".into()])
         );
-        let remade = next(first.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
+        let remade = merge_layout(first.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(shown(&remade.volumes), ["a@1:1", "b@3:5"], "b is another one now");
         assert_eq!(shown(&remade.going), ["b@1:2"]);
-        let told_again = next(remade.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
+        let told_again = merge_layout(remade.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(told_again, remade, "the new b is not the one that is destroyed");
     }
 }

@@ -24,14 +24,14 @@ pub(super) type Launch = (Box<LaunchRequest>, oneshot::Receiver<()>);
 pub(super) struct FullDisk {
     /// None until it has been full.
     is_full: Option<bool>,
-    held: Vec<Launch>,
+    waiting: Vec<Launch>,
 }
 
 impl FullDisk {
     /// Records a change, and returns the launches that may start now.
     pub(super) fn set(&mut self, is_full: bool) -> Vec<Launch> {
         self.is_full = Some(is_full);
-        self.held.extract_if(.., |_| !is_full).collect()
+        self.waiting.extract_if(.., |_| !is_full).collect()
     }
 
     /// Returns the launch, unless it has to wait.
@@ -39,15 +39,15 @@ impl FullDisk {
         if self.is_full != Some(true) {
             return Some(launch);
         }
-        self.held.push(launch);
+        self.waiting.push(launch);
         None
     }
 
     /// Drops the waiting launch of a container, and returns whether there was one.
     pub(super) fn cancel(&mut self, container: &ContainerId) -> bool {
-        let before = self.held.len();
-        self.held.retain(|(order, _)| order.container != *container);
-        self.held.len() < before
+        let before = self.waiting.len();
+        self.waiting.retain(|(request, _)| request.container != *container);
+        self.waiting.len() < before
     }
 
     /// Returns the report for the master, unless the disk has never been full.

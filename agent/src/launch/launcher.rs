@@ -73,7 +73,7 @@ enum Stage {
 
 /// A launch in progress.
 struct Launch {
-    order: Box<LaunchRequest>,
+    request: Box<LaunchRequest>,
     events: mpsc::Sender<Event>,
     cancelled: watch::Receiver<bool>,
     runtime: Handle,
@@ -92,22 +92,22 @@ impl Launcher {
     /// when the launch is in the journal. Must be called on the runtime.
     pub(crate) fn launch(
         self: Arc<Self>,
-        order: Box<LaunchRequest>,
+        request: Box<LaunchRequest>,
         gate: oneshot::Receiver<()>,
         events: mpsc::Sender<Event>,
     ) {
         let (cancel, cancelled) = watch::channel(false);
-        self.cancellations.lock().insert(order.container.clone(), cancel);
-        let stage = match self.images.is_missing(&order.task) {
+        self.cancellations.lock().insert(request.container.clone(), cancel);
+        let stage = match self.images.is_missing(&request.task) {
             true => Stage::Pull,
-            false => stage_after_pull(&order),
+            false => stage_after_pull(&request),
         };
         tokio::spawn(async move {
             let permit = self.acquire(stage, cancelled.clone()).await;
-            let (launcher, container, driver) = (Arc::clone(&self), order.container.clone(), events.clone());
+            let (launcher, container, driver) = (Arc::clone(&self), request.container.clone(), events.clone());
             let runtime = Handle::current();
             let launch = Launch {
-                order,
+                request,
                 events,
                 cancelled,
                 runtime,
@@ -155,7 +155,7 @@ impl Launcher {
     }
 
     fn run_and_report(&self, mut launch: Launch, gate: oneshot::Receiver<()>) {
-        let (container, runtime) = (launch.order.container.clone(), launch.runtime.clone());
+        let (container, runtime) = (launch.request.container.clone(), launch.runtime.clone());
         let _context = runtime.enter();
         let result = self.run(&mut launch, gate);
         self.cancellations.lock().remove(&container);
@@ -169,22 +169,22 @@ impl Launcher {
 
     /// Returns the pid of the started program.
     fn run(&self, launch: &mut Launch, gate: oneshot::Receiver<()>) -> Result<u32, LaunchFailure> {
-        let needs_pull = launch.stage < Stage::Start && self.images.is_missing(&launch.order.task);
+        let needs_pull = launch.stage < Stage::Start && self.images.is_missing(&launch.request.task);
         let log = if needs_pull { self.pull_image(launch)? } else { None };
-        self.advance(launch, stage_after_pull(&launch.order));
+        self.advance(launch, stage_after_pull(&launch.request));
 
-        let order = &*launch.order;
-        self.acquire_image(order)?;
-        self.join_networks(order)?;
-        let mut spec = self.container_spec(order.into())?;
-        for mount in &order.volumes {
+        let request = &*launch.request;
+        self.acquire_image(request)?;
+        self.join_networks(request)?;
+        let mut spec = self.container_spec(request.into())?;
+        for mount in &request.volumes {
             let volume = self.persistent.mount(&self.layout, mount, &spec)?;
             spec.volumes.push(volume);
         }
-        self.join_pod(order, &spec)?;
+        self.join_pod(request, &spec)?;
         match needs_pull {
             true => fetch::chown_sandbox(&spec)?,
-            false => self.create_sandbox(order, &spec)?,
+            false => self.create_sandbox(request, &spec)?,
         }
         self.fetch_artifacts(launch, &spec, log)?;
 
@@ -235,8 +235,8 @@ impl Launcher {
     }
 
     /// Creates the task's pod, or grows it by the task's resources. Does nothing for a task outside a pod.
-    fn join_pod(&self, order: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
-        let Some(executor) = order.executor.as_ref().filter(|executor| executor.start == Start::Task) else {
+    fn join_pod(&self, request: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
+        let Some(executor) = request.executor.as_ref().filter(|executor| executor.start == Start::Task) else {
             return Ok(());
         };
         // Devices are assigned to the pod's containers, not to the pod.
@@ -249,13 +249,13 @@ impl Launcher {
             let host_user = spec
                 .image
                 .as_ref()
-                .and_then(|_| self.host_user(&order.framework.user).ok());
+                .and_then(|_| self.host_user(&request.framework.user).ok());
             let owner = host_user.as_ref().unwrap_or(&spec.user);
             let limit = task_spec::disk_bytes(&executor.info.resources)
                 .map_err(invalid)?
                 .map(Limit::fixed);
             let _guard = self.pod_lock.lock();
-            sandbox::make_pod(sandbox, self.sandbox_parent(), owner, &self.disk, limit)
+            sandbox::create_pod(sandbox, self.sandbox_parent(), owner, &self.disk, limit)
                 .map_err(|error| failed(error.to_string()))?;
         }
         let created = self
@@ -264,9 +264,9 @@ impl Launcher {
         created.map_err(|error| failed(format!("failed to create the pod: {}", with_causes(&error))))
     }
 
-    fn create_sandbox(&self, order: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
+    fn create_sandbox(&self, request: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
         // The sandbox of a custom executor grows with its tasks, up to the agent's whole disk.
-        let bytes_max = match order.executor.as_ref().map(|executor| &executor.start) {
+        let bytes_max = match request.executor.as_ref().map(|executor| &executor.start) {
             Some(Start::Executor(_)) => task_spec::disk_bytes(&self.config.resources).ok().flatten(),
             _ => None,
         };
@@ -276,7 +276,7 @@ impl Launcher {
         });
         // The tasks of a pod can access each other's sandboxes.
         let parent = spec.shared.as_ref().map_or(self.sandbox_parent(), |_| Parent::Open);
-        sandbox::make(&spec.sandbox, parent, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
+        sandbox::create(&spec.sandbox, parent, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
     }
 
     fn sandbox_parent(&self) -> Parent {
@@ -297,8 +297,8 @@ impl Launcher {
     }
 }
 
-fn stage_after_pull(order: &LaunchRequest) -> Stage {
-    match !fetch::uris(order).is_empty() || network::uses_plugins(order) {
+fn stage_after_pull(request: &LaunchRequest) -> Stage {
+    match !fetch::uris(request).is_empty() || network::uses_plugins(request) {
         true => Stage::Fetch,
         false => Stage::Start,
     }
@@ -311,7 +311,7 @@ fn image_failure(spec: &ContainerSpec, error: &LaunchError) -> String {
     }
     let problem = match rustix::io::Errno::from_raw_os_error(error.errno) {
         rustix::io::Errno::NOENT => "not found in the image",
-        rustix::io::Errno::NOEXEC => "is built for another CPU architecture, or is not an executable",
+        rustix::io::Errno::NOEXEC => "the program is built for another CPU architecture, or is not an executable",
         _ => &error.reason,
     };
     format!("{}: {problem}", spec.argv[0])

@@ -31,7 +31,7 @@ const ROOT_ONLY: u32 = 0o700;
 pub(crate) struct PersistentVolumes {
     disk: Disk,
     /// Serializes changes.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
 }
 
 impl PersistentVolumes {
@@ -40,7 +40,7 @@ impl PersistentVolumes {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
         let known = known.iter().flat_map(|known| known.volumes.iter().chain(&known.going));
         let known: BTreeSet<PathBuf> = known.filter_map(|volume| volume_path(layout, volume).ok()).collect();
-        for path in all(&layout.volumes())? {
+        for path in list_volumes(&layout.volumes())? {
             if !known.contains(&path) {
                 tracing::warn!(
                     path = %path.display(),
@@ -50,7 +50,7 @@ impl PersistentVolumes {
         }
         Ok(PersistentVolumes {
             disk,
-            changing: Mutex::default(),
+            change_lock: Mutex::default(),
         })
     }
 
@@ -60,15 +60,15 @@ impl PersistentVolumes {
 
     /// Creates a volume if it is missing, and sets its limit.
     fn ensure(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let _changing = self.changing.lock();
-        let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        made.and_then(|()| self.disk.ensure(path, bytes))
+        let _guard = self.change_lock.lock();
+        let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        created.and_then(|()| self.disk.ensure(path, bytes))
     }
 
     /// Preallocates the volumes that an older agent or a full disk left sparse.
     pub(crate) fn reserve_all(&self, layout: &Layout) {
-        let _changing = self.changing.lock();
-        for path in all(&layout.volumes()).unwrap_or_default() {
+        let _guard = self.change_lock.lock();
+        for path in list_volumes(&layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.reserve(&path) {
                 tracing::debug!(path = %path.display(), %error, "failed to preallocate a volume");
             }
@@ -86,7 +86,7 @@ impl PersistentVolumes {
             })?,
         }
         // Removes its empty parents.
-        let _changing = self.changing.lock();
+        let _guard = self.change_lock.lock();
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {
                 break;
@@ -97,8 +97,8 @@ impl PersistentVolumes {
 
     /// Unmounts all volumes and keeps their data, after the agent has left the cluster.
     pub(crate) fn release_mounts(&self, layout: &Layout) {
-        let _changing = self.changing.lock();
-        for path in all(&layout.volumes()).unwrap_or_default() {
+        let _guard = self.change_lock.lock();
+        for path in list_volumes(&layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.release_mounts(&path) {
                 tracing::warn!(path = %path.display(), %error, "failed to unmount a volume");
             }
@@ -126,10 +126,10 @@ impl PersistentVolumes {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && path.exists() => {
                 tracing::warn!(path = %path.display(), %error, "using a volume that is smaller than requested, because the disk is full");
             }
-            made => made.map_err(|error| failed(cannot_make(&path, &error)))?,
+            created => created.map_err(|error| failed(creation_error(&path, &error)))?,
         }
-        let given = set_owner(&path, &target, spec);
-        given.map_err(|error| failed(format!("failed to set the owner of {}: {error}", path.display())))?;
+        let owner_set = set_owner(&path, &target, spec);
+        owner_set.map_err(|error| failed(format!("failed to set the owner of {}: {error}", path.display())))?;
         Ok(containerizer::Volume {
             source: VolumeSource::Persistent { path },
             target,
@@ -138,13 +138,13 @@ impl PersistentVolumes {
     }
 
     /// Creates and resizes the volumes of a layout.
-    pub(crate) fn make_all(&self, layout: &Layout, wanted: &Volumes) -> Vec<VolumeFailure> {
-        let made = wanted.volumes.iter().filter_map(|volume| {
-            let made = volume_path(layout, volume).and_then(|path| {
+    pub(crate) fn create_all(&self, layout: &Layout, wanted: &Volumes) -> Vec<VolumeFailure> {
+        let created = wanted.volumes.iter().filter_map(|volume| {
+            let created = volume_path(layout, volume).and_then(|path| {
                 self.ensure(&path, volume.bytes)
-                    .map_err(|error| cannot_make(&path, &error))
+                    .map_err(|error| creation_error(&path, &error))
             });
-            let message = made.err()?;
+            let message = created.err()?;
             tracing::error!(
                 role = volume.role,
                 volume_id = volume.id,
@@ -153,7 +153,7 @@ impl PersistentVolumes {
             );
             Some(failure(volume, message))
         });
-        made.collect()
+        created.collect()
     }
 
     /// Removes the destroyed volumes of a layout, and returns those that are gone.
@@ -182,7 +182,7 @@ impl PersistentVolumes {
     }
 }
 
-fn cannot_make(path: &Path, error: &io::Error) -> String {
+fn creation_error(path: &Path, error: &io::Error) -> String {
     format!("failed to create or resize {}: {error}", path.display())
 }
 
@@ -217,7 +217,7 @@ fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()>
     let is_new = is_default && owner == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let is_usable = match spec.ids() {
         Some(ids) if spec.is_image_root() => owner.0 < ids.count && owner.1 < ids.count,
-        _ => owner.0 == spec.inner_owner().0,
+        _ => owner.0 == spec.owner_in_container().0,
     };
     if is_usable && !is_new {
         return Ok(());
@@ -236,18 +236,18 @@ fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()>
 /// becomes the owner.
 fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
     let Some(image) = &spec.image else {
-        return Ok((spec.inner_owner(), MODE));
+        return Ok((spec.owner_in_container(), MODE));
     };
     let covered = image
         .upper(&spec.sandbox)
-        .metadata(&spec.inner_sandbox().join(target))?;
+        .metadata(&spec.sandbox_in_container().join(target))?;
     Ok(match covered.filter(std::fs::Metadata::is_dir) {
         Some(covered) if spec.is_image_root() => {
-            let owner = (image.inner_id(covered.uid()), image.inner_id(covered.gid()));
+            let owner = (image.id_in_image(covered.uid()), image.id_in_image(covered.gid()));
             (owner, covered.mode() & 0o7777)
         }
-        Some(covered) => (spec.inner_owner(), covered.mode() & 0o7777 | 0o700),
-        None => (spec.inner_owner(), 0o755),
+        Some(covered) => (spec.owner_in_container(), covered.mode() & 0o7777 | 0o700),
+        None => (spec.owner_in_container(), 0o755),
     })
 }
 
@@ -262,7 +262,7 @@ fn close_parent(volume: &Path) -> io::Result<bool> {
 }
 
 /// Lists the directories of all volumes.
-fn all(volumes: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_volumes(volumes: &Path) -> io::Result<Vec<PathBuf>> {
     let mut level = vec![volumes.to_owned()];
     for _ in 0..3 {
         let mut next = Vec::new();

@@ -10,7 +10,7 @@ use crate::launch::failure::{invalid, unauthorized};
 use crate::spec::{CAPABILITY_ENUM_BASE, Confinement, Policy, ResourceLimit};
 
 /// Returns the confinement that a task requests.
-pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinement, LaunchFailure> {
+pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinement, LaunchFailure> {
     let Some(container) = &task.container else {
         return Ok(Confinement::default());
     };
@@ -42,9 +42,9 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
     // The deprecated field stands for the effective capabilities.
     #[allow(deprecated)]
     let effective = linux.effective_capabilities.as_ref().or(linux.capability_info.as_ref());
-    let effective = effective.map(|info| bits("effective_capabilities", info));
+    let effective = effective.map(|info| capability_mask("effective_capabilities", info));
     let bounding = linux.bounding_capabilities.as_ref();
-    let bounding = bounding.map(|info| bits("bounding_capabilities", info));
+    let bounding = bounding.map(|info| capability_mask("bounding_capabilities", info));
     let effective = effective.transpose().map_err(invalid)?.unwrap_or(0);
     let bounding = bounding.transpose().map_err(invalid)?.unwrap_or(effective);
     if effective & !bounding != 0 {
@@ -53,12 +53,12 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
             Policy::names(effective & !bounding)
         )));
     }
-    let refused = bounding & !policy.capabilities;
-    if refused != 0 {
+    let denied = bounding & !policy.capabilities;
+    if denied != 0 {
         return Err(unauthorized(format!(
             "container.linux_info: {} is not allowed for tasks of this agent, which allows {} \
              (--allow-capabilities)",
-            Policy::names(refused),
+            Policy::names(denied),
             Policy::names(policy.capabilities)
         )));
     }
@@ -84,10 +84,10 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
     })
 }
 
-fn bits(field: &str, info: &v1::CapabilityInfo) -> Result<u64, String> {
-    info.capabilities.iter().try_fold(0, |bits, capability| {
+fn capability_mask(field: &str, info: &v1::CapabilityInfo) -> Result<u64, String> {
+    info.capabilities.iter().try_fold(0, |capability_mask, capability| {
         match u32::try_from(capability - CAPABILITY_ENUM_BASE) {
-            Ok(number @ 0..64) => Ok(bits | 1 << number),
+            Ok(number @ 0..64) => Ok(capability_mask | 1 << number),
             _ => Err(format!(
                 "container.linux_info.{field}: {capability} is not a capability"
             )),
@@ -143,7 +143,7 @@ mod tests {
             container: Some(Box::new(container)),
             ..Default::default()
         };
-        of(&task, policy).map_err(|failure| (failure.kind, failure.message))
+        from_task(&task, policy).map_err(|failure| (failure.kind, failure.message))
     }
 
     fn linux(linux_info: v1::LinuxInfo) -> v1::ContainerInfo {
@@ -218,7 +218,7 @@ mod tests {
             limit.set_type(Type::RlmtNofile);
             limit
         };
-        let of = |rlimits: Vec<_>| {
+        let from_task = |rlimits: Vec<_>| {
             let container = v1::ContainerInfo {
                 rlimit_info: Some(v1::RLimitInfo { rlimits }),
                 ..Default::default()
@@ -230,12 +230,12 @@ mod tests {
             soft,
             hard,
         };
-        assert_eq!(of(vec![limit(Some(1), Some(2))]).unwrap(), [expected(1, 2)]);
-        assert_eq!(of(vec![limit(None, None)]).unwrap(), [expected(u64::MAX, u64::MAX)]);
+        assert_eq!(from_task(vec![limit(Some(1), Some(2))]).unwrap(), [expected(1, 2)]);
+        assert_eq!(from_task(vec![limit(None, None)]).unwrap(), [expected(u64::MAX, u64::MAX)]);
         for bad in [limit(Some(3), Some(2)), limit(Some(1), None), limit(None, Some(1))] {
-            assert!(of(vec![bad]).unwrap_err().1.contains("RLMT_NOFILE"));
+            assert!(from_task(vec![bad]).unwrap_err().1.contains("RLMT_NOFILE"));
         }
-        assert!(of(vec![limit(None, None), limit(None, None)]).is_err());
-        assert!(of(vec![v1::r_limit_info::RLimit::default()]).is_err());
+        assert!(from_task(vec![limit(None, None), limit(None, None)]).is_err());
+        assert!(from_task(vec![v1::r_limit_info::RLimit::default()]).is_err());
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct HostContext<'a> {
     /// The executor's ID; `None` for a command task.
     pub executor_id: Option<&'a str>,
     /// The resources of an executor's container, which replace the task's.
-    pub size: Option<&'a Resources>,
+    pub executor_resources: Option<&'a Resources>,
     /// The additional variables of an executor; empty for a task.
     pub executor_variables: &'a [(&'static str, String)],
     pub volumes: &'a [Volume],
@@ -42,7 +42,7 @@ pub(crate) struct HostContext<'a> {
 }
 
 /// Returns all variables. The task's own override the others.
-pub(crate) fn of_task(
+pub(crate) fn variables(
     id: &ContainerId,
     framework_id: &str,
     task: &v1::TaskInfo,
@@ -108,22 +108,22 @@ pub(crate) fn of_task(
 
 /// Adds the image's variables. The agent's override them, except for `PATH` and `HOME`.
 fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
-    let own: Vec<_> = image.environment().collect();
-    let names = |name: &str| own.iter().any(|(own, _)| own == name);
-    variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !names(name));
+    let declared: Vec<_> = image.environment().collect();
+    let declares = |name: &str| declared.iter().any(|(declared, _)| declared == name);
+    variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !declares(name));
     if let Some((_, home)) = variables.iter_mut().find(|(name, _)| name == "HOME") {
         home.clone_from(&image.settings.home);
     }
-    let kept = own
+    let inherited = declared
         .into_iter()
-        .filter(|(name, _)| variables.iter().all(|(agents, _)| agents != name));
-    let kept: Vec<_> = kept.collect();
-    variables.splice(0..0, kept);
+        .filter(|(name, _)| variables.iter().all(|(existing, _)| existing != name));
+    let inherited: Vec<_> = inherited.collect();
+    variables.splice(0..0, inherited);
 }
 
 /// Adds a command's variables, replacing those of the same name.
 pub(crate) fn override_variables(variables: &mut Vec<(String, String)>, command: &v1::CommandInfo) {
-    for variable in command.environment.iter().flat_map(|own| &own.variables) {
+    for variable in command.environment.iter().flat_map(|declared| &declared.variables) {
         variables.retain(|(name, _)| *name != variable.name);
         // Invalid variables were rejected earlier.
         let value = secrets::variable(variable).unwrap_or_default();

@@ -29,12 +29,12 @@ pub(crate) fn container(
     task: &v1::TaskInfo,
     host: HostContext<'_>,
 ) -> Result<ContainerSpec, String> {
-    let resources = match host.size {
-        Some(size) => size.clone(),
+    let resources = match host.executor_resources {
+        Some(total) => total.clone(),
         None => resources(task, host.devices)?,
     };
     let command = task.command.clone().unwrap_or_default();
-    let environment = task_environment::of_task(id, framework_id, task, host, &resources.ports);
+    let environment = task_environment::variables(id, framework_id, task, host, &resources.ports);
     let image = host.image.map(|image| image.root(&command));
     let argv = match host.image {
         Some(image) => image.argv(&command)?,
@@ -60,11 +60,11 @@ pub(crate) fn container(
 }
 
 /// The default terminal size.
-const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
+const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
 fn input(container: &v1::ContainerInfo) -> ContainerInput {
     match &container.tty_info {
-        Some(info) => ContainerInput::Terminal(info.window_size.as_ref().map_or(WINDOW, window)),
+        Some(info) => ContainerInput::Terminal(info.window_size.as_ref().map_or(DEFAULT_WINDOW, window)),
         None if container.stdin() => ContainerInput::Pipe,
         None => ContainerInput::Empty,
     }
@@ -72,10 +72,10 @@ fn input(container: &v1::ContainerInfo) -> ContainerInput {
 
 /// Converts a terminal size from the v1 API.
 pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
-    let small = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    let to_u16 = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
     WindowSize {
-        rows: small(size.rows),
-        columns: small(size.columns),
+        rows: to_u16(size.rows),
+        columns: to_u16(size.columns),
     }
 }
 
@@ -87,7 +87,7 @@ fn resources(task: &v1::TaskInfo, devices: &[DeviceUnit]) -> Result<Resources, S
     if resources.cpus_thousandths == 0 {
         resources.cpus_thousandths = DEFAULT_CPUS_THOUSANDTHS;
     }
-    limited(resources, &task.limits)
+    with_limits(resources, &task.limits)
 }
 
 /// Returns the allocation role of the resources, or else the framework's only role. Empty if it has several.
@@ -109,21 +109,21 @@ pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
     for part in parts {
-        let own = limited(requested(&part.resources, devices)?, &part.limits)?;
-        sum.cpus_thousandths += own.cpus_thousandths;
-        sum.cpus_revocable_thousandths += own.cpus_revocable_thousandths;
-        sum.memory_bytes += own.memory_bytes;
-        sum.ports.extend(own.ports);
-        for (name, count) in own.devices {
+        let share = with_limits(requested(&part.resources, devices)?, &part.limits)?;
+        sum.cpus_thousandths += share.cpus_thousandths;
+        sum.cpus_revocable_thousandths += share.cpus_revocable_thousandths;
+        sum.memory_bytes += share.memory_bytes;
+        sum.ports.extend(share.ports);
+        for (name, count) in share.devices {
             *sum.devices.entry(name).or_default() += count;
         }
-        limits.0 = add(limits.0, own.cpus_limit, own.cpus_thousandths);
-        limits.1 = add(limits.1, own.memory_limit, own.memory_bytes);
+        limits.0 = add(limits.0, share.cpus_limit, share.cpus_thousandths);
+        limits.1 = add(limits.1, share.memory_limit, share.memory_bytes);
     }
-    sum.disk_bytes = disk_bytes_of(parts)?;
+    sum.disk_bytes = executor_disk_bytes(parts)?;
     sum.memory_bytes = sum.memory_bytes.max(EXECUTOR_MEMORY_BYTES_MIN);
     sum.cpus_thousandths = sum.cpus_thousandths.max(EXECUTOR_CPUS_THOUSANDTHS_MIN);
-    let limit = |limit: Option<u64>, least| limit.map_or(Limit::Unlimited, |limit| Limit::At(limit.max(least)));
+    let limit = |limit: Option<u64>, minimum| limit.map_or(Limit::Unlimited, |limit| Limit::At(limit.max(minimum)));
     sum.cpus_limit = limit(limits.0, EXECUTOR_CPUS_THOUSANDTHS_MIN);
     sum.memory_limit = limit(limits.1, EXECUTOR_MEMORY_BYTES_MIN);
     sum.pids_max = Some(pids_max.saturating_mul(parts.len() as u64));
@@ -160,7 +160,7 @@ fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources,
                 }
             }
             name if devices.iter().any(|unit| unit.resource == name) => {
-                *resources.devices.entry(name.to_owned()).or_default() += whole(name, scalar)?;
+                *resources.devices.entry(name.to_owned()).or_default() += device_count(name, scalar)?;
             }
             // Disk is handled below. Other resources are not enforced.
             _ => {}
@@ -171,7 +171,7 @@ fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources,
     Ok(resources)
 }
 
-fn limited(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar>) -> Result<Resources, String> {
+fn with_limits(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar>) -> Result<Resources, String> {
     for (name, limit) in limits {
         let value = limit.value;
         match name.as_str() {
@@ -187,11 +187,11 @@ fn limited(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar
 
 /// Returns a task's sandbox limit, if it requests `disk`. Persistent volumes are excluded.
 pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, String> {
-    let own = resources
+    let share = resources
         .iter()
         .filter(|resource| resource.name == "disk" && resource.disk.is_none());
     let mut total: Option<u64> = None;
-    for resource in own {
+    for resource in share {
         let bytes = bytes("disk", resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value))?;
         total = Some(total.unwrap_or(0).saturating_add(bytes));
     }
@@ -199,7 +199,7 @@ pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, Stri
 }
 
 /// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
-pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
+pub(crate) fn executor_disk_bytes(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
     let mut total: Option<u64> = None;
     for part in parts {
         if let Some(bytes) = disk_bytes(&part.resources)? {
@@ -210,7 +210,7 @@ pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, Stri
 }
 
 /// Devices cannot be divided.
-fn whole(name: &str, value: f64) -> Result<u64, String> {
+fn device_count(name: &str, value: f64) -> Result<u64, String> {
     match in_range(name, value)? {
         value if value.fract() == 0.0 => Ok(value as u64),
         value => Err(format!("{name}: {value} is not a whole number of devices")),
@@ -264,7 +264,7 @@ mod tests {
                 nodes: vec![],
             }],
             executor_id: None,
-            size: None,
+executor_resources: None,
             executor_variables: &[],
             image: None,
         };
@@ -311,7 +311,7 @@ mod tests {
         let value = |name: &str| {
             spec.environment
                 .iter()
-                .find(|(own, _)| own == name)
+                .find(|(share, _)| share == name)
                 .map(|(_, value)| value.as_str())
         };
         assert_eq!(value("PORT0"), Some("31001"));

@@ -12,20 +12,20 @@ use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;
 /// Directories that a volume must not cover.
-const COVERED: [&str; 3] = ["/proc", "/sys", "/dev"];
+const PROTECTED_DIRECTORIES: [&str; 3] = ["/proc", "/sys", "/dev"];
 
 /// Returns the mounts that a task requests.
-pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
-    let wanted = task.container.as_ref().map_or(&[][..], |container| &container.volumes);
-    if wanted.len() > COUNT_MAX {
+pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
+    let requested = task.container.as_ref().map_or(&[][..], |container| &container.volumes);
+    if requested.len() > COUNT_MAX {
         return Err(invalid(format!(
             "container.volumes: {} volumes exceed the limit of {COUNT_MAX}",
-            wanted.len()
+            requested.len()
         )));
     }
     let mut volumes: Vec<Volume> = Vec::new();
-    for (index, volume) in wanted.iter().enumerate() {
-        let volume = one(volume, policy, in_pod).map_err(|mut failure| {
+    for (index, volume) in requested.iter().enumerate() {
+        let volume = parse_volume(volume, policy, in_pod).map_err(|mut failure| {
             failure.message = format!("container.volumes[{index}].{}", failure.message);
             failure
         })?;
@@ -39,7 +39,7 @@ pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<V
     Ok(volumes)
 }
 
-fn one(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, LaunchFailure> {
+fn parse_volume(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, LaunchFailure> {
     if volume.image.is_some() {
         return Err(invalid("image: is not supported yet; leave it unset".into()));
     }
@@ -55,19 +55,19 @@ fn one(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, Lau
 
 /// Validates and normalizes a volume's `container_path`.
 pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
-    let refused = |problem: &str| Err(invalid(format!("container_path: `{}` {problem}", path.escape_debug())));
-    let place = Path::new(path);
-    if path.contains('\0') || !is_plain(place) {
-        return refused("must be a path without `..`, relative to the sandbox or absolute");
+    let reject = |problem: &str| Err(invalid(format!("container_path: `{}` {problem}", path.escape_debug())));
+    let requested_path = Path::new(path);
+    if path.contains('\0') || !has_no_parent_dir(requested_path) {
+        return reject("must be a path without `..`, relative to the sandbox or absolute");
     }
-    let plain: PathBuf = place.components().filter(|part| *part != Component::CurDir).collect();
-    if plain.file_name().is_none() {
-        return refused("must name a file or directory");
+    let normalized: PathBuf = requested_path.components().filter(|part| *part != Component::CurDir).collect();
+    if normalized.file_name().is_none() {
+        return reject("must name a file or directory");
     }
-    if COVERED.iter().any(|covered| place.starts_with(covered)) {
-        return refused("is in /proc, /sys or /dev, which cannot be covered");
+    if PROTECTED_DIRECTORIES.iter().any(|covered| requested_path.starts_with(covered)) {
+        return reject("is in /proc, /sys or /dev, which cannot be covered");
     }
-    Ok(plain)
+    Ok(normalized)
 }
 
 fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSource, LaunchFailure> {
@@ -86,26 +86,26 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
     let missing = |field: &str| invalid(format!("source.{field}: must be set"));
     match source.r#type() {
         Type::HostPath => {
-            let own = source.host_path.as_ref().ok_or_else(|| missing("host_path"))?;
-            let mode = own.mount_propagation.as_ref().map(|propagation| propagation.mode());
+            let details = source.host_path.as_ref().ok_or_else(|| missing("host_path"))?;
+            let mode = details.mount_propagation.as_ref().map(|propagation| propagation.mode());
             if mode == Some(v1::mount_propagation::Mode::Bidirectional) {
                 let text = "source.host_path.mount_propagation: BIDIRECTIONAL is not supported; use HOST_TO_CONTAINER";
                 return Err(invalid(text.into()));
             }
-            host("source.host_path.path", &own.path, policy)
+            host("source.host_path.path", &details.path, policy)
         }
         Type::SandboxPath => {
-            let own = source.sandbox_path.as_ref().ok_or_else(|| missing("sandbox_path"))?;
-            let inner = sandbox("source.sandbox_path.path", &own.path)?;
-            match inner {
-                VolumeSource::Sandbox { path } if own.r#type() == sandbox_path::Type::Parent && in_pod => {
+            let details = source.sandbox_path.as_ref().ok_or_else(|| missing("sandbox_path"))?;
+            let relative = sandbox("source.sandbox_path.path", &details.path)?;
+            match relative {
+                VolumeSource::Sandbox { path } if details.r#type() == sandbox_path::Type::Parent && in_pod => {
                     Ok(VolumeSource::Pod { path })
                 }
-                _ if own.r#type() == sandbox_path::Type::Parent => {
+                _ if details.r#type() == sandbox_path::Type::Parent => {
                     let text = "source.sandbox_path.type: PARENT is only for tasks of a group; use SELF";
                     Err(invalid(text.into()))
                 }
-                inner => Ok(inner),
+                relative => Ok(relative),
             }
         }
         Type::Secret => {
@@ -121,48 +121,48 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
 }
 
 fn sandbox(field: &str, path: &str) -> Result<VolumeSource, LaunchFailure> {
-    let inner = Path::new(path);
-    if path.is_empty() || path.contains('\0') || inner.is_absolute() || !is_plain(inner) {
+    let relative = Path::new(path);
+    if path.is_empty() || path.contains('\0') || relative.is_absolute() || !has_no_parent_dir(relative) {
         let problem = "must be a path in the sandbox, without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let path = inner.components().filter(|part| *part != Component::CurDir).collect();
+    let path = relative.components().filter(|part| *part != Component::CurDir).collect();
     Ok(VolumeSource::Sandbox { path })
 }
 
 fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, LaunchFailure> {
-    let place = Path::new(path);
-    if path.contains('\0') || !place.is_absolute() || !is_plain(place) {
+    let requested_path = Path::new(path);
+    if path.contains('\0') || !requested_path.is_absolute() || !has_no_parent_dir(requested_path) {
         let problem = "must be an absolute path without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let allowed = policy.host_volumes.iter().filter(|allowed| place.starts_with(allowed));
+    let allowed = policy.host_volumes.iter().filter(|allowed| requested_path.starts_with(allowed));
     let allowed = allowed.max_by_key(|allowed| allowed.components().count());
     let Some(allowed) = allowed else {
-        let shown: Vec<_> = policy
+        let allowed_list: Vec<_> = policy
             .host_volumes
             .iter()
             .map(|path| path.display().to_string())
             .collect();
-        let shown = if shown.is_empty() {
+        let allowed_list = if allowed_list.is_empty() {
             "none".into()
         } else {
-            shown.join(", ")
+            allowed_list.join(", ")
         };
         return Err(unauthorized(format!(
-            "{field}: tasks of this agent may not mount `{}`; allowed directories: {shown} (--host-volumes)",
+            "{field}: tasks of this agent may not mount `{}`; allowed directories: {allowed_list} (--host-volumes)",
             path.escape_debug()
         )));
     };
-    let inner = place.strip_prefix(allowed).unwrap_or(place);
+    let relative = requested_path.strip_prefix(allowed).unwrap_or(requested_path);
     Ok(VolumeSource::Host {
         allowed: allowed.clone(),
-        path: inner.to_owned(),
+        path: relative.to_owned(),
     })
 }
 
 /// Returns true if the path has no `..`.
-fn is_plain(path: &Path) -> bool {
+fn has_no_parent_dir(path: &Path) -> bool {
     !path.components().any(|part| part == Component::ParentDir)
 }
 
@@ -184,7 +184,7 @@ mod tests {
             })),
             ..Default::default()
         };
-        let volumes = of(&task, &policy, false).map_err(|failure| format!("{:?} {}", failure.kind, failure.message))?;
+        let volumes = from_task(&task, &policy, false).map_err(|failure| format!("{:?} {}", failure.kind, failure.message))?;
         Ok(volumes.into_iter().next().unwrap())
     }
 
@@ -215,8 +215,8 @@ mod tests {
         };
         assert_eq!(host.source, source);
         assert!(!host.read_only);
-        let own = check(volume("/opt/x", "cache")).unwrap();
-        assert_eq!(own.source, VolumeSource::Sandbox { path: "cache".into() });
+        let details = check(volume("/opt/x", "cache")).unwrap();
+        assert_eq!(details.source, VolumeSource::Sandbox { path: "cache".into() });
         for (container_path, host_path, problem) in [
             (
                 "a",
@@ -257,7 +257,7 @@ mod tests {
             })),
             ..Default::default()
         };
-        let volumes = of(&task, &Policy::default(), true).unwrap();
+        let volumes = from_task(&task, &Policy::default(), true).unwrap();
         assert_eq!(volumes[0].source, VolumeSource::Pod { path: "shared".into() });
     }
 
@@ -270,7 +270,7 @@ mod tests {
                 ..Default::default()
             })
         };
-        let value = check(secret(secrets::of(b"s3cret"))).unwrap();
+        let value = check(secret(secrets::from_task(b"s3cret"))).unwrap();
         assert!(value.read_only, "though it asks for more");
         assert!(!format!("{value:?}").contains("s3cret"));
         let reference = v1::Secret {

@@ -20,7 +20,7 @@ use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// Scans take at most this fraction (one in N) of the time.
-const BUSY_SHARE: u32 = 10;
+const SCAN_DUTY_DIVISOR: u32 = 10;
 
 /// Removes the sandboxes of finished containers: periodically, and when a pull needs their space.
 #[derive(Debug, Clone)]
@@ -29,24 +29,24 @@ struct SandboxCollector {
     launcher: Weak<Launcher>,
     events: mpsc::WeakSender<Event>,
     /// Serializes removals.
-    removing: Arc<Mutex<()>>,
+    removal_lock: Arc<Mutex<()>>,
 }
 
 impl SandboxCollector {
     /// Removes the sandboxes that are too old for a disk with this `used` fraction, until `is_enough`. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
-        let _alone = self.removing.lock();
-        let (answer, answered) = oneshot::channel();
-        let look = Event::Inspect(Box::new(move |core: &Core| {
+        let _guard = self.removal_lock.lock();
+        let (reply, response) = oneshot::channel();
+        let query = Event::Inspect(Box::new(move |core: &Core| {
             let tasks = core
                 .tasks()
                 .map(|(_, task)| task.container.pod().unwrap_or_else(|| task.container.clone()));
             let executors = core.executors().map(|(_, executor)| executor.container.clone());
             let live: HashSet<String> = tasks.chain(executors).map(|container| container.0).collect();
-            let _ = answer.send(live);
+            let _ = reply.send(live);
         }));
-        self.events.upgrade()?.blocking_send(look).ok()?;
-        let live = answered.blocking_recv().ok()?;
+        self.events.upgrade()?.blocking_send(query).ok()?;
+        let live = response.blocking_recv().ok()?;
         let launcher = self.launcher.upgrade()?;
         let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
         let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, is_enough);
@@ -68,7 +68,7 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
     let sandboxes = SandboxCollector {
         launcher: Arc::downgrade(&launcher),
         events: events.downgrade(),
-        removing: Arc::default(),
+        removal_lock: Arc::default(),
     };
     launcher.images.store().reclaim_from(Box::new(sandboxes.clone()));
     let gc_interval = GC_INTERVAL.min(launcher.config.gc_delay).max(Duration::from_secs(1));
@@ -76,8 +76,8 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
     let mut was_full = false;
     loop {
         gc.tick().await;
-        let (owner, sandboxes) = (Arc::clone(&launcher), sandboxes.clone());
-        let used = tokio::task::spawn_blocking(move || collect(&owner, &sandboxes));
+        let (launcher_ref, sandboxes) = (Arc::clone(&launcher), sandboxes.clone());
+        let used = tokio::task::spawn_blocking(move || collect(&launcher_ref, &sandboxes));
         let used = used.await.ok().flatten();
         let is_full = used.is_some_and(|used| used + launcher.config.gc_headroom >= 1.0);
         if is_full != was_full {
@@ -122,44 +122,44 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
     if launcher.disk.name().is_none() {
         return;
     }
-    let mut pause = INTERVAL;
-    let mut held = HashMap::new();
+    let mut interval = INTERVAL;
+    let mut last_usage = HashMap::new();
     loop {
-        tokio::time::sleep(pause).await;
-        let (answer, answered) = oneshot::channel();
-        let looking = Arc::clone(&launcher);
-        let look = move |core: &Core| drop(answer.send(limited(core, &looking.layout)));
-        let look = Event::Inspect(Box::new(look));
-        if events.send(look).await.is_err() {
+        tokio::time::sleep(interval).await;
+        let (reply, response) = oneshot::channel();
+        let query_launcher = Arc::clone(&launcher);
+        let query = move |core: &Core| drop(reply.send(limited_directories(core, &query_launcher.layout)));
+        let query = Event::Inspect(Box::new(query));
+        if events.send(query).await.is_err() {
             return;
         }
-        let Ok(limited) = answered.await else { return };
-        let began = Instant::now();
-        let owner = Arc::clone(&launcher);
-        let before = std::mem::take(&mut held);
+        let Ok(directories) = response.await else { return };
+        let started = Instant::now();
+        let launcher_ref = Arc::clone(&launcher);
+        let previous_usage = std::mem::take(&mut last_usage);
         let found = tokio::task::spawn_blocking(move || {
-            let (mut held, mut beyond) = (HashMap::new(), Vec::new());
-            for limited in limited {
-                let Some(used) = measured(&owner, &limited) else {
+            let (mut last_usage, mut exceeded) = (HashMap::new(), Vec::new());
+            for limited in directories {
+                let Some(used) = measure(&launcher_ref, &limited) else {
                     continue;
                 };
                 // An executor whose limit shrank when a task finished may keep the data that it had.
-                if used > limited.bytes.max(before.get(&limited.directory).copied().unwrap_or(0)) {
-                    beyond.push((limited.container, used));
+                if used > limited.bytes.max(previous_usage.get(&limited.directory).copied().unwrap_or(0)) {
+                    exceeded.push((limited.container, used));
                 } else {
-                    held.insert(limited.directory, used);
+                    last_usage.insert(limited.directory, used);
                 }
             }
-            (held, beyond)
+            (last_usage, exceeded)
         });
-        let (holding, beyond) = found.await.unwrap_or_default();
-        held = holding;
-        for (container, used_bytes) in beyond {
+        let (new_usage, exceeded) = found.await.unwrap_or_default();
+        last_usage = new_usage;
+        for (container, used_bytes) in exceeded {
             tracing::info!(container_id = %container, used_bytes, "a task exceeded its disk limit");
             let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
         }
         // The time may include a pause of the agent or of the disk.
-        pause = (began.elapsed() * BUSY_SHARE).clamp(INTERVAL, 20 * INTERVAL);
+        interval = (started.elapsed() * SCAN_DUTY_DIVISOR).clamp(INTERVAL, 20 * INTERVAL);
     }
 }
 
@@ -173,7 +173,7 @@ struct LimitedDirectory {
     bytes: u64,
 }
 
-fn limited(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
+fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
     let running = core.tasks().filter(|(_, task)| task.pid().is_some());
     let tasks = running.flat_map(|(name, task)| {
         let limited = |is_volume, directory, bytes| LimitedDirectory {
@@ -197,7 +197,7 @@ fn limited(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let sandbox = sandbox.ok()?;
         let (directory, bytes) = match executor.is_pod() {
             true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
-            false => (sandbox, task_spec::disk_bytes_of(&core.size(name)?.parts)),
+            false => (sandbox, task_spec::executor_disk_bytes(&core.executor_resources(name)?.parts)),
         };
         Some(LimitedDirectory {
             container,
@@ -210,7 +210,7 @@ fn limited(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
 }
 
 /// Scans a directory, unless it has a kernel quota.
-fn measured(launcher: &Launcher, limited: &LimitedDirectory) -> Option<u64> {
+fn measure(launcher: &Launcher, limited: &LimitedDirectory) -> Option<u64> {
     let disk = match limited.is_volume {
         true => launcher.persistent.disk(),
         false => &launcher.disk,

@@ -48,16 +48,16 @@ pub(crate) struct UsageSampler(Arc<Mutex<State>>);
 struct State {
     is_measuring: bool,
     /// The time and the counters of the last sample.
-    before: Option<(Instant, Counters)>,
+    previous: Option<(Instant, Counters)>,
     usage: Option<Usage>,
-    past: UsageHistory,
+    history: UsageHistory,
 }
 
 /// The history of the last 30 minutes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UsageHistory {
     /// The total of all containers.
-    pub(crate) together: History<UsageSample>,
+    pub(crate) total: History<UsageSample>,
     /// The host's pressure.
     pub(crate) pressure: History<HostPressure>,
     /// Each current container.
@@ -92,26 +92,26 @@ struct Counter {
 
 impl UsageSampler {
     /// Returns the last sample, and starts taking the next.
-    pub(crate) fn ask(&self, launcher: &Arc<Launcher>, sandboxes: &HashMap<ContainerId, Sandbox>) -> Option<Usage> {
+    pub(crate) fn poll(&self, launcher: &Arc<Launcher>, sandboxes: &HashMap<ContainerId, Sandbox>) -> Option<Usage> {
         let mut state = self.0.lock();
         if !std::mem::replace(&mut state.is_measuring, true) {
-            let (meter, launcher, sandboxes) = (self.clone(), Arc::clone(launcher), sandboxes.clone());
-            tokio::task::spawn_blocking(move || meter.measure(&launcher, &sandboxes));
+            let (usage_sampler, launcher, sandboxes) = (self.clone(), Arc::clone(launcher), sandboxes.clone());
+            tokio::task::spawn_blocking(move || usage_sampler.measure(&launcher, &sandboxes));
         }
         state.usage.clone()
     }
 
-    pub(crate) fn past(&self) -> UsageHistory {
-        self.0.lock().past.clone()
+    pub(crate) fn history(&self) -> UsageHistory {
+        self.0.lock().history.clone()
     }
 
     fn measure(&self, launcher: &Launcher, sandboxes: &HashMap<ContainerId, Sandbox>) {
         let count = |(container, sandbox): (&ContainerId, &Sandbox)| {
             // A container that has just exited counts as zero.
-            let own = launcher.containerizer.usage(container).unwrap_or_default();
+            let usage = launcher.containerizer.usage(container).unwrap_or_default();
             let counter = Counter {
-                cpu_usec: own.cpu_usec.unwrap_or_default(),
-                mem_bytes: own.memory_bytes.unwrap_or_default(),
+                cpu_usec: usage.cpu_usec.unwrap_or_default(),
+                mem_bytes: usage.memory_bytes.unwrap_or_default(),
                 disk_bytes: launcher.disk.used(&sandbox.path).ok().flatten().unwrap_or_default(),
                 role: sandbox.role.clone(),
             };
@@ -119,36 +119,36 @@ impl UsageSampler {
         };
         let counters = sandboxes.iter().map(count).collect();
         let at_ms = unix_time::now().as_millis();
-        self.0.lock().take(Instant::now(), at_ms as u64, counters, waited());
+        self.0.lock().record_sample(Instant::now(), at_ms as u64, counters, read_host_pressure());
     }
 }
 
 impl State {
-    fn take(&mut self, now: Instant, at_ms: u64, counters: Counters, waited: Option<HostPressure>) {
+    fn record_sample(&mut self, now: Instant, at_ms: u64, counters: Counters, host_pressure: Option<HostPressure>) {
         self.is_measuring = false;
-        let past = &mut self.past;
-        past.containers.retain(|container, _| counters.contains_key(container));
-        if let Some(waited) = waited {
-            past.pressure.push(at_ms, waited);
+        let history = &mut self.history;
+        history.containers.retain(|container, _| counters.contains_key(container));
+        if let Some(host_pressure) = host_pressure {
+            history.pressure.push(at_ms, host_pressure);
         }
-        if let Some((at, before)) = &self.before {
+        if let Some((at, previous)) = &self.previous {
             let mut sum = Usage::default();
             let mut roles: BTreeMap<&str, RoleUsage> = BTreeMap::new();
             for (container, counter) in &counters {
-                let cpus = cpus(before.get(container), counter, now - *at);
+                let cpus = cpus(previous.get(container), counter, now - *at);
                 // A pod's usage already includes its containers.
                 if container.pod().is_none_or(|pod| !counters.contains_key(&pod)) {
                     sum.cpus += cpus;
                     sum.mem_bytes += counter.mem_bytes;
                     sum.disk_bytes += counter.disk_bytes;
-                    let own = roles.entry(&counter.role).or_default();
-                    own.cpus += cpus;
-                    own.mem_bytes += counter.mem_bytes;
-                    own.disk_bytes += counter.disk_bytes;
+                    let entry = roles.entry(&counter.role).or_default();
+                    entry.cpus += cpus;
+                    entry.mem_bytes += counter.mem_bytes;
+                    entry.disk_bytes += counter.disk_bytes;
                 }
                 let mem_bytes = counter.mem_bytes;
-                let own = past.containers.entry(container.clone()).or_default();
-                own.push(at_ms, UsageSample { cpus, mem_bytes });
+                let entry = history.containers.entry(container.clone()).or_default();
+                entry.push(at_ms, UsageSample { cpus, mem_bytes });
             }
             sum.roles = roles
                 .into_iter()
@@ -158,30 +158,30 @@ impl State {
                 })
                 .collect();
             let (cpus, mem_bytes) = (sum.cpus, sum.mem_bytes);
-            past.together.push(at_ms, UsageSample { cpus, mem_bytes });
+            history.total.push(at_ms, UsageSample { cpus, mem_bytes });
             self.usage = Some(sum);
         }
-        self.before = Some((now, counters));
+        self.previous = Some((now, counters));
     }
 }
 
 /// Returns a container's average number of busy CPUs.
-fn cpus(before: Option<&Counter>, now: &Counter, span: Duration) -> f64 {
-    let before = before.map_or(0, |before| before.cpu_usec);
-    let cpus = now.cpu_usec.saturating_sub(before) as f64 / 1e6 / span.as_secs_f64().max(1e-3);
+fn cpus(previous: Option<&Counter>, now: &Counter, elapsed: Duration) -> f64 {
+    let previous = previous.map_or(0, |previous| previous.cpu_usec);
+    let cpus = now.cpu_usec.saturating_sub(previous) as f64 / 1e6 / elapsed.as_secs_f64().max(1e-3);
     (cpus * 1000.0).round() / 1000.0
 }
 
 /// Reads the host's pressure, if the kernel reports it.
-fn waited() -> Option<HostPressure> {
-    let of = |resource: &str| {
+fn read_host_pressure() -> Option<HostPressure> {
+    let read = |resource: &str| {
         let text = std::fs::read(format!("/proc/pressure/{resource}")).ok()?;
         pressure(&text).map(|pressure| pressure.some_percent)
     };
     Some(HostPressure {
-        cpu: of("cpu")?,
-        memory: of("memory")?,
-        io: of("io")?,
+        cpu: read("cpu")?,
+        memory: read("memory")?,
+        io: read("io")?,
     })
 }
 
@@ -191,7 +191,7 @@ mod tests {
 
     use super::*;
 
-    fn counters(of: &[(&str, u64, u64)]) -> Counters {
+    fn counters(read: &[(&str, u64, u64)]) -> Counters {
         let one = |(container, cpu_usec, mem_bytes): &(&str, u64, u64)| {
             let counter = Counter {
                 cpu_usec: *cpu_usec,
@@ -201,13 +201,13 @@ mod tests {
             };
             (ContainerId((*container).to_owned()), counter)
         };
-        of.iter().map(one).collect()
+        read.iter().map(one).collect()
     }
 
     #[test]
     fn what_a_pod_has_is_counted_once_and_each_container_has_its_own() {
         let (mut state, begin) = (State::default(), Instant::now());
-        state.take(
+        state.record_sample(
             begin,
             0,
             counters(&[("a", 0, 10), ("pod", 0, 30), ("pod.x", 0, 20)]),
@@ -215,12 +215,12 @@ mod tests {
         );
         assert_eq!(state.usage, None, "nobody knows yet how busy they are");
         let after = counters(&[("a", 5_000_000, 10), ("pod", 10_000_000, 30), ("pod.x", 10_000_000, 20)]);
-        let waited = HostPressure {
+        let host_pressure = HostPressure {
             cpu: 1.5,
             memory: 0.0,
             io: 2.0,
         };
-        state.take(begin + Duration::from_secs(10), 10_000, after, Some(waited));
+        state.record_sample(begin + Duration::from_secs(10), 10_000, after, Some(host_pressure));
         let of_role = |role: &str, cpus, mem_bytes| RoleUsage {
             role: role.to_owned(),
             cpus,
@@ -234,18 +234,18 @@ mod tests {
             roles: vec![of_role("ads", 0.5, 10), of_role("shop", 1.0, 30)],
         };
         assert_eq!(state.usage, Some(expected));
-        let own = &state.past.containers[&ContainerId("pod.x".to_owned())];
-        assert_eq!(json!(own), json!([{ "at_ms": 10_000, "cpus": 1.0, "mem_bytes": 20 }]));
+        let entry = &state.history.containers[&ContainerId("pod.x".to_owned())];
+        assert_eq!(json!(entry), json!([{ "at_ms": 10_000, "cpus": 1.0, "mem_bytes": 20 }]));
         assert_eq!(
-            json!(state.past.pressure),
+            json!(state.history.pressure),
             json!([{ "at_ms": 10_000, "cpu": 1.5, "memory": 0.0, "io": 2.0 }])
         );
-        state.take(
+        state.record_sample(
             begin + Duration::from_secs(20),
             20_000,
             counters(&[("a", 5_000_000, 10)]),
             None,
         );
-        assert_eq!(state.past.containers.len(), 1, "what has ended is forgotten");
+        assert_eq!(state.history.containers.len(), 1, "what has ended is forgotten");
     }
 }

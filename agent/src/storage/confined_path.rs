@@ -37,9 +37,9 @@ impl Destination {
         })
     }
 
-    /// Creates a new file and its parent directories. The agent owns it until [`Self::give`].
+    /// Creates a new file and its parent directories. The agent owns it until [`Self::set_owner_and_mode`].
     pub(crate) fn create(&self, path: &Path) -> io::Result<File> {
-        self.parents(path)?;
+        self.create_parents(path)?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
         let file = self.resolve(path, flags, Mode::RUSR | Mode::WUSR)?;
         Ok(File::from(file))
@@ -57,7 +57,7 @@ impl Destination {
     }
 
     /// Sets a file's owner to the user, and its mode without the setuid, setgid and sticky bits.
-    pub(crate) fn give(&self, file: &File, mode: u32) -> io::Result<()> {
+    pub(crate) fn set_owner_and_mode(&self, file: &File, mode: u32) -> io::Result<()> {
         fchown(file, Some(self.uid.as_raw()), Some(self.gid.as_raw()))?;
         Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(mode & 0o777))?)
     }
@@ -70,20 +70,20 @@ impl Destination {
 
     /// Creates a directory and its parents. Existing ones are unchanged.
     pub(crate) fn directory(&self, path: &Path) -> io::Result<()> {
-        let mut made = PathBuf::new();
+        let mut created = PathBuf::new();
         for (depth, part) in path.components().enumerate() {
             let Component::Normal(name) = part else {
-                return Err(leaves(path));
+                return Err(escape_error(path));
             };
             if depth >= DEPTH_MAX {
-                return Err(io::Error::other(format!("is more than {DEPTH_MAX} directories deep")));
+                return Err(io::Error::other(format!("the path is more than {DEPTH_MAX} directories deep")));
             }
-            let parent = self.enter(&made)?;
-            made.push(name);
+            let parent = self.open_directory(&created)?;
+            created.push(name);
             match rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755)) {
                 Ok(()) => {
                     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW;
-                    let directory = self.resolve(&made, flags, Mode::empty())?;
+                    let directory = self.resolve(&created, flags, Mode::empty())?;
                     rustix::fs::chownat(&directory, "", Some(self.uid), Some(self.gid), AtFlags::EMPTY_PATH)?;
                 }
                 Err(Errno::EXIST) => {}
@@ -95,13 +95,13 @@ impl Destination {
 
     /// Creates a symlink whose target is within the directory.
     pub(crate) fn symlink(&self, path: &Path, target: &Path) -> io::Result<()> {
-        if !stays(path, target) {
+        if !stays_inside(path, target) {
             return Err(io::Error::other(format!(
                 "its target `{}` leads out of the directory",
                 target.display()
             )));
         }
-        self.parents(path)?;
+        self.create_parents(path)?;
         let (parent, name) = self.parent(path)?;
         match rustix::fs::symlinkat(target, &parent, name) {
             Err(Errno::EXIST) => {
@@ -123,14 +123,14 @@ impl Destination {
     pub(crate) fn hard_link(&self, path: &Path, target: &Path) -> io::Result<()> {
         let file = self.resolve(target, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
         let status = rustix::fs::fstat(&file)?;
-        let plain = rustix::fs::FileType::from_raw_mode(status.st_mode).is_file();
-        if !plain || status.st_uid != self.uid.as_raw() {
+        let is_file = rustix::fs::FileType::from_raw_mode(status.st_mode).is_file();
+        if !is_file || status.st_uid != self.uid.as_raw() {
             return Err(io::Error::other(format!(
                 "its target `{}` is not a file of the archive",
                 target.display()
             )));
         }
-        self.parents(path)?;
+        self.create_parents(path)?;
         let (parent, name) = self.parent(path)?;
         let from = format!("/proc/self/fd/{}", file.as_raw_fd());
         let link = || rustix::fs::linkat(CWD, &from, &parent, name, AtFlags::SYMLINK_FOLLOW);
@@ -143,7 +143,7 @@ impl Destination {
         }
     }
 
-    fn parents(&self, path: &Path) -> io::Result<()> {
+    fn create_parents(&self, path: &Path) -> io::Result<()> {
         match path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => self.directory(parent),
             _ => Ok(()),
@@ -151,17 +151,17 @@ impl Destination {
     }
 
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
-        let name = path.file_name().ok_or_else(|| leaves(path))?;
-        Ok((self.enter(path.parent().unwrap_or(Path::new("")))?, name))
+        let name = path.file_name().ok_or_else(|| escape_error(path))?;
+        Ok((self.open_directory(path.parent().unwrap_or(Path::new("")))?, name))
     }
 
-    fn enter(&self, path: &Path) -> io::Result<OwnedFd> {
+    fn open_directory(&self, path: &Path) -> io::Result<OwnedFd> {
         self.resolve(path, OFlags::PATH | OFlags::DIRECTORY, Mode::empty())
     }
 
     fn resolve(&self, path: &Path, flags: OFlags, mode: Mode) -> io::Result<OwnedFd> {
         resolve(&self.root, path, flags, mode).map_err(|errno| match errno {
-            Errno::XDEV => leaves(path),
+            Errno::XDEV => escape_error(path),
             errno => errno.into(),
         })
     }
@@ -169,7 +169,7 @@ impl Destination {
 
 /// Opens a path under a directory. Fails with `EXDEV` if it escapes, or crosses into another file system.
 pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -> rustix::io::Result<OwnedFd> {
-    let how = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
+    let resolve_flags = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
     let path = if path.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -183,7 +183,7 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -
     };
     // `EAGAIN` means that a concurrent rename interfered, so retry.
     for _ in 0..64 {
-        match rustix::fs::openat2(&root, path, flags | open, mode, how) {
+        match rustix::fs::openat2(&root, path, flags | open, mode, resolve_flags) {
             Err(Errno::AGAIN) => {}
             result => return result,
         }
@@ -192,7 +192,7 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -
 }
 
 /// Returns true if a symlink at `path` with this target lexically stays within the root.
-fn stays(path: &Path, target: &Path) -> bool {
+fn stays_inside(path: &Path, target: &Path) -> bool {
     let mut depth = path.components().count().saturating_sub(1);
     for part in target.components() {
         match part {
@@ -205,7 +205,7 @@ fn stays(path: &Path, target: &Path) -> bool {
     true
 }
 
-fn leaves(path: &Path) -> io::Error {
+fn escape_error(path: &Path) -> io::Error {
     io::Error::other(format!("`{}` leads out of the directory", path.display()))
 }
 
@@ -281,7 +281,7 @@ mod tests {
     fn special_bits_are_not_given() {
         let (_directory, root, destination) = destination();
         let file = destination.create(Path::new("deep/er/program")).unwrap();
-        destination.give(&file, 0o7755).unwrap();
+        destination.set_owner_and_mode(&file, 0o7755).unwrap();
         assert_eq!(root.join("deep/er/program").metadata().unwrap().mode() & 0o7777, 0o755);
         let deep: PathBuf = std::iter::repeat_n("d", 200).collect();
         assert!(destination.directory(&deep).unwrap_err().to_string().contains("deep"));

@@ -26,23 +26,23 @@ pub(crate) fn set_umask() {
 /// older agent may have started them without a private view.
 pub(crate) fn correct(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, is_private: bool) {
     for directory in [layout.work_dir(), runtime] {
-        report(directory, modes::deny_writing(directory));
+        log_failure(directory, modes::deny_writing(directory));
     }
     let directories = layout.private_directories().into_iter();
     for directory in directories.chain(RUNTIME.map(|name| runtime.join(name))) {
-        report(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
+        log_failure(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
     }
     // Any process that can open a lock file can take the lock.
     for file in [layout.lock(), layout.disk_of_others(), runtime.join("lock")] {
-        report(&file, modes::set(&file, PRIVATE_FILE));
+        log_failure(&file, modes::set(&file, PRIVATE_FILE));
     }
     let pods: HashSet<ContainerId> = running.iter().filter_map(ContainerId::pod).collect();
-    let (sandboxes, open) = (layout.sandboxes(), if is_private { UNLISTED } else { PUBLIC_DIRECTORY });
-    report(&sandboxes, modes::set(&sandboxes, open));
+    let (sandboxes, parent_mode) = (layout.sandboxes(), if is_private { UNLISTED } else { PUBLIC_DIRECTORY });
+    log_failure(&sandboxes, modes::set(&sandboxes, parent_mode));
     for framework in subdirectories(&sandboxes) {
-        report(&framework, modes::set(&framework, open));
+        log_failure(&framework, modes::set(&framework, parent_mode));
         for task in subdirectories(&framework) {
-            report(&task, correct_task(&task, running, &pods, is_private));
+            log_failure(&task, correct_task(&task, running, &pods, is_private));
         }
     }
 }
@@ -64,7 +64,7 @@ fn correct_task(
     };
     if let Some(pod) = subdirectories(task).find(|sandbox| is_one_of(pods, sandbox)) {
         let tasks = pod.join(TASKS);
-        report(&tasks, modes::deny_writing(&tasks));
+        log_failure(&tasks, modes::deny_writing(&tasks));
     }
     let is_in_use = subdirectories(task).any(|sandbox| is_one_of(running, &sandbox) || is_one_of(pods, &sandbox));
     match (is_private, is_in_use) {
@@ -80,7 +80,7 @@ fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     directories.map(|entry| entry.path())
 }
 
-fn report(path: &Path, result: io::Result<()>) {
+fn log_failure(path: &Path, result: io::Result<()>) {
     if let Err(error) = result
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -96,8 +96,8 @@ fn report(path: &Path, result: io::Result<()>) {
 /// # Errors
 /// The path is in such a directory.
 pub(crate) fn deny_agent_data(path: &Path, allowed: &Path) -> io::Result<()> {
-    let mut below = path.ancestors().take_while(|directory| *directory != allowed);
-    match below.find(|directory| is_agent_data(directory)) {
+    let mut ancestors_below = path.ancestors().take_while(|directory| *directory != allowed);
+    match ancestors_below.find(|directory| is_agent_data(directory)) {
         Some(directory) => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             format!("{} holds the data of other tasks", directory.display()),
@@ -111,12 +111,12 @@ fn is_agent_data(directory: &Path) -> bool {
         return false;
     };
     let layout = Layout::new(parent);
-    let is_named = directory == layout.sandboxes() || layout.private_directories().iter().any(|own| own == directory);
-    if is_named && layout.journal().exists() && layout.sandboxes().exists() {
+    let has_known_name = directory == layout.sandboxes() || layout.private_directories().iter().any(|private| private == directory);
+    if has_known_name && layout.journal().exists() && layout.sandboxes().exists() {
         return true;
     }
-    let is_named = RUNTIME.iter().any(|name| directory.ends_with(name));
-    is_named
+    let has_known_name = RUNTIME.iter().any(|name| directory.ends_with(name));
+    has_known_name
         && ["lock", "containers", "secrets"]
             .iter()
             .all(|name| parent.join(name).exists())

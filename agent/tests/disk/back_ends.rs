@@ -74,7 +74,7 @@ fn a_file_system_in_a_file_keeps_a_sandbox_within_its_limit() {
     for bytes in [MIB, 300 * MIB] {
         let sandbox = host.make(&disk, &format!("sized-{bytes}"), bytes);
         assert_exact(write(&sandbox.join("file"), u64::MAX), bytes);
-        disk.ended(&sandbox);
+        disk.container_exited(&sandbox);
         disk.remove(&sandbox).unwrap();
     }
 }
@@ -88,7 +88,7 @@ fn what_ended_is_shown_again_and_not_all_of_it_stays_mounted() {
         .collect();
     for sandbox in &sandboxes {
         fs::write(sandbox.join("file"), "kept").unwrap();
-        disk.ended(sandbox);
+        disk.container_exited(sandbox);
     }
     assert_eq!(host.mounts(), 0, "nothing is read");
     // Another agent process.
@@ -124,9 +124,9 @@ fn how_long_it_takes_to_make_a_sandbox() {
     for number in 0..40 {
         let sandbox = host.sandboxes().join("f/t").join(format!("c{number}"));
         let began = std::time::Instant::now();
-        disk.make(&sandbox, Some(Limit::fixed(64 * MIB))).unwrap();
+        disk.create(&sandbox, Some(Limit::fixed(64 * MIB))).unwrap();
         made.push(began.elapsed());
-        disk.ended(&sandbox);
+        disk.container_exited(&sandbox);
         disk.remove(&sandbox).unwrap();
         // One task at a time, so that the pool refills.
         std::thread::sleep(std::time::Duration::from_millis(50));
@@ -142,13 +142,13 @@ fn how_long_it_takes_to_make_a_sandbox() {
             let disk = &disk;
             scope.spawn(move || {
                 part.iter()
-                    .for_each(|sandbox| disk.make(sandbox, Some(Limit::fixed(64 * MIB))).unwrap())
+                    .for_each(|sandbox| disk.create(sandbox, Some(Limit::fixed(64 * MIB))).unwrap())
             });
         }
     });
     eprintln!("make: 100 on four threads {:?}", began.elapsed());
     let began = std::time::Instant::now();
-    sandboxes.iter().for_each(|sandbox| disk.ended(sandbox));
+    sandboxes.iter().for_each(|sandbox| disk.container_exited(sandbox));
     eprintln!("ended: 100 one by one {:?}", began.elapsed());
     sandboxes.iter().for_each(|sandbox| disk.remove(sandbox).unwrap());
 }
@@ -177,8 +177,8 @@ fn a_host_without_any_of_it_is_told_so() {
     );
     let sandbox = directory.path().join("sandboxes/c");
     let limit = Some(Limit::fixed(MIB));
-    disk.make(&sandbox, limit).unwrap();
-    assert!(disk.make(&sandbox, limit).is_err(), "it is there");
+    disk.create(&sandbox, limit).unwrap();
+    assert!(disk.create(&sandbox, limit).is_err(), "it is there");
     disk.remove(&sandbox).unwrap();
     assert!(!sandbox.exists());
 }
@@ -218,16 +218,16 @@ fn keeps_within(host: &Host, name: &str) {
 
     // One without a limit is a plain directory.
     let plain = host.sandboxes().join("f/t/plain");
-    disk.make(&plain, None).unwrap();
+    disk.create(&plain, None).unwrap();
     assert_eq!(disk.used(&plain).unwrap(), None);
     for sandbox in [first, second, plain] {
-        disk.ended(&sandbox);
+        disk.container_exited(&sandbox);
         disk.remove(&sandbox).unwrap();
         assert!(!sandbox.exists());
     }
     let again = host.make(&disk, "first", 2 * bytes);
     assert_exact(write(&again.join("a"), u64::MAX), 2 * bytes);
-    disk.ended(&again);
+    disk.container_exited(&again);
     disk.remove(&again).unwrap();
     grows_and_shrinks(host, &disk);
     assert_eq!(host.mounts(), 0, "a mount is left");
@@ -258,7 +258,7 @@ fn grows_and_shrinks(host: &Host, disk: &Disk) {
     rustix::fs::syncfs(File::open(&sandbox).unwrap()).unwrap();
     let left = write(&sandbox.join("d"), u64::MAX);
     assert!((3 * MIB..=5 * MIB).contains(&left), "{left} of 4 MiB");
-    disk.ended(&sandbox);
+    disk.container_exited(&sandbox);
     disk.resize(&sandbox, MIB).unwrap();
     disk.remove(&sandbox).unwrap();
 }
@@ -389,7 +389,7 @@ impl Host {
 
     fn make_with(&self, disk: &Disk, name: &str, limit: Limit) -> PathBuf {
         let sandbox = self.sandboxes().join("f/t").join(name);
-        disk.make(&sandbox, Some(limit)).unwrap();
+        disk.create(&sandbox, Some(limit)).unwrap();
         chown(&sandbox, Some(UID), Some(UID)).unwrap();
         sandbox
     }

@@ -295,7 +295,7 @@ fn tasks(core: &Core) -> response::GetTasks {
             (true, None) => &mut reply.queued_tasks,
             (false, _) => &mut reply.terminated_tasks,
         };
-        list.push(task.wire(name, None));
+        list.push(task.to_wire(name, None));
     }
     reply
 }

@@ -128,7 +128,7 @@ impl ContainerSummary {
     /// The resources include those of its tasks.
     #[allow(deprecated, reason = "tools of Mesos read `source`")]
     fn executor(core: &Core, name: &ExecutorName, executor: &Executor) -> Self {
-        let parts = core.size(name).map_or_else(Vec::new, |size| size.parts);
+        let parts = core.executor_resources(name).map_or_else(Vec::new, |size| size.parts);
         Self {
             container: executor.container.clone(),
             framework: name.framework.clone(),

@@ -338,7 +338,7 @@ pub(super) fn status(error: files::Error) -> Status {
     let text = error.to_string();
     match error {
         files::Error::NotFound(_) => Status::not_found(text),
-        files::Error::Refused { .. } => Status::permission_denied(text),
+        files::Error::Unreadable { .. } => Status::permission_denied(text),
         files::Error::Path(_) | files::Error::Id(_) => Status::invalid_argument(text),
     }
 }

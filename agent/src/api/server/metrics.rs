@@ -94,7 +94,7 @@ impl CoreMetrics {
             is_registered: core.is_registered(),
             frameworks: core.frameworks().count(),
             tasks,
-            ended: core.ended().clone(),
+            ended: core.terminated_counts().clone(),
             task_count: core.tasks().count(),
             unacknowledged_updates: core.tasks().map(|(_, task)| task.updates.len()).sum(),
             executors,
@@ -117,8 +117,8 @@ impl Api {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let disk_space = blocking(move || gc::disk_space(&work_dir)).await?;
         let mut metrics = core_metrics(&stats);
-        metrics.extend(fetcher_metrics(self.launcher.fetcher.figures()));
-        metrics.extend(image_metrics(self.launcher.images.figures()));
+        metrics.extend(fetcher_metrics(self.launcher.fetcher.metrics()));
+        metrics.extend(image_metrics(self.launcher.images.metrics()));
         metrics.extend(
             disk_space
                 .ok()

@@ -51,8 +51,8 @@ impl Api {
         let (work_dir, cpu_time) = blocking(measure).await?;
         Ok(MetricsSnapshot {
             core,
-            fetcher: self.launcher.fetcher.figures(),
-            images: self.launcher.images.figures(),
+            fetcher: self.launcher.fetcher.metrics(),
+            images: self.launcher.images.metrics(),
             containers,
             cpu_seconds: cpu_time.as_secs_f64(),
             work_dir,
@@ -99,7 +99,7 @@ impl MetricsSnapshot {
             TaskState::TaskDropped,
             TaskState::TaskGone,
         ] {
-            ended.by([("state", &label(state))], core.ended.get(&state).copied().unwrap_or(0));
+            ended.by([("state", &label(state))], core.terminated_counts.get(&state).copied().unwrap_or(0));
         }
         let help = "Number of status updates that no framework has acknowledged yet";
         page.gauge("proffer_agent_status_updates_waiting", help)

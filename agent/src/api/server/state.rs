@@ -194,7 +194,7 @@ impl Executor {
             true if task.latest == v1::TaskState::TaskStaging => &mut self.queued,
             true => &mut self.tasks,
         };
-        let mut task = task.wire(name, None);
+        let mut task = task.to_wire(name, None);
         redact::task(&mut task);
         list.push(task);
     }

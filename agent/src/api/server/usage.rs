@@ -29,10 +29,10 @@ pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryP
         Ok(running) => running,
         Err(status) => return error_response(&status),
     };
-    let past = api.meter.past();
+    let history = api.usage_sampler.history();
     let selected = running.iter().filter(|summary| parameters.matches(summary));
     let containers = selected.filter_map(|summary| {
-        let actual = past.containers.get(&summary.container)?;
+        let actual = history.containers.get(&summary.container)?;
         let points = match parameters.task_id {
             Some(_) => actual.clone(),
             None => actual.latest(),
@@ -45,5 +45,5 @@ pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryP
         }))
     });
     let containers: Vec<Value> = containers.collect();
-    Json(json!({ "together": past.together, "pressure": past.pressure, "containers": containers })).into_response()
+    Json(json!({ "together": history.total, "pressure": history.pressure, "containers": containers })).into_response()
 }

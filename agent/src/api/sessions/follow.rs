@@ -70,7 +70,7 @@ struct FollowedFile {
 
 impl FollowedFile {
     fn new(kind: data::Type, name: &'static str, sandbox: &Path) -> Self {
-        let offset = files::written(sandbox, name, 0, 0).map_or(0, |chunk| chunk.size);
+        let offset = files::read_task_output(sandbox, name, 0, 0).map_or(0, |chunk| chunk.size);
         FollowedFile { kind, name, offset }
     }
 
@@ -78,7 +78,7 @@ impl FollowedFile {
     async fn forward(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, ReaderGone> {
         let mut forwarded = false;
         // An unreadable file, such as a symlink in its place, counts as empty.
-        while let Ok(chunk) = files::written(sandbox, self.name, self.offset, CHUNK_BYTES) {
+        while let Ok(chunk) = files::read_task_output(sandbox, self.name, self.offset, CHUNK_BYTES) {
             if chunk.size < self.offset {
                 // The file was truncated or replaced, so start over.
                 self.offset = 0;

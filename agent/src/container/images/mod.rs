@@ -271,7 +271,7 @@ impl Images {
         swept.map_err(|error| error.to_string())
     }
 
-    pub(crate) fn figures(&self) -> StoreMetrics {
+    pub(crate) fn metrics(&self) -> StoreMetrics {
         self.store.figures()
     }
 

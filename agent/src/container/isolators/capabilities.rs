@@ -84,7 +84,7 @@ pub(super) fn image_capabilities(container: &ContainerSpec) -> u64 {
     let is_root = container
         .image
         .as_ref()
-        .is_some_and(|image| image.inner_id(container.user.uid) == 0);
+        .is_some_and(|image| image.id_in_image(container.user.uid) == 0);
     container.confinement.effective | if is_root { IMAGE_ROOT_CAPABILITIES } else { 0 }
 }
 

@@ -44,7 +44,7 @@ impl Isolator for UserIsolator {
             );
         }
         // Maps host IDs to those in the joined user namespace.
-        let inner = |id: u32| container.image.as_ref().map_or(id, |image| image.inner_id(id));
+        let inner = |id: u32| container.image.as_ref().map_or(id, |image| image.id_in_image(id));
         let groups: Vec<u8> = user
             .groups
             .iter()

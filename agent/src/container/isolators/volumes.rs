@@ -130,7 +130,7 @@ fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
 
 /// Returns the absolute path of a volume in the container.
 fn inner_path(spec: &ContainerSpec, volume: &Volume) -> PathBuf {
-    spec.inner_sandbox().join(&volume.target)
+    spec.sandbox_in_container().join(&volume.target)
 }
 
 /// Returns a volume's target as a trusted directory, a path under it, and `RESOLVE_*` flags.
@@ -138,7 +138,7 @@ fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
     match volume.target.strip_prefix("/") {
         Ok(path) => (PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS),
         Err(_) => (
-            spec.inner_sandbox().to_owned(),
+            spec.sandbox_in_container().to_owned(),
             volume.target.clone(),
             BENEATH | NO_LINKS,
         ),
@@ -163,7 +163,7 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
             return root.directory(path);
         }
         match root.create(path) {
-            Ok(file) => root.give(&file, 0o600),
+            Ok(file) => root.set_owner_and_mode(&file, 0o600),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
         }
@@ -175,11 +175,11 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
             create(shared, &spec.user, &path.join(rest))
         }
         Some((VolumeSource::Persistent { path }, rest)) => {
-            let (uid, gid) = spec.inner_owner();
+            let (uid, gid) = spec.owner_in_container();
             let groups = Vec::new();
             create(path, &User { uid, gid, groups }, rest)
         }
-        _ => match (path.strip_prefix(spec.inner_sandbox()), &spec.image) {
+        _ => match (path.strip_prefix(spec.sandbox_in_container()), &spec.image) {
             (Ok(rest), _) => create(&spec.sandbox, &spec.user, rest),
             (Err(_), Some(image)) => {
                 let mount_point = if is_directory {

@@ -133,7 +133,7 @@ impl Checks {
     }
 
     /// Adds the latest check results to a task status.
-    pub(super) fn describe(&self, name: &TaskName, status: &mut v1::TaskStatus) {
+    pub(super) fn add_results(&self, name: &TaskName, status: &mut v1::TaskStatus) {
         if let Some(task) = self.tasks.get(name) {
             status.healthy = task.current.healthy;
             status.check_status = task.current.status;
@@ -288,7 +288,7 @@ fn run_check(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Ve
     if !matches!(task.phase, Phase::Running { .. }) {
         return;
     }
-    let networks = core.own_networks(&task.container).unwrap_or_default().to_vec();
+    let networks = core.private_networks(&task.container).unwrap_or_default().to_vec();
     let Some(check) = core.checks.tasks.get_mut(name).and_then(|task| task.check(kind)) else {
         return;
     };

@@ -266,7 +266,7 @@ fn changes_that_nobody_acknowledges_do_not_pile_up() {
     assert_eq!(transcript.matches("check c1 status").count(), 50);
     assert_eq!(
         transcript.matches("write update running").count(),
-        super::UPDATES_WAITING_MAX
+        super::UNACKNOWLEDGED_UPDATES_MAX
     );
 }
 

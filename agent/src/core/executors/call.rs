@@ -14,7 +14,7 @@ use super::super::{
     Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
     status_updates,
 };
-use super::{Executor, Member, Phase, task_name, terminate};
+use super::{Executor, Membership, Phase, task_name, terminate};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 
@@ -230,19 +230,19 @@ fn reconcile_tasks(
         let Some(task) = core.tasks.get_mut(&task_name) else {
             continue;
         };
-        let TaskPhase::Delegated { given, killed: kill } = &mut task.phase else {
+        let TaskPhase::Delegated { sent, killed: kill } = &mut task.phase else {
             continue;
         };
         // An update from the executor proves that it received the task.
-        if *given == SentToExecutor::No || task.latest != v1::TaskState::TaskStaging {
+        if *sent == SentToExecutor::No || task.latest != v1::TaskState::TaskStaging {
             continue;
         }
-        *given = if received.contains(id) {
+        *sent = if received.contains(id) {
             SentToExecutor::Yes
         } else {
             SentToExecutor::No
         };
-        match (*given, kill) {
+        match (*sent, kill) {
             (SentToExecutor::Yes, _) => {}
             (_, Some(kill)) => killed.push((task_name, kill.cause)),
             (_, None) => queue.push((task.launched_at, id.clone())),
@@ -272,10 +272,10 @@ pub(super) fn deliver_tasks(core: &mut Core, name: &ExecutorName, effects: &mut 
         let Some(task) = core.tasks.get_mut(&task_name(name, &id)) else {
             continue;
         };
-        let TaskPhase::Delegated { given, .. } = &mut task.phase else {
+        let TaskPhase::Delegated { sent, .. } = &mut task.phase else {
             continue;
         };
-        *given = SentToExecutor::Yes;
+        *sent = SentToExecutor::Yes;
         if group.as_ref().map(|(name, _)| name) != task.group.as_ref() {
             launch_group(stream, group.take(), effects);
         }
@@ -356,15 +356,15 @@ fn handle_update(
         return Ok(());
     }
     check_update_size(&status, &task.updates)?;
-    let TaskPhase::Delegated { given, .. } = &mut task.phase else {
+    let TaskPhase::Delegated { sent, .. } = &mut task.phase else {
         return Err(invalid(format!(
             "`update.status.state` is {}, but the task has already reached a terminal state",
             status.state().as_str_name()
         )));
     };
-    *given = SentToExecutor::Yes;
+    *sent = SentToExecutor::Yes;
     let state = status.state();
-    let member = Member::of(core, &task_name);
+    let membership = Membership::find(core, &task_name);
     let status = fill_in_status(core, now, &task_name, name, status);
     if state.is_terminal()
         && let Some(task) = core.tasks.get_mut(&task_name)
@@ -375,8 +375,8 @@ fn handle_update(
         status_updates::push_status(core, now, &task_name, status, effects);
     }
     effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
-    if let (true, Some(member)) = (state.is_terminal(), member) {
-        terminate::task_ended(core, now, &member, true, effects);
+    if let (true, Some(membership)) = (state.is_terminal(), membership) {
+        terminate::task_terminated(core, now, &membership, true, effects);
     }
     Ok(())
 }
@@ -475,7 +475,7 @@ pub(in crate::core) fn detached(core: &mut Core, now: Timestamp, stream: u64) {
         .find(|(_, executor)| executor.stream == Some(stream));
     let Some((name, executor)) = found else { return };
     executor.stream = None;
-    executor.subscribe_by = Some(now.after(core.settings.executors.recovery));
+    executor.subscribe_deadline = Some(now.after(core.settings.executors.recovery));
     let name = name.clone();
     core.set_executor_timer(&name);
 }

@@ -71,7 +71,7 @@ pub(in crate::core) fn found(
     match found {
         Recovered::Running { pid } => {
             effects.push(Effect::Watch(executor.container.clone()));
-            executor.subscribe_by = Some(now.after(resubscribe_timeout));
+            executor.subscribe_deadline = Some(now.after(resubscribe_timeout));
             executor.phase = Phase::Running { pid };
             if let Some(ending) = ending {
                 executor.phase = Phase::Ending(Ending { pid, ..ending });
@@ -92,7 +92,7 @@ pub(in crate::core) fn found(
             now,
             name,
             -1,
-            |core, task| recover::lost(core, task, ending),
+            |core, task| recover::lost_status(core, task, ending),
             effects,
         ),
     }

@@ -3,7 +3,7 @@
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, v1};
 
-use super::super::launch::{leaving, validate_command, validate_container, validate_ids, validate_task};
+use super::super::launch::{agent_leaving_status, validate_command, validate_container, validate_ids, validate_task};
 use super::super::recover;
 use super::super::status_updates::{self, StatusDraft};
 use super::super::task::{SentToExecutor, Task};
@@ -27,10 +27,10 @@ pub(in crate::core) fn launch(
         framework: framework_id.to_owned(),
         executor: info.executor_id.value.clone(),
     };
-    let named = launch.tasks.len();
+    let requested_count = launch.tasks.len();
     let is_new = |task: &v1::TaskInfo| !core.tasks.contains_key(&task_name(&name, &task.task_id.value));
     let tasks: Vec<v1::TaskInfo> = launch.tasks.into_iter().filter(is_new).collect();
-    if tasks.is_empty() || (group && tasks.len() < named) {
+    if tasks.is_empty() || (group && tasks.len() < requested_count) {
         // A duplicate from the master: a task ID is launched at most once.
         tracing::warn!(framework_id, executor_id = name.executor, "ignored a duplicate launch");
         return;
@@ -71,10 +71,10 @@ pub(in crate::core) fn launch(
         (true, true) => {}
         (true, false) if start => terminate::report_exit(core, &name, 0, effects),
         (true, false) => core.forget_framework(framework_id),
-        (false, _) => begin(core, &name, &accepted, exists, effects),
+        (false, _) => start_or_resize(core, &name, &accepted, exists, effects),
     }
     core.set_executor_timer(&name);
-    call::deliver(core, &name, effects);
+    call::deliver_tasks(core, &name, effects);
 }
 
 /// Validates the tasks and returns the rejection of each, if any. A task group is rejected as a whole.
@@ -96,33 +96,33 @@ fn validate_tasks(
             .by_agent(reason)
             .with_message(message)
     };
-    let here = core.executors.get(name);
-    let pod = here.map_or(info.r#type() == v1::executor_info::Type::Default, Executor::is_pod);
-    let all = match here {
-        _ if core.leaving => Some(leaving()),
-        Some(executor) if executor.is_ending() => Some(terminated(core, name)),
-        None if !start => Some(terminated(core, name)),
+    let existing = core.executors.get(name);
+    let pod = existing.map_or(info.r#type() == v1::executor_info::Type::Default, Executor::is_pod);
+    let common_rejection = match existing {
+        _ if core.leaving => Some(agent_leaving_status()),
+        Some(executor) if executor.is_terminating() => Some(executor_terminated_status(core, name)),
+        None if !start => Some(executor_terminated_status(core, name)),
         None => {
-            let refused = validate_executor(core, name, info).or_else(|| validate_networks(info, tasks));
-            refused.map(|message| error(format!("executor.{message}")))
+            let problem = validate_executor(core, name, info).or_else(|| validate_networks(info, tasks));
+            problem.map(|message| error(format!("executor.{message}")))
         }
         Some(_) => None,
     };
-    if all.is_some() {
-        return vec![all; tasks.len()];
+    if common_rejection.is_some() {
+        return vec![common_rejection; tasks.len()];
     }
-    let each = tasks.iter().map(|task| {
+    let problems = tasks.iter().map(|task| {
         let name = task_name(name, &task.task_id.value);
         match pod {
             true => validate_task(&name, task).or_else(|| volumes::mounts(core, task).err()),
             false => validate_ids(&name).or_else(|| volumes::reject_on_delegated_task(task)),
         }
     });
-    let each: Vec<Option<String>> = each.collect();
+    let problems: Vec<Option<String>> = problems.collect();
     if !group {
-        return each.into_iter().map(|message| message.map(error)).collect();
+        return problems.into_iter().map(|message| message.map(error)).collect();
     }
-    let first = each.iter().enumerate().find_map(|(index, message)| {
+    let first = problems.iter().enumerate().find_map(|(index, message)| {
         let message = message.as_ref()?;
         Some(error(format!(
             "invalid task group: task_group.tasks[{index}].{message}"
@@ -132,7 +132,7 @@ fn validate_tasks(
 }
 
 /// Returns the status of a task that the master sent to an executor that has terminated.
-fn terminated(core: &Core, name: &ExecutorName) -> StatusDraft {
+fn executor_terminated_status(core: &Core, name: &ExecutorName) -> StatusDraft {
     let state = match recover::is_partition_aware(core, &name.framework) {
         true => v1::TaskState::TaskDropped,
         false => v1::TaskState::TaskLost,
@@ -150,13 +150,13 @@ fn validate_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) 
         .as_ref()
         .and_then(|command| validate_command(command, info.container.as_deref()))
         .or_else(|| info.container.as_deref().and_then(validate_container))
-        .or_else(|| volumes::of(core, &info.resources).err())
+        .or_else(|| volumes::mounts_for_resources(core, &info.resources).err())
 }
 
 /// Validates the networks of an executor or pod. Port mappings may use the ports of the first tasks.
 fn validate_networks(info: &v1::ExecutorInfo, tasks: &[v1::TaskInfo]) -> Option<String> {
-    let of_tasks = tasks.iter().map(|task| &task.resources[..]);
-    let resources: Vec<_> = of_tasks.chain([&info.resources[..]]).collect();
+    let task_resources = tasks.iter().map(|task| &task.resources[..]);
+    let resources: Vec<_> = task_resources.chain([&info.resources[..]]).collect();
     networks::group_request(info.container.as_deref(), &resources).err()
 }
 
@@ -175,7 +175,7 @@ fn add_executor(
         token: core.ids.token(),
     };
     let mut executor = Executor::new(info, record.container.clone(), record.token.clone());
-    executor.subscribe_by = Some(now.after(core.settings.executors.registration));
+    executor.subscribe_deadline = Some(now.after(core.settings.executors.registration));
     core.containers
         .insert(executor.container.clone(), Owner::Executor(name.clone()));
     core.executors.insert(name.clone(), executor);
@@ -208,7 +208,7 @@ fn add_task(
     } else {
         executor.queue.push(name.task.clone());
         task.phase = super::super::Phase::Delegated {
-            given: SentToExecutor::No,
+            sent: SentToExecutor::No,
             killed: None,
         };
     }
@@ -218,12 +218,12 @@ fn add_task(
 }
 
 /// Emits the launch or resize effects for the accepted tasks.
-fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bool, effects: &mut Vec<Effect>) {
-    let (Some(executor), Some(size)) = (core.executors.get(name), core.size(name)) else {
+fn start_or_resize(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bool, effects: &mut Vec<Effect>) {
+    let (Some(executor), Some(size)) = (core.executors.get(name), core.executor_resources(name)) else {
         return;
     };
     let framework = core.frameworks.get(&name.framework).cloned().unwrap_or_default();
-    let order = |start: Start| ExecutorLaunchInfo {
+    let launch_info = |start: Start| ExecutorLaunchInfo {
         info: executor.info.clone(),
         start,
         size: size.clone(),
@@ -235,7 +235,7 @@ fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bo
                     container: task.container.clone(),
                     framework: framework.clone(),
                     task: task.info.clone(),
-                    executor: Some(order(Start::Task)),
+                    executor: Some(launch_info(Start::Task)),
                     volumes: volumes::mounts(core, &task.info).unwrap_or_default(),
                 })));
             }
@@ -245,8 +245,8 @@ fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bo
             container: executor.container.clone(),
             framework,
             task: core.synthetic_task(name, executor),
-            executor: Some(order(Start::Executor(executor.token.clone()))),
-            volumes: volumes::of(core, &executor.info.resources).unwrap_or_default(),
+            executor: Some(launch_info(Start::Executor(executor.token.clone()))),
+            volumes: volumes::mounts_for_resources(core, &executor.info.resources).unwrap_or_default(),
         }))),
     }
 }

@@ -35,7 +35,7 @@ pub use call::{ExecutorCall, Rejection, RejectionKind};
 pub(super) use call::{call, detached, message};
 pub(super) use container_events::{exited, found, launched};
 pub(super) use launch::launch;
-pub(super) use terminate::{disk_exceeded, end_group, end_task, expire, shut_all_down, shutdown, task_ended};
+pub(super) use terminate::{disk_exceeded, terminate_group, kill_delegated_task, expire, shut_down_all, shutdown, task_terminated};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
@@ -77,7 +77,7 @@ pub struct Executor {
     stream: Option<u64>,
     subscribed: bool,
     /// The deadline for subscribing.
-    subscribe_by: Option<Timestamp>,
+    subscribe_deadline: Option<Timestamp>,
     timer: Option<Timestamp>,
 }
 
@@ -116,7 +116,7 @@ impl Executor {
             token,
             stream: None,
             subscribed: false,
-            subscribe_by: None,
+            subscribe_deadline: None,
             timer: None,
         }
     }
@@ -152,7 +152,7 @@ impl Executor {
     }
 
     /// Returns true if it accepts no more tasks.
-    fn is_ending(&self) -> bool {
+    fn is_terminating(&self) -> bool {
         matches!(
             self.phase,
             Phase::Ending(_) | Phase::Launching { cancelled: Some(_) } | Phase::Recovering { ending: Some(_) }
@@ -162,7 +162,7 @@ impl Executor {
     fn next_deadline(&self) -> Option<Timestamp> {
         match self.phase {
             Phase::Ending(ending) => ending.force_at,
-            Phase::Running { .. } if self.stream.is_none() => self.subscribe_by,
+            Phase::Running { .. } if self.stream.is_none() => self.subscribe_deadline,
             _ => None,
         }
     }
@@ -170,15 +170,15 @@ impl Executor {
 
 /// A task's membership in an executor and a task group.
 #[derive(Debug, Clone)]
-pub(super) struct Member {
+pub(super) struct Membership {
     executor: ExecutorName,
     task: String,
     group: Option<String>,
 }
 
-impl Member {
+impl Membership {
     /// Returns `None` for a command task.
-    pub(super) fn of(core: &Core, name: &TaskName) -> Option<Self> {
+    pub(super) fn find(core: &Core, name: &TaskName) -> Option<Self> {
         let task = core.tasks.get(name)?;
         Some(Self {
             executor: ExecutorName {
@@ -238,7 +238,7 @@ impl Core {
         };
         let (name, executor) = self.executors.get_key_value(name)?;
         executor.pid()?;
-        Some((name, self.synthetic_task(name, executor), self.size(name)?.parts))
+        Some((name, self.synthetic_task(name, executor), self.executor_resources(name)?.parts))
     }
 
     /// Describes an executor's program as a `TaskInfo`, so that it can be launched like a task.
@@ -255,7 +255,7 @@ impl Core {
     }
 
     /// Returns the resources of an executor's container or pod.
-    pub(crate) fn size(&self, name: &ExecutorName) -> Option<ResizeRequest> {
+    pub(crate) fn executor_resources(&self, name: &ExecutorName) -> Option<ResizeRequest> {
         let executor = self.executors.get(name)?;
         let mut parts = vec![ResourceShare {
             resources: executor.info.resources.clone(),

@@ -10,7 +10,7 @@ use super::super::{
     Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
     terminate as tasks,
 };
-use super::{Member, Phase, call, task_name};
+use super::{Membership, Phase, call, task_name};
 use crate::storage::checkpoint::record::{Cause, ExecutorEnding, Fact};
 
 /// Handles a shutdown request from the framework. For a command task, it kills the task.
@@ -30,12 +30,12 @@ pub(in crate::core) fn shutdown(
     let task = task_name(&name, &name.executor);
     if core.tasks.get(&task).is_some_and(|task| task.executor.is_none()) {
         let grace = core.settings.kill_grace;
-        tasks::end(core, now, &task, Cause::Killed, grace, effects);
+        tasks::terminate(core, now, &task, Cause::Killed, grace, effects);
     }
 }
 
 /// Shuts down the executors of one framework, or of all if `framework` is `None`.
-pub(in crate::core) fn shut_all_down(
+pub(in crate::core) fn shut_down_all(
     core: &mut Core,
     now: Timestamp,
     framework: Option<&str>,
@@ -54,8 +54,8 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    let asked = executor.info.shutdown_grace_period;
-    let grace = asked.map_or(core.settings.executors.shutdown_grace, |grace| {
+    let requested = executor.info.shutdown_grace_period;
+    let grace = requested.map_or(core.settings.executors.shutdown_grace, |grace| {
         Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
     });
     let force_at = now.after(grace);
@@ -65,7 +65,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
             for task in names {
                 let policy = core.tasks.get(&task).and_then(|task| task.info.kill_policy);
                 let grace = tasks::grace(policy, core.settings.kill_grace);
-                tasks::end(core, now, &task, cause, grace, effects);
+                tasks::terminate(core, now, &task, cause, grace, effects);
             }
             return;
         }
@@ -108,7 +108,7 @@ pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &Exe
         Phase::Pod => {
             let names: Vec<TaskName> = executor.tasks.iter().map(|task| task_name(name, task)).collect();
             for task in names {
-                tasks::end(core, now, &task, Cause::Disk, Duration::ZERO, effects);
+                tasks::terminate(core, now, &task, Cause::Disk, Duration::ZERO, effects);
             }
         }
         Phase::Running { pid } => destroy(core, now, name, pid, Cause::Disk, effects),
@@ -138,7 +138,7 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
         return;
     };
     executor.timer = None;
-    let late = executor.stream.is_none() && executor.subscribe_by.is_some_and(|at| at <= now);
+    let subscription_overdue = executor.stream.is_none() && executor.subscribe_deadline.is_some_and(|at| at <= now);
     let cause = match executor.subscribed {
         true => Cause::NotSubscribedAgain,
         false => Cause::NotSubscribed,
@@ -156,7 +156,7 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
             });
             effects.push(Effect::Destroy(executor.container.clone()));
         }
-        Phase::Running { pid } if late => {
+        Phase::Running { pid } if subscription_overdue => {
             tracing::warn!(
                 framework_id = name.framework,
                 executor_id = name.executor,
@@ -170,23 +170,23 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
 }
 
 /// Handles the termination of an executor's task. `succeeded` is true if it succeeded.
-pub(in crate::core) fn task_ended(
+pub(in crate::core) fn task_terminated(
     core: &mut Core,
     now: Timestamp,
-    member: &Member,
+    membership: &Membership,
     succeeded: bool,
     effects: &mut Vec<Effect>,
 ) {
-    let name = &member.executor;
+    let name = &membership.executor;
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    executor.tasks.remove(&member.task);
-    executor.queue.retain(|task| *task != member.task);
+    executor.tasks.remove(&membership.task);
+    executor.queue.retain(|task| *task != membership.task);
     let (pod, idle, container) = (executor.is_pod(), executor.tasks.is_empty(), executor.container.clone());
-    let idle_from_the_start = idle && !executor.subscribed;
+    let never_subscribed = idle && !executor.subscribed;
     if !pod {
-        if idle_from_the_start {
+        if never_subscribed {
             // All its tasks were killed before it subscribed.
             shut_down(core, now, name, Cause::ExecutorShutDown, effects);
         } else {
@@ -195,7 +195,7 @@ pub(in crate::core) fn task_ended(
         return;
     }
     if !succeeded {
-        end_group(core, now, member, Cause::GroupEnded, Duration::MAX, effects);
+        terminate_group(core, now, membership, Cause::GroupEnded, Duration::MAX, effects);
     }
     if idle {
         effects.push(Effect::ReleasePod(container));
@@ -205,36 +205,36 @@ pub(in crate::core) fn task_ended(
     }
 }
 
-/// Kills the other tasks of a group in a pod, with a grace period of at most `longest`.
-pub(in crate::core) fn end_group(
+/// Kills the other tasks of a group in a pod, with a grace period of at most `grace_max`.
+pub(in crate::core) fn terminate_group(
     core: &mut Core,
     now: Timestamp,
-    member: &Member,
+    membership: &Membership,
     cause: Cause,
-    longest: Duration,
+    grace_max: Duration,
     effects: &mut Vec<Effect>,
 ) {
     let Some(executor) = core
         .executors
-        .get(&member.executor)
+        .get(&membership.executor)
         .filter(|executor| executor.is_pod())
     else {
         return;
     };
-    let others = executor.tasks.iter().filter(|task| **task != member.task);
-    let others: Vec<TaskName> = others.map(|task| task_name(&member.executor, task)).collect();
+    let others = executor.tasks.iter().filter(|task| **task != membership.task);
+    let others: Vec<TaskName> = others.map(|task| task_name(&membership.executor, task)).collect();
     for other in others {
-        let Some(task) = core.tasks.get(&other).filter(|task| task.group == member.group) else {
+        let Some(task) = core.tasks.get(&other).filter(|task| task.group == membership.group) else {
             continue;
         };
         let grace = tasks::grace(task.info.kill_policy, core.settings.kill_grace);
-        tasks::end(core, now, &other, cause, grace.min(longest), effects);
+        tasks::terminate(core, now, &other, cause, grace.min(grace_max), effects);
     }
 }
 
 /// Asks a custom executor to kill a task. A task that was not sent yet terminates at once. Causes other than a kill or
 /// a drain terminate the executor itself.
-pub(in crate::core) fn end_task(
+pub(in crate::core) fn kill_delegated_task(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
@@ -242,19 +242,19 @@ pub(in crate::core) fn end_task(
     grace: Duration,
     effects: &mut Vec<Effect>,
 ) {
-    let Some(member) = Member::of(core, name) else { return };
+    let Some(membership) = Membership::find(core, name) else { return };
     let stream = core
         .executors
-        .get(&member.executor)
+        .get(&membership.executor)
         .and_then(|executor| executor.stream);
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let TaskPhase::Delegated { given, killed } = &mut task.phase else {
+    let TaskPhase::Delegated { sent, killed } = &mut task.phase else {
         return;
     };
-    if *given == SentToExecutor::No {
+    if *sent == SentToExecutor::No {
         let draft = container_events::cancelled_status(cause);
         finish_delegated_task(core, now, name, draft, effects);
-        return resize(core, &member.executor, effects);
+        return resize(core, &membership.executor, effects);
     }
     if !matches!(cause, Cause::Killed | Cause::Drained) {
         return;
@@ -280,27 +280,27 @@ pub(super) fn finish_delegated_task(
     draft: StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
-    let member = Member::of(core, name);
+    let membership = Membership::find(core, name);
     if let Some(task) = core.tasks.get_mut(name) {
         task.phase = TaskPhase::Ended;
     }
     status_updates::push(core, now, name, draft, effects);
     core.set_timer(name);
-    if let Some(member) = member
-        && let Some(executor) = core.executors.get_mut(&member.executor)
+    if let Some(membership) = membership
+        && let Some(executor) = core.executors.get_mut(&membership.executor)
     {
-        executor.tasks.remove(&member.task);
-        executor.queue.retain(|task| *task != member.task);
-        if executor.tasks.is_empty() && !executor.subscribed && !executor.is_ending() {
-            shut_down(core, now, &member.executor, Cause::ExecutorShutDown, effects);
+        executor.tasks.remove(&membership.task);
+        executor.queue.retain(|task| *task != membership.task);
+        if executor.tasks.is_empty() && !executor.subscribed && !executor.is_terminating() {
+            shut_down(core, now, &membership.executor, Cause::ExecutorShutDown, effects);
         }
     }
 }
 
 /// Shrinks a custom executor's container to its remaining tasks.
 pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
-    let lives = core.executors.get(name).is_some_and(|executor| !executor.is_ending());
-    if let Some(size) = core.size(name).filter(|_| lives) {
+    let is_active = core.executors.get(name).is_some_and(|executor| !executor.is_terminating());
+    if let Some(size) = core.executor_resources(name).filter(|_| is_active) {
         effects.push(Effect::Resize(Box::new(size)));
     }
 }

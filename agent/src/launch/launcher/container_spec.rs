@@ -47,7 +47,7 @@ pub(crate) struct SpecRequest<'a> {
     /// For a custom executor: its own resources and those of its tasks.
     pub(crate) executor_resources: Option<&'a [ResourceShare]>,
     /// For the launch of a custom executor: its info and authentication token, which go into its environment.
-    pub(crate) executor_login: Option<(&'a v1::ExecutorInfo, &'a str)>,
+    pub(crate) executor_credentials: Option<(&'a v1::ExecutorInfo, &'a str)>,
 }
 
 impl<'a> SpecRequest<'a> {
@@ -58,19 +58,19 @@ impl<'a> SpecRequest<'a> {
             framework,
             task,
             executor_resources: None,
-            executor_login: None,
+            executor_credentials: None,
         }
     }
 }
 
 impl<'a> From<&'a LaunchRequest> for SpecRequest<'a> {
-    fn from(order: &'a LaunchRequest) -> Self {
-        let mut request = Self::task(&order.container, &order.framework, &order.task);
-        if let Some(executor) = &order.executor
+    fn from(launch: &'a LaunchRequest) -> Self {
+        let mut request = Self::task(&launch.container, &launch.framework, &launch.task);
+        if let Some(executor) = &launch.executor
             && let Start::Executor(token) = &executor.start
         {
             request.executor_resources = Some(&executor.size.parts);
-            request.executor_login = Some((&executor.info, token));
+            request.executor_credentials = Some((&executor.info, token));
         }
         request
     }
@@ -84,26 +84,26 @@ impl Launcher {
             framework,
             task,
             executor_resources,
-            executor_login,
+            executor_credentials,
         } = request;
-        let size = executor_resources
+        let total = executor_resources
             .map(|parts| self.total_resources(parts))
             .transpose()
             .map_err(invalid)?;
-        let variables = executor_login.map_or_else(Vec::new, |(info, token)| {
+        let variables = executor_credentials.map_or_else(Vec::new, |(info, token)| {
             self.executor_variables(container, info, token)
         });
         let config = &self.config;
-        let named = task.command.as_ref().and_then(|command| command.user.as_deref());
+        let user_name = task.command.as_ref().and_then(|command| command.user.as_deref());
         let image = images::has_image(task.container.as_deref()).then(|| {
-            let known = self.images.get(container);
-            known.unwrap_or_else(|| self.images.provisional())
+            let prepared = self.images.get(container);
+            prepared.unwrap_or_else(|| self.images.provisional())
         });
-        let (named, user) = match &image {
+        let (user_name, user) = match &image {
             Some(image) => (image.settings.user_name.as_str(), image.user()),
             None => {
-                let named = named.unwrap_or(&framework.user);
-                (named, self.host_user(named)?)
+                let user_name = user_name.unwrap_or(&framework.user);
+                (user_name, self.host_user(user_name)?)
             }
         };
         if user.uid == 0 && !config.allow_root_tasks {
@@ -114,25 +114,25 @@ impl Launcher {
             ));
         }
         if user.uid == 0 && framework.not_as_root() {
-            let (named, principal) = (named.escape_debug(), framework.principal());
-            let word = permissions::shell_word(principal);
+            let (user_name, principal) = (user_name.escape_debug(), framework.principal());
+            let quoted_principal = permissions::shell_word(principal);
             return Err(unauthorized(format!(
-                "user: `{named}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
-                 \"proffer access grant {word} --user root\""
+                "user: `{user_name}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
+                 \"proffer access grant {quoted_principal} --user root\""
             )));
         }
-        let confinement = task_confinement::of(task, &config.policy)?;
-        let volumes = task_volumes::of(task, &config.policy, container.pod().is_some())?;
-        let of_executor = task.executor.as_ref().map(|executor| &executor.resources[..]);
+        let confinement = task_confinement::from_task(task, &config.policy)?;
+        let volumes = task_volumes::from_task(task, &config.policy, container.pod().is_some())?;
+        let executor_own = task.executor.as_ref().map(|executor| &executor.resources[..]);
         let resources = match task.resources.is_empty() {
-            true => of_executor.unwrap_or_default(),
+            true => executor_own.unwrap_or_default(),
             false => &task.resources,
         };
         let role = task_spec::role(resources, framework);
         let framework = framework.id.clone().unwrap_or_default().value;
         let path = sandbox_path(&self.layout, &framework, task, container);
         let path = path.map_err(|error| invalid(error.to_string()))?;
-        let network = self.own_network(container);
+        let network = self.private_network(container);
         let mut addresses = network
             .iter()
             .flat_map(|network| &network.joined)
@@ -143,12 +143,12 @@ impl Launcher {
             role,
             sandbox: &path,
             user: &user,
-            user_name: named,
+            user_name: user_name,
             root_allowed: config.allow_root_tasks,
             confinement: &confinement,
             devices: &config.policy.devices,
             executor_id: task.executor.as_ref().map(|executor| executor.executor_id.as_str()),
-            size: size.as_ref(),
+            executor_resources: total.as_ref(),
             executor_variables: &variables,
             volumes: &volumes,
             image: image.as_deref(),
@@ -216,7 +216,7 @@ pub(crate) fn sandbox_path(
 }
 
 /// Formats a duration as Mesos does, such as `5secs`, in the largest unit that gives a whole number.
-fn duration(span: Duration) -> String {
+fn duration(value: Duration) -> String {
     const UNITS: [(u128, &str); 8] = [
         (604_800_000_000_000, "weeks"),
         (86_400_000_000_000, "days"),
@@ -227,11 +227,11 @@ fn duration(span: Duration) -> String {
         (1_000, "us"),
         (1, "ns"),
     ];
-    let nanoseconds = span.as_nanos();
-    let whole = UNITS
+    let nanoseconds = value.as_nanos();
+    let exact = UNITS
         .into_iter()
         .find(|(unit, _)| nanoseconds >= *unit && nanoseconds.is_multiple_of(*unit));
-    let (unit, name) = whole.unwrap_or((1, "ns"));
+    let (unit, name) = exact.unwrap_or((1, "ns"));
     format!("{}{name}", nanoseconds / unit)
 }
 

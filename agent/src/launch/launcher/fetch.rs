@@ -16,56 +16,56 @@ use crate::storage::{fetcher, sandbox};
 const PROGRESS_DELAY: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-pub(super) fn uris(order: &LaunchRequest) -> &[Uri] {
-    order.task.command.as_ref().map_or(&[], |command| &command.uris)
+pub(super) fn uris(request: &LaunchRequest) -> &[Uri] {
+    request.task.command.as_ref().map_or(&[], |command| &command.uris)
 }
 
 /// Hands a sandbox that [`Launcher::pull_image`] created over to the image's user.
 pub(super) fn chown_sandbox(spec: &ContainerSpec) -> Result<(), LaunchFailure> {
-    sandbox::give(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user).map_err(|error| failed(error.to_string()))
+    sandbox::change_owner(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user).map_err(|error| failed(error.to_string()))
 }
 
 impl Launcher {
     /// Pulls the task's image and returns the fetch log. The log shows the progress, so the sandbox is created first, from a
     /// provisional spec.
     pub(super) fn pull_image(&self, launch: &Launch) -> Result<Option<File>, LaunchFailure> {
-        let order = &*launch.order;
-        let provisional = self.container_spec(order.into())?;
-        self.join_pod(order, &provisional)?;
-        self.create_sandbox(order, &provisional)?;
+        let request = &*launch.request;
+        let provisional = self.container_spec(request.into())?;
+        self.join_pod(request, &provisional)?;
+        self.create_sandbox(request, &provisional)?;
         let log = fetcher::open_log(&provisional.sandbox, &provisional.user).ok();
         let mut progress = fetcher::Progress::new(log.as_ref().and_then(|log| log.try_clone().ok()));
-        progress.of("image");
+        progress.set_subject("image");
         let mut next_update = Instant::now() + PROGRESS_DELAY;
         let mut on_progress = |text: &str| {
-            progress.say(text);
+            progress.log(text);
             if Instant::now() >= next_update {
                 next_update = Instant::now() + PROGRESS_INTERVAL;
-                launch.report(Input::Preparing(order.container.clone(), format!("image: {text}")));
+                launch.report(Input::Preparing(request.container.clone(), format!("image: {text}")));
             }
         };
-        let wanted = || !*launch.cancelled.borrow();
+        let is_wanted = || !*launch.cancelled.borrow();
         let pulled = self
             .images
-            .prepare(&order.container, &order.task, &wanted, &mut on_progress);
+            .prepare(&request.container, &request.task, &is_wanted, &mut on_progress);
         pulled.map_err(|problem| {
-            progress.say(&problem);
+            progress.log(&problem);
             failed(problem)
         })?;
-        progress.say("ready");
+        progress.log("ready");
         Ok(log)
     }
 
     /// Pins the task's cached image for its container. Idempotent; does nothing for a task without an image.
-    pub(super) fn acquire_image(&self, order: &LaunchRequest) -> Result<(), LaunchFailure> {
-        let container = order.task.container.as_deref();
+    pub(super) fn acquire_image(&self, request: &LaunchRequest) -> Result<(), LaunchFailure> {
+        let container = request.task.container.as_deref();
         if !images::has_image(container) {
             return Ok(());
         }
         images::request(container.unwrap_or(&Default::default())).map_err(invalid)?;
         let prepared = self
             .images
-            .prepare(&order.container, &order.task, &|| true, &mut |_| {});
+            .prepare(&request.container, &request.task, &|| true, &mut |_| {});
         prepared.map_err(failed)
     }
 
@@ -76,7 +76,7 @@ impl Launcher {
         spec: &ContainerSpec,
         log: Option<File>,
     ) -> Result<(), LaunchFailure> {
-        let uris = uris(&launch.order);
+        let uris = uris(&launch.request);
         if uris.is_empty() {
             return Ok(());
         }

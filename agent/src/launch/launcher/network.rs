@@ -11,32 +11,32 @@ use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
 use crate::spec::ContainerId;
 
 /// Returns the network requests of the container and its pod; empty for the host network. The image must be acquired first.
-fn requests<'a>(order: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
-    let mut wanted = Vec::new();
-    if let Some(executor) = &order.executor {
+fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
+    let mut all_requests = Vec::new();
+    if let Some(executor) = &launch.executor {
         let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
         let request = networks::group_request(executor.info.container.as_deref(), &resources).map_err(invalid)?;
-        wanted.extend(request.map(|request| (&executor.size.container, request)));
+        all_requests.extend(request.map(|request| (&executor.size.container, request)));
     }
-    let is_executor = matches!(&order.executor, Some(executor) if executor.start != Start::Task);
-    let exposes_ports = || images.get(&order.container).is_some_and(|image| image.exposes_ports());
-    if !is_executor && (!is_conditional(order) || exposes_ports()) {
-        let request = networks::task_request(order.task.container.as_deref(), &order.task.resources);
-        wanted.extend(request.map_err(invalid)?.map(|request| (&order.container, request)));
+    let is_executor = matches!(&launch.executor, Some(executor) if executor.start != Start::Task);
+    let exposes_ports = || images.get(&launch.container).is_some_and(|image| image.exposes_ports());
+    if !is_executor && (!is_only_if_exposed(launch) || exposes_ports()) {
+        let request = networks::task_request(launch.task.container.as_deref(), &launch.task.resources);
+        all_requests.extend(request.map_err(invalid)?.map(|request| (&launch.container, request)));
     }
-    for (container, request) in &mut wanted {
+    for (container, request) in &mut all_requests {
         if request.hostname.is_empty() {
-            let own = container.as_str().rsplit('.').next();
-            request.hostname = own.unwrap_or_default().to_owned();
+            let last_part = container.as_str().rsplit('.').next();
+            request.hostname = last_part.unwrap_or_default().to_owned();
         }
         // A pod has no process to keep its namespace alive.
-        request.is_kept = **container != order.container;
+        request.is_kept = **container != launch.container;
     }
-    Ok(wanted)
+    Ok(all_requests)
 }
 
-fn is_conditional(order: &LaunchRequest) -> bool {
-    let infos = order
+fn is_only_if_exposed(launch: &LaunchRequest) -> bool {
+    let infos = launch
         .task
         .container
         .iter()
@@ -46,17 +46,17 @@ fn is_conditional(order: &LaunchRequest) -> bool {
 }
 
 /// Returns true if the container or its pod needs CNI plugins.
-pub(super) fn uses_plugins(order: &LaunchRequest) -> bool {
-    let executor = order
+pub(super) fn uses_plugins(launch: &LaunchRequest) -> bool {
+    let executor = launch
         .executor
         .as_ref()
         .and_then(|executor| executor.info.container.as_deref());
-    networks::needs_plugins(order.task.container.as_deref()) || networks::needs_plugins(executor)
+    networks::needs_plugins(launch.task.container.as_deref()) || networks::needs_plugins(executor)
 }
 
 impl Launcher {
-    pub(super) fn join_networks(&self, order: &LaunchRequest) -> Result<(), LaunchFailure> {
-        for (container, request) in requests(order, &self.images)? {
+    pub(super) fn join_networks(&self, launch: &LaunchRequest) -> Result<(), LaunchFailure> {
+        for (container, request) in requests(launch, &self.images)? {
             let connected = self.networks.connect(container.as_str(), &request);
             let forwarded = connected.and_then(|_| {
                 let default = request.networks.iter().filter(|network| network.name == DEFAULT);
@@ -72,14 +72,14 @@ impl Launcher {
     }
 
     /// Returns the network of a container or its pod; `None` for the host network.
-    pub(super) fn own_network(&self, container: &ContainerId) -> Option<Network> {
-        let own = self.networks.of(container.as_str());
-        own.or_else(|| self.networks.of(container.pod()?.as_str()))
+    pub(super) fn private_network(&self, container: &ContainerId) -> Option<Network> {
+        let network = self.networks.of(container.as_str());
+        network.or_else(|| self.networks.of(container.pod()?.as_str()))
     }
 
     /// Reports the networks to the core, which puts them in status updates.
     pub(super) fn report_networks(&self, launch: &Launch) {
-        let container = &launch.order.container;
+        let container = &launch.request.container;
         for container in [Some(container.clone()), container.pod()].into_iter().flatten() {
             if let Some(network) = self.networks.of(container.as_str()) {
                 launch.report(Input::Joined(container, networks::infos(&network)));

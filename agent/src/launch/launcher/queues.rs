@@ -2,7 +2,7 @@
 //! own thread.
 
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc as threads};
+use std::sync::{Arc, mpsc as sync_mpsc};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -20,41 +20,41 @@ const RESIZE_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::
 
 /// Resizes the containers of executors.
 #[derive(Debug)]
-pub(crate) struct ResizeQueue(threads::Sender<ResizeRequest>);
+pub(crate) struct ResizeQueue(sync_mpsc::Sender<ResizeRequest>);
 
 impl ResizeQueue {
     /// Starts the thread, which reports each attempt to the driver and stops when the queue is dropped.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
-        let (orders, incoming) = threads::channel::<ResizeRequest>();
+        let (sender, incoming) = sync_mpsc::channel::<ResizeRequest>();
         tokio::task::spawn_blocking(move || {
             // The latest request of each container that still exceeds its new limits.
             let mut unfinished: Vec<ResizeRequest> = Vec::new();
-            let mut pause = RESIZE_BACKOFF.0;
+            let mut backoff = RESIZE_BACKOFF.0;
             loop {
-                let timeout = if unfinished.is_empty() { Duration::MAX } else { pause };
+                let timeout = if unfinished.is_empty() { Duration::MAX } else { backoff };
                 match incoming.recv_timeout(timeout) {
-                    Ok(order) => {
-                        unfinished.retain(|other| other.container != order.container);
-                        unfinished.extend(launcher.try_resize(order));
-                        pause = RESIZE_BACKOFF.0;
+                    Ok(request) => {
+                        unfinished.retain(|other| other.container != request.container);
+                        unfinished.extend(launcher.try_resize(request));
+                        backoff = RESIZE_BACKOFF.0;
                         if events.blocking_send(Event::Resized).is_err() {
                             return;
                         }
                     }
-                    Err(threads::RecvTimeoutError::Timeout) => {
-                        let again = std::mem::take(&mut unfinished).into_iter();
-                        unfinished.extend(again.filter_map(|order| launcher.try_resize(order)));
-                        pause = (pause * 2).min(RESIZE_BACKOFF.1);
+                    Err(sync_mpsc::RecvTimeoutError::Timeout) => {
+                        let retries = std::mem::take(&mut unfinished).into_iter();
+                        unfinished.extend(retries.filter_map(|request| launcher.try_resize(request)));
+                        backoff = (backoff * 2).min(RESIZE_BACKOFF.1);
                     }
-                    Err(threads::RecvTimeoutError::Disconnected) => return,
+                    Err(sync_mpsc::RecvTimeoutError::Disconnected) => return,
                 }
             }
         });
-        Self(orders)
+        Self(sender)
     }
 
-    pub(crate) fn push(&self, order: ResizeRequest) {
-        let _ = self.0.send(order);
+    pub(crate) fn push(&self, request: ResizeRequest) {
+        let _ = self.0.send(request);
     }
 }
 
@@ -69,40 +69,40 @@ pub(crate) enum Cleanup {
 /// Cleans up exited containers and pods.
 #[derive(Debug)]
 pub(crate) struct CleanupQueue {
-    ended: threads::Sender<(Cleanup, Option<PathBuf>)>,
+    cleanup: sync_mpsc::Sender<(Cleanup, Option<PathBuf>)>,
     /// Closed when the thread has exited.
     done: oneshot::Receiver<()>,
 }
 
 impl CleanupQueue {
     pub(crate) fn start(launcher: Arc<Launcher>) -> Self {
-        let (ended, incoming) = threads::channel();
-        let (end, done) = oneshot::channel();
+        let (cleanup, incoming) = sync_mpsc::channel();
+        let (done_sender, done) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
-            let _end: oneshot::Sender<()> = end;
-            for (ended, sandbox) in incoming {
-                release(&launcher, &ended, sandbox);
+            let _done_sender: oneshot::Sender<()> = done_sender;
+            for (cleanup, sandbox) in incoming {
+                release(&launcher, &cleanup, sandbox);
             }
         });
-        Self { ended, done }
+        Self { cleanup, done }
     }
 
     /// Queues a cleanup. The sandbox's age for garbage collection starts then.
-    pub(crate) fn push(&self, ended: Cleanup, sandbox: Option<PathBuf>) {
-        let _ = self.ended.send((ended, sandbox));
+    pub(crate) fn push(&self, cleanup: Cleanup, sandbox: Option<PathBuf>) {
+        let _ = self.cleanup.send((cleanup, sandbox));
     }
 
     /// Waits until the queue is empty.
     pub(crate) async fn finish(self) {
-        drop(self.ended);
+        drop(self.cleanup);
         let _ = self.done.await;
     }
 }
 
-fn release(launcher: &Launcher, ended: &Cleanup, sandbox: Option<PathBuf>) {
-    let (Cleanup::Container(container) | Cleanup::Pod(container)) = ended;
+fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
+    let (Cleanup::Container(container) | Cleanup::Pod(container)) = cleanup;
     launcher.networks.disconnect_soon(container.as_str());
-    let (container, result) = match ended {
+    let (container, result) = match cleanup {
         Cleanup::Container(container) => (container, launcher.containerizer.forget_blocking(container)),
         Cleanup::Pod(pod) => (pod, launcher.containerizer.forget_pod_blocking(pod)),
     };
@@ -111,28 +111,28 @@ fn release(launcher: &Launcher, ended: &Cleanup, sandbox: Option<PathBuf>) {
         tracing::warn!(container_id = %container, %error, "failed to clean up the container");
     }
     if let Some(sandbox) = sandbox {
-        match ended {
-            Cleanup::Container(_) => launcher.disk.ended(&sandbox),
-            Cleanup::Pod(_) => launcher.disk.ended(&sandbox.join(SHARED)),
+        match cleanup {
+            Cleanup::Container(_) => launcher.disk.container_exited(&sandbox),
+            Cleanup::Pod(_) => launcher.disk.container_exited(&sandbox.join(SHARED)),
         }
-        gc::ended(&sandbox);
+        gc::mark_finished(&sandbox);
     }
 }
 
 /// Applies volume layouts. Removals are slow, so they run on a second thread.
 #[derive(Debug)]
-pub(crate) struct VolumeQueue(threads::Sender<Volumes>);
+pub(crate) struct VolumeQueue(sync_mpsc::Sender<Volumes>);
 
 impl VolumeQueue {
     /// Starts the threads, which stop when the queue is dropped.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
-        let (orders, incoming) = threads::channel::<Volumes>();
-        let (made, to_remove) = threads::channel::<(Volumes, Vec<VolumeFailure>)>();
-        let maker = Arc::clone(&launcher);
+        let (sender, incoming) = sync_mpsc::channel::<Volumes>();
+        let (created_sender, to_remove) = sync_mpsc::channel::<(Volumes, Vec<VolumeFailure>)>();
+        let creator = Arc::clone(&launcher);
         tokio::task::spawn_blocking(move || {
             for wanted in incoming {
-                let failures = maker.persistent.make_all(&maker.layout, &wanted);
-                if made.send((wanted, failures)).is_err() {
+                let failures = creator.persistent.create_all(&creator.layout, &wanted);
+                if created_sender.send((wanted, failures)).is_err() {
                     return;
                 }
             }
@@ -146,7 +146,7 @@ impl VolumeQueue {
                 }
             }
         });
-        Self(orders)
+        Self(sender)
     }
 
     pub(crate) fn push(&self, wanted: Volumes) {

@@ -11,21 +11,21 @@ use crate::spec::Resources;
 
 impl Launcher {
     /// Applies the new ports, cgroup limits and disk limit. The disk limit is attempted even if the cgroup limits fail.
-    fn resize(&self, order: &ResizeRequest) -> Result<UpdateOutcome, String> {
-        let sum = self.total_resources(&order.parts)?;
-        if let Some(network) = self.networks.of(order.container.as_str()) {
-            let resources: Vec<_> = order.parts.iter().map(|part| &part.resources[..]).collect();
+    fn resize(&self, request: &ResizeRequest) -> Result<UpdateOutcome, String> {
+        let sum = self.total_resources(&request.parts)?;
+        if let Some(network) = self.networks.of(request.container.as_str()) {
+            let resources: Vec<_> = request.parts.iter().map(|part| &part.resources[..]).collect();
             let forwarded = self.networks.forward_ports(
-                order.container.as_str(),
+                request.container.as_str(),
                 &networks::task_port_mappings(&network, &resources),
             );
             forwarded.map_err(|error| with_causes(&error))?;
         }
-        let limits = match self.containerizer.update_blocking(&order.container, &sum) {
+        let limits = match self.containerizer.update_blocking(&request.container, &sum) {
             Err(containerizer::Error::UnknownContainer(_)) => return Ok(UpdateOutcome::Complete),
             result => result.map_err(|error| with_causes(&error)),
         };
-        let disk = self.resize_disk(order, &sum).map_err(|error| format!("disk: {error}"));
+        let disk = self.resize_disk(request, &sum).map_err(|error| format!("disk: {error}"));
         match (limits, disk) {
             (Ok(change), Ok(())) => Ok(change),
             (Err(limits), Err(disk)) => Err(format!("{limits}; {disk}")),
@@ -34,19 +34,19 @@ impl Launcher {
     }
 
     /// Runs a request, and returns it if it must be retried.
-    pub(super) fn try_resize(&self, order: ResizeRequest) -> Option<ResizeRequest> {
-        match self.resize(&order) {
+    pub(super) fn try_resize(&self, request: ResizeRequest) -> Option<ResizeRequest> {
+        match self.resize(&request) {
             Ok(UpdateOutcome::Complete) => None,
-            Ok(UpdateOutcome::Partial) => Some(order),
+            Ok(UpdateOutcome::Partial) => Some(request),
             Err(error) => {
-                tracing::warn!(container_id = %order.container, error, "failed to change the executor's limits");
+                tracing::warn!(container_id = %request.container, error, "failed to change the executor's limits");
                 None
             }
         }
     }
 
-    fn resize_disk(&self, order: &ResizeRequest, sum: &Resources) -> Result<(), String> {
-        let (executor, container) = (&order.executor, order.container.as_str());
+    fn resize_disk(&self, request: &ResizeRequest, sum: &Resources) -> Result<(), String> {
+        let (executor, container) = (&request.executor, request.container.as_str());
         let sandbox = self.layout.sandbox(&executor.framework, &executor.executor, container);
         let sandbox = sandbox.map_err(|error| error.to_string())?;
         let bytes = sum.disk_bytes.unwrap_or(task_spec::EXECUTOR_DISK_BYTES_MIN);

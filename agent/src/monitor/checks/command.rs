@@ -15,16 +15,16 @@ use crate::launch::task_environment;
 
 pub(super) async fn probe(
     launcher: &Launcher,
-    order: &CheckRequest,
+    request: &CheckRequest,
     command: &v1::CommandInfo,
     output: &Output,
 ) -> Result {
-    let described = launcher.container_spec(SpecRequest::task(&order.container, &order.framework, &order.task));
-    let mut container = described.map_err(|failure| failure.message)?;
+    let spec = launcher.container_spec(SpecRequest::task(&request.container, &request.framework, &request.task));
+    let mut container = spec.map_err(|failure| failure.message)?;
     task_environment::override_variables(&mut container.environment, command);
     container.argv = shell::argv_in(&container, command)?;
-    let entered = launcher.containerizer.enter(&container, Streams::Pipes).await;
-    let mut program = entered.map_err(|error| format!("failed to {}: {}", error.stage, error.reason))?;
+    let spawned = launcher.containerizer.enter(&container, Streams::Pipes).await;
+    let mut program = spawned.map_err(|error| format!("failed to {}: {}", error.stage, error.reason))?;
     drop(program.input.take());
     // Drain both streams, or the program could block on a full pipe.
     let [stdout, stderr] = [program.output.take(), program.errors.take()].map(|stream| read(stream, output));
@@ -33,7 +33,7 @@ pub(super) async fn probe(
         (Some(0), _) => Ok((ProbeOutcome::ExitCode(0), String::new())),
         (Some(code), _) => Ok((ProbeOutcome::ExitCode(code), format!("exited with code {code}"))),
         (None, Some(signal)) => Err(format!("ended by signal {signal}")),
-        (None, None) => Err("terminated with its container".into()),
+        (None, None) => Err("the check command was terminated with its container".into()),
     }
 }
 
@@ -53,8 +53,8 @@ async fn read(stream: Option<OwnedFd>, output: &Output) {
     while let Ok(mut ready) = stream.readable().await {
         match ready.try_io(|stream| Ok(rustix::io::read(stream.get_ref(), &mut buffer)?)) {
             Ok(Ok(length @ 1..)) => output.push(&buffer[..length]),
-            Ok(_ended) => return,
-            Err(_not_yet) => {}
+            Ok(_eof) => return,
+            Err(_would_block) => {}
         }
     }
 }

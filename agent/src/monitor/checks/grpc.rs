@@ -56,15 +56,15 @@ pub(super) async fn probe(
     });
     let codec: ProstCodec<HealthCheckRequest, HealthCheckResponse> = ProstCodec::default();
     match client.unary(request, path, codec).await {
-        Ok(answer) => {
-            let status = answer.into_inner().status;
-            let serves = status == SERVING;
-            let message = if serves {
+        Ok(response) => {
+            let status = response.into_inner().status;
+            let is_serving = status == SERVING;
+            let message = if is_serving {
                 "SERVING".into()
             } else {
                 format!("not SERVING: status {status}")
             };
-            Ok((ProbeOutcome::Serving(serves), message))
+            Ok((ProbeOutcome::Serving(is_serving), message))
         }
         // The protocol's response for an unknown service.
         Err(status) if status.code() == Code::NotFound => Ok((

@@ -18,7 +18,7 @@ pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, hierarc
     let authority = SocketAddr::from(address);
     let scheme = if tls { "https" } else { "http" };
     let status = match tls {
-        true => match tls::over(stream, address.0).await {
+        true => match tls::handshake(stream, address.0).await {
             Ok(stream) => get(stream, authority, path).await,
             Err(error) => Err(format!("TLS: {error}")),
         },

@@ -26,7 +26,7 @@ use crate::launch::launcher::Launcher;
 
 /// Limits concurrent command probes, which would otherwise delay each other and launches. Waiting does not count
 /// towards the timeout.
-static COMMANDS: Semaphore = Semaphore::const_new(16);
+static COMMAND_PROBES: Semaphore = Semaphore::const_new(16);
 /// Limits concurrent network probes.
 static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
 /// The size limit of a check's message, and of its output.
@@ -41,48 +41,48 @@ struct Output(Mutex<Vec<u8>>);
 
 impl Output {
     fn push(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock();
-        let available = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
-        kept.extend_from_slice(&bytes[..bytes.len().min(available)]);
+        let mut buffer = self.0.lock();
+        let available = MESSAGE_BYTES_MAX.saturating_sub(buffer.len());
+        buffer.extend_from_slice(&bytes[..bytes.len().min(available)]);
     }
 
     fn into_text(self) -> String {
-        let kept = self.0.into_inner();
-        String::from_utf8_lossy(&kept).trim().to_owned()
+        let buffer = self.0.into_inner();
+        String::from_utf8_lossy(&buffer).trim().to_owned()
     }
 }
 
 /// Runs a check in the background and reports the result to the driver.
-pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckRequest>, events: &mpsc::Sender<Event>) {
+pub(crate) fn run(launcher: &Arc<Launcher>, request: Box<CheckRequest>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
     tokio::spawn(async move {
         let output = Output::default();
-        let (seen, mut message) = make(&launcher, &order, &output).await;
+        let (outcome, mut message) = run_probe(&launcher, &request, &output).await;
         let end = (0..=MESSAGE_BYTES_MAX.min(message.len()))
             .rev()
             .find(|at| message.is_char_boundary(*at));
         message.truncate(end.unwrap_or(0));
-        let answer = CheckResult {
-            number: order.number,
-            seen,
+        let response = CheckResult {
+            number: request.number,
+            outcome,
             message,
             output: output.into_text(),
         };
-        let checked = Input::Checked(order.container, order.kind, answer);
+        let checked = Input::Checked(request.container, request.kind, response);
         let _ = events.send(Event::Input(checked)).await;
     });
 }
 
-async fn make(launcher: &Launcher, order: &CheckRequest, output: &Output) -> (ProbeOutcome, String) {
-    let permits = match order.probe {
-        Probe::Command(_) => &COMMANDS,
+async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output) -> (ProbeOutcome, String) {
+    let permits = match request.probe {
+        Probe::Command(_) => &COMMAND_PROBES,
         _ => &NETWORK_PROBES,
     };
     let _permit = permits.acquire().await;
     let hierarchy = launcher.containerizer.hierarchy();
     let probe = async {
-        match &order.probe {
-            Probe::Command(command) => command::probe(launcher, order, command, output).await,
+        match &request.probe {
+            Probe::Command(command) => command::probe(launcher, request, command, output).await,
             Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, hierarchy).await,
             Probe::Tcp { address } => match connect(*address, hierarchy).await {
                 Ok(_connected) => Ok((ProbeOutcome::Connected(true), String::new())),
@@ -91,18 +91,18 @@ async fn make(launcher: &Launcher, order: &CheckRequest, output: &Output) -> (Pr
             Probe::Grpc { address, service } => grpc::probe(*address, service, hierarchy, output).await,
         }
     };
-    let (seen, message) = within(order.timeout, probe).await;
-    match (seen, &order.probe) {
+    let (outcome, message) = with_timeout(request.timeout, probe).await;
+    match (outcome, &request.probe) {
         (ProbeOutcome::Nothing, Probe::Tcp { .. }) => (ProbeOutcome::Connected(false), message),
-        (seen, _) => (seen, message),
+        (outcome, _) => (outcome, message),
     }
 }
 
 /// Runs a probe with a timeout that includes connecting, and cancels it afterwards. A pause of the agent does not fail
 /// the check.
-async fn within(limit: Duration, probe: impl Future<Output = Result>) -> (ProbeOutcome, String) {
+async fn with_timeout(limit: Duration, probe: impl Future<Output = Result>) -> (ProbeOutcome, String) {
     match proffer_http::timeout(limit, probe).await {
-        Ok(Ok(seen)) => seen,
+        Ok(Ok(outcome)) => outcome,
         Ok(Err(problem)) => (ProbeOutcome::Nothing, problem),
         Err(_) => (
             ProbeOutcome::Nothing,
@@ -118,7 +118,7 @@ async fn connect((host, port): (IpAddr, u16), hierarchy: Option<&Hierarchy>) -> 
     let connected = TcpStream::connect(address).await;
     let stream = connected.map_err(|error: io::Error| format!("failed to connect to {address}: {error}"))?;
     match stream.local_addr() {
-        Ok(own) if is_outside(address, own, hierarchy) => {
+        Ok(local) if is_outside(address, local, hierarchy) => {
             Err(format!("{address} is served by a process outside of all containers"))
         }
         _ => Ok(stream),

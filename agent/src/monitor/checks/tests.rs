@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::grpc::{HealthCheckRequest, HealthCheckResponse};
-use super::{Output, connect, grpc, http, within};
+use super::{Output, connect, grpc, http, with_timeout};
 use crate::core::checks::ProbeOutcome;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -40,8 +40,8 @@ async fn a_web_server_is_asked_for_its_status() {
         .route("/bad", get(|| async { StatusCode::SERVICE_UNAVAILABLE }));
     let port = serve(router).await;
     for (path, status) in [("/good?a=b", 200), ("/bad", 503), ("/none", 404)] {
-        let (seen, message) = http::probe(false, (HOST, port), path, None).await.unwrap();
-        assert_eq!(seen, ProbeOutcome::HttpStatus(status), "{message}");
+        let (outcome, message) = http::probe(false, (HOST, port), path, None).await.unwrap();
+        assert_eq!(outcome, ProbeOutcome::HttpStatus(status), "{message}");
         let shown = path.trim_end_matches("?a=b");
         assert!(message.ends_with(&format!("{shown}: status {status}")), "{message}");
     }
@@ -98,17 +98,17 @@ async fn a_certificate_that_nobody_knows_is_good_enough() {
             let Ok(stream) = acceptor.accept(stream).await else {
                 continue;
             };
-            let answer = hyper::service::service_fn(|_| async {
+            let response = hyper::service::service_fn(|_| async {
                 Ok::<_, Infallible>(axum::http::Response::new(axum::body::Body::empty()))
             });
             let stream = hyper_util::rt::TokioIo::new(stream);
             let _ = hyper::server::conn::http1::Builder::new()
-                .serve_connection(stream, answer)
+                .serve_connection(stream, response)
                 .await;
         }
     });
-    let (seen, message) = http::probe(true, (HOST, port), "/x", None).await.unwrap();
-    assert_eq!(seen, ProbeOutcome::HttpStatus(200), "{message}");
+    let (outcome, message) = http::probe(true, (HOST, port), "/x", None).await.unwrap();
+    assert_eq!(outcome, ProbeOutcome::HttpStatus(200), "{message}");
     assert!(message.starts_with("GET https://127.0.0.1:"), "{message}");
     let plain = nobody().await;
     assert!(http::probe(true, (HOST, plain), "/", None).await.is_err());
@@ -116,7 +116,7 @@ async fn a_certificate_that_nobody_knows_is_good_enough() {
 
 #[tokio::test]
 async fn a_grpc_service_is_asked_whether_it_serves() {
-    let answer = |request: Request<HealthCheckRequest>| async move {
+    let response = |request: Request<HealthCheckRequest>| async move {
         match request.into_inner().service.as_str() {
             "" => Ok(Response::new(HealthCheckResponse { status: 1 })),
             "tired" => Ok(Response::new(HealthCheckResponse { status: 2 })),
@@ -126,7 +126,7 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
     };
     let handler = move |request: axum::extract::Request| async move {
         let mut server = tonic::server::Grpc::new(ProstCodec::<HealthCheckResponse, HealthCheckRequest>::default());
-        Ok::<_, Infallible>(server.unary(tower::service_fn(answer), request).await)
+        Ok::<_, Infallible>(server.unary(tower::service_fn(response), request).await)
     };
     let router = axum::Router::new().route_service("/grpc.health.v1.Health/Check", tower::service_fn(handler));
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
@@ -142,11 +142,11 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         ProbeOutcome::Serving(true)
     );
     assert_eq!(connections.load(Ordering::SeqCst), 1);
-    let (seen, message) = grpc::probe((HOST, port), "tired", None, &Output::default())
+    let (outcome, message) = grpc::probe((HOST, port), "tired", None, &Output::default())
         .await
         .unwrap();
     assert_eq!(
-        (seen, message.as_str()),
+        (outcome, message.as_str()),
         (ProbeOutcome::Serving(false), "not SERVING: status 2")
     );
     assert_eq!(
@@ -184,9 +184,9 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
         }
     });
     let limit = Duration::from_millis(50);
-    let (seen, message) = within(limit, grpc::probe((HOST, port), "", None, &Output::default())).await;
+    let (outcome, message) = with_timeout(limit, grpc::probe((HOST, port), "", None, &Output::default())).await;
     assert_eq!(
-        (seen, message.as_str()),
+        (outcome, message.as_str()),
         (ProbeOutcome::Nothing, "no response within 50 ms")
     );
     tokio::time::timeout(Duration::from_secs(20), left)
@@ -198,13 +198,13 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
 #[tokio::test]
 async fn a_pause_of_the_agent_does_not_fail_a_check() {
     let limit = Duration::from_millis(200);
-    let (answer, answered) = tokio::sync::oneshot::channel();
-    let (seen, ()) = tokio::join!(super::within(limit, async { answered.await.unwrap() }), async {
+    let (response, answered) = tokio::sync::oneshot::channel();
+    let (outcome, ()) = tokio::join!(super::with_timeout(limit, async { answered.await.unwrap() }), async {
         // Blocks the single-threaded runtime, so the response is read after the timers are overdue.
         std::thread::sleep(2 * limit);
         tokio::time::sleep(Duration::from_millis(1)).await;
         tokio::task::yield_now().await;
-        let _ = answer.send(Ok((ProbeOutcome::Connected(true), String::new())));
+        let _ = response.send(Ok((ProbeOutcome::Connected(true), String::new())));
     });
-    assert_eq!(seen.0, ProbeOutcome::Connected(true));
+    assert_eq!(outcome.0, ProbeOutcome::Connected(true));
 }

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// Performs the handshake.
-pub(super) async fn over(stream: TcpStream, host: IpAddr) -> io::Result<TlsStream<TcpStream>> {
+pub(super) async fn handshake(stream: TcpStream, host: IpAddr) -> io::Result<TlsStream<TcpStream>> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     let config = match CONFIG.get() {
         Some(config) => Arc::clone(config),

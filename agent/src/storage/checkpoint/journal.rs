@@ -1,13 +1,13 @@
 //! The journal: a write-ahead log in one append-only file of checksummed records, synced by group commit.
 //!
 //! ```text
-//! file    = magic (8 bytes), whole u64, crc32c u32, frame*, zeros to the end of the preallocated space
+//! file    = magic (8 bytes), initial_len u64, crc32c u32, frame*, zeros to the end of the preallocated space
 //! frame   = length u32, crc32c u32, durable u64, record (length bytes)      little endian
 //! ```
 //! A frame's checksum covers `durable` and the record. `durable` is the journal length known to be on disk when the
-//! frame was written, and `whole` is the length when the file was renamed into place. They distinguish a torn tail from
+//! frame was written, and `initial_len` is the length when the file was renamed into place. They distinguish a torn tail from
 //! corruption, because a crash can damage only data that was not durable yet. A damaged frame is truncated with all
-//! that follows, unless it lies before `whole` or a later valid frame marks it as durable. In that case synced data was
+//! that follows, unless it lies before `initial_len` or a later valid frame marks it as durable. In that case synced data was
 //! destroyed, and the journal is rejected.
 //!
 //! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
@@ -30,9 +30,9 @@ use super::state::SavedState;
 use crate::faults;
 
 const MAGIC: &[u8; 8] = b"PROFFERk";
-/// The magic, `whole` and its checksum.
-const HEAD_BYTES: usize = 20;
-const HEADER_BYTES: usize = 16;
+/// The magic, `initial_len` and its checksum.
+const FILE_HEADER_BYTES: usize = 20;
+const FRAME_HEADER_BYTES: usize = 16;
 /// A record holds part of one message from a master or an executor, so it cannot be larger.
 const RECORD_BYTES_MAX: usize = proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 /// The preallocation step.
@@ -78,7 +78,7 @@ impl Error {
 pub struct Journal {
     file: Arc<File>,
     path: PathBuf,
-    path_new: PathBuf,
+    temporary_path: PathBuf,
     /// The length of the valid frames.
     len: u64,
     /// The length that is known to be on disk.
@@ -93,37 +93,37 @@ pub struct Journal {
 impl Journal {
     /// Opens or creates the journal, and truncates a torn tail.
     pub fn open(layout: &Layout) -> Result<Self, Error> {
-        let (path, path_new) = (layout.journal(), layout.journal_new());
-        match std::fs::remove_file(&path_new) {
+        let (path, temporary_path) = (layout.journal(), layout.journal_new());
+        match std::fs::remove_file(&temporary_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(io_error("remove", &path_new)(error));
+                return Err(io_error("remove", &temporary_path)(error));
             }
             _ => {}
         }
         let mut saved = SavedState::default();
-        let mut present = None;
+        let mut existing = None;
         match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(mut file) => {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map_err(io_error("read", &path))?;
-                let ends = read(&bytes, &path, |record| saved.apply(record))?;
-                present = Some((file, ends, bytes.len() as u64));
+                let offsets = read(&bytes, &path, |record| saved.apply(record))?;
+                existing = Some((file, offsets, bytes.len() as u64));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io_error("open", &path)(error)),
         }
         // Compacting drops the torn tail and bounds the duration of the next start.
-        let (file, len, allocated) = match (write_saved(&saved, &path, &path_new), present) {
-            (Err(error), Some(present)) if error.is_full() => {
+        let (file, len, allocated) = match (write_compacted(&saved, &path, &temporary_path), existing) {
+            (Err(error), Some(existing)) if error.is_full() => {
                 tracing::error!(%error, "the disk is full: using the journal without compaction");
-                reuse_journal(present).map_err(io_error("truncate the torn tail of", &path))?
+                reuse_journal(existing).map_err(io_error("truncate the torn tail of", &path))?
             }
             (written, _) => written?,
         };
         Ok(Self {
             file: Arc::new(file),
             path,
-            path_new,
+            temporary_path,
             len,
             durable: len,
             allocated,
@@ -151,8 +151,8 @@ impl Journal {
         if end > self.allocated {
             self.allocated = allocate(&self.file, end).map_err(io_error("extend", &self.path))?;
         }
-        let reached = faults::JOURNAL_BEFORE_WRITE.reach();
-        reached
+        let failpoint = faults::JOURNAL_BEFORE_WRITE.reach();
+        failpoint
             .and_then(|()| self.file.write_all_at(&bytes, self.len))
             .map_err(io_error("write", &self.path))?;
         self.len = end;
@@ -163,8 +163,8 @@ impl Journal {
     }
 
     /// Returns true if the records fit in the preallocated space. Allocating more would block on the disk.
-    pub fn has_room(&self, records: &[Record]) -> bool {
-        let length = |record: &Record| (HEADER_BYTES + record.encoded_len()) as u64;
+    pub fn fits_preallocated(&self, records: &[Record]) -> bool {
+        let length = |record: &Record| (FRAME_HEADER_BYTES + record.encoded_len()) as u64;
         self.len + records.iter().map(length).sum::<u64>() <= self.allocated
     }
 
@@ -187,7 +187,7 @@ impl Journal {
         if self.len <= self.compact_at {
             return Ok(());
         }
-        match write_saved(&self.saved, &self.path, &self.path_new) {
+        match write_compacted(&self.saved, &self.path, &self.temporary_path) {
             Ok((file, len, allocated)) => {
                 (self.file, self.len, self.durable, self.allocated) = (Arc::new(file), len, len, allocated);
                 self.compact_at = compact_at(len);
@@ -216,8 +216,8 @@ impl Unsynced {
     /// # Errors
     /// The sync failed. The journal must not be used again.
     pub fn sync(&self) -> Result<(), Error> {
-        let reached = faults::JOURNAL_WRITTEN.reach();
-        reached
+        let failpoint = faults::JOURNAL_WRITTEN.reach();
+        failpoint
             .and_then(|()| self.file.sync_data())
             .map_err(io_error("sync", &self.path))
     }
@@ -228,22 +228,22 @@ fn compact_at(len: u64) -> u64 {
 }
 
 /// Prepares an existing journal for appending by zeroing its torn tail. Needs no additional space.
-fn reuse_journal((file, ends, allocated): (File, Offsets, u64)) -> io::Result<(File, u64, u64)> {
-    file.write_all_at(&vec![0; ends.damaged - ends.sound], ends.sound as u64)?;
+fn reuse_journal((file, offsets, allocated): (File, Offsets, u64)) -> io::Result<(File, u64, u64)> {
+    file.write_all_at(&vec![0; offsets.torn_end - offsets.valid_end], offsets.valid_end as u64)?;
     file.sync_all()?;
-    Ok((file, ends.sound as u64, allocated))
+    Ok((file, offsets.valid_end as u64, allocated))
 }
 
 /// Atomically replaces the journal with a compacted one. Removes the temporary file on failure.
-fn write_saved(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(File, u64, u64), Error> {
-    let written = write_and_rename(saved, path, path_new);
+fn write_compacted(saved: &SavedState, path: &Path, temporary_path: &Path) -> Result<(File, u64, u64), Error> {
+    let written = write_and_rename(saved, path, temporary_path);
     if written.is_err() {
-        let _ = std::fs::remove_file(path_new);
+        let _ = std::fs::remove_file(temporary_path);
     }
     written
 }
 
-fn write_and_rename(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(File, u64, u64), Error> {
+fn write_and_rename(saved: &SavedState, path: &Path, temporary_path: &Path) -> Result<(File, u64, u64), Error> {
     let bytes = compact(saved.records());
     let file = OpenOptions::new()
         .read(true)
@@ -252,14 +252,14 @@ fn write_and_rename(saved: &SavedState, path: &Path, path_new: &Path) -> Result<
         .truncate(true)
         // The journal holds task secrets and executor tokens.
         .mode(0o600)
-        .open(path_new)
-        .map_err(io_error("create", path_new))?;
-    let allocated = allocate(&file, bytes.len() as u64).map_err(io_error("extend", path_new))?;
-    file.write_all_at(&bytes, 0).map_err(io_error("write", path_new))?;
-    file.sync_all().map_err(io_error("sync", path_new))?;
-    let reached = faults::JOURNAL_BEFORE_RENAME.reach();
-    reached.map_err(io_error("rename", path_new))?;
-    std::fs::rename(path_new, path).map_err(io_error("rename", path_new))?;
+        .open(temporary_path)
+        .map_err(io_error("create", temporary_path))?;
+    let allocated = allocate(&file, bytes.len() as u64).map_err(io_error("extend", temporary_path))?;
+    file.write_all_at(&bytes, 0).map_err(io_error("write", temporary_path))?;
+    file.sync_all().map_err(io_error("sync", temporary_path))?;
+    let failpoint = faults::JOURNAL_BEFORE_RENAME.reach();
+    failpoint.map_err(io_error("rename", temporary_path))?;
+    std::fs::rename(temporary_path, path).map_err(io_error("rename", temporary_path))?;
     faults::JOURNAL_RENAMED.pass();
     let parent = path.parent().unwrap_or(Path::new("."));
     let synced = File::open(parent).and_then(|directory| directory.sync_all());
@@ -269,24 +269,24 @@ fn write_and_rename(saved: &SavedState, path: &Path, path_new: &Path) -> Result<
 
 /// Encodes a complete journal.
 fn compact(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
-    let mut bytes = vec![0; HEAD_BYTES];
+    let mut bytes = vec![0; FILE_HEADER_BYTES];
     for record in records {
         frame(&record, 0, &mut bytes);
     }
-    let whole = (bytes.len() as u64).to_le_bytes();
+    let initial_len = (bytes.len() as u64).to_le_bytes();
     bytes[..8].copy_from_slice(MAGIC);
-    bytes[8..16].copy_from_slice(&whole);
-    bytes[16..HEAD_BYTES].copy_from_slice(&crc32c::crc32c(&whole).to_le_bytes());
+    bytes[8..16].copy_from_slice(&initial_len);
+    bytes[16..FILE_HEADER_BYTES].copy_from_slice(&crc32c::crc32c(&initial_len).to_le_bytes());
     bytes
 }
 
-/// Reads `whole` from the file header.
-fn whole(bytes: &[u8]) -> Option<usize> {
-    let (whole, crc) = bytes.get(8..HEAD_BYTES)?.split_at(8);
-    let sound = crc32c::crc32c(whole).to_le_bytes() == crc;
-    usize::try_from(u64::from_le_bytes(whole.try_into().ok()?))
+/// Reads `initial_len` from the file header.
+fn read_initial_len(bytes: &[u8]) -> Option<usize> {
+    let (initial_len, crc) = bytes.get(8..FILE_HEADER_BYTES)?.split_at(8);
+    let is_valid = crc32c::crc32c(initial_len).to_le_bytes() == crc;
+    usize::try_from(u64::from_le_bytes(initial_len.try_into().ok()?))
         .ok()
-        .filter(|_| sound)
+        .filter(|_| is_valid)
 }
 
 /// Preallocates zeroed space beyond `len`, and returns the new size.
@@ -304,10 +304,10 @@ fn allocate(file: &File, len: u64) -> io::Result<u64> {
 
 fn frame(record: &Record, durable: u64, bytes: &mut Vec<u8>) {
     let start = bytes.len();
-    bytes.extend_from_slice(&[0; HEADER_BYTES - 8]);
+    bytes.extend_from_slice(&[0; FRAME_HEADER_BYTES - 8]);
     bytes.extend_from_slice(&durable.to_le_bytes());
     record.encode(bytes).expect("encoding into a Vec cannot fail");
-    let length = (bytes.len() - start - HEADER_BYTES) as u32;
+    let length = (bytes.len() - start - FRAME_HEADER_BYTES) as u32;
     let crc = crc32c::crc32c(&bytes[start + 8..]);
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
     bytes[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
@@ -315,31 +315,31 @@ fn frame(record: &Record, durable: u64, bytes: &mut Vec<u8>) {
 
 /// Parses a valid frame into its `durable`, its record and its end offset.
 fn parse(bytes: &[u8], offset: usize) -> Option<(u64, Record, usize)> {
-    let header = bytes.get(offset..offset + HEADER_BYTES)?;
+    let header = bytes.get(offset..offset + FRAME_HEADER_BYTES)?;
     let length = u32::from_le_bytes(header[0..4].try_into().ok()?) as usize;
     let crc = u32::from_le_bytes(header[4..8].try_into().ok()?);
     if length == 0 || length > RECORD_BYTES_MAX {
         return None;
     }
-    let end = offset + HEADER_BYTES + length;
-    let sealed = bytes.get(offset + 8..end)?;
-    if crc32c::crc32c(sealed) != crc {
+    let end = offset + FRAME_HEADER_BYTES + length;
+    let checksummed = bytes.get(offset + 8..end)?;
+    if crc32c::crc32c(checksummed) != crc {
         return None;
     }
-    let durable = u64::from_le_bytes(sealed[..8].try_into().ok()?);
-    Some((durable, Record::decode(&sealed[8..]).ok()?, end))
+    let durable = u64::from_le_bytes(checksummed[..8].try_into().ok()?);
+    Some((durable, Record::decode(&checksummed[8..]).ok()?, end))
 }
 
 /// The end offsets of a journal's parts.
 struct Offsets {
     /// The end of the valid frames.
-    sound: usize,
+    valid_end: usize,
     /// The end of the torn tail. Zeros follow.
-    damaged: usize,
+    torn_end: usize,
 }
 
-/// Passes the valid records to `each` in order, and skips a torn tail.
-fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Offsets, Error> {
+/// Passes the valid records to `on_record` in order, and skips a torn tail.
+fn read(bytes: &[u8], path: &Path, mut on_record: impl FnMut(Record)) -> Result<Offsets, Error> {
     if !bytes.starts_with(MAGIC) {
         return Err(Error::Magic { path: path.to_owned() });
     }
@@ -347,13 +347,13 @@ fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Offse
         path: path.to_owned(),
         offset: offset as u64,
     };
-    let whole = whole(bytes).ok_or_else(|| corrupt(MAGIC.len()))?;
-    let mut offset = HEAD_BYTES;
+    let initial_len = read_initial_len(bytes).ok_or_else(|| corrupt(MAGIC.len()))?;
+    let mut offset = FILE_HEADER_BYTES;
     while let Some((_, record, end)) = parse(bytes, offset) {
-        each(record);
+        on_record(record);
         offset = end;
     }
-    if offset < whole {
+    if offset < initial_len {
         return Err(corrupt(offset));
     }
     let damage_end = bytes.len() - bytes.iter().rev().take_while(|byte| **byte == 0).count();
@@ -370,8 +370,8 @@ fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Offse
         );
     }
     Ok(Offsets {
-        sound: offset,
-        damaged: damage_end.max(offset),
+        valid_end: offset,
+        torn_end: damage_end.max(offset),
     })
 }
 
@@ -415,16 +415,16 @@ mod tests {
     /// Writes groups of records, syncing each. Returns the bytes and the end offset of every group.
     fn grouped(groups: &[usize]) -> (Vec<u8>, Vec<usize>) {
         let mut bytes = compact([]);
-        let (mut ends, mut next) = (vec![bytes.len()], 0);
+        let (mut offsets, mut next) = (vec![bytes.len()], 0);
         for count in groups {
             let durable = bytes.len() as u64;
             for _ in 0..*count {
                 frame(&boot(next), durable, &mut bytes);
                 next += 1;
             }
-            ends.push(bytes.len());
+            offsets.push(bytes.len());
         }
-        (bytes, ends)
+        (bytes, offsets)
     }
 
     #[test]
@@ -432,7 +432,7 @@ mod tests {
         let (bytes, _) = grouped(&[2, 3, 1]);
         let all = boots(&bytes).unwrap();
         assert_eq!(all.len(), 6);
-        for cut in HEAD_BYTES..bytes.len() {
+        for cut in FILE_HEADER_BYTES..bytes.len() {
             for padding in [0, 64] {
                 let mut torn = bytes[..cut].to_vec();
                 torn.resize(cut + padding, 0);
@@ -445,12 +445,12 @@ mod tests {
 
     #[test]
     fn damage_in_the_last_group_is_a_torn_tail_and_before_it_corruption() {
-        let (bytes, ends) = grouped(&[2, 3, 2]);
-        let last = ends[2];
-        for at in HEAD_BYTES..bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 0x5a;
-            match boots(&damaged) {
+        let (bytes, offsets) = grouped(&[2, 3, 2]);
+        let last = offsets[2];
+        for at in FILE_HEADER_BYTES..bytes.len() {
+            let mut torn_end = bytes.clone();
+            torn_end[at] ^= 0x5a;
+            match boots(&torn_end) {
                 Ok(records) => assert!(at >= last && records.len() >= 5, "byte {at}"),
                 Err(Error::Corrupt { offset, .. }) => assert!(at < last && offset <= at as u64, "byte {at}"),
                 Err(error) => panic!("byte {at}: {error}"),
@@ -464,9 +464,9 @@ mod tests {
         assert_eq!(boots(&bytes).unwrap().len(), 4);
         for at in 0..bytes.len() {
             for bit in 0..8 {
-                let mut damaged = bytes.clone();
-                damaged[at] ^= 1 << bit;
-                assert!(boots(&damaged).is_err(), "bit {bit} of byte {at}");
+                let mut torn_end = bytes.clone();
+                torn_end[at] ^= 1 << bit;
+                assert!(boots(&torn_end).is_err(), "bit {bit} of byte {at}");
             }
             for padding in [0, 64] {
                 let mut cut = bytes[..at].to_vec();
@@ -487,11 +487,11 @@ mod tests {
         let len = Journal::open(&layout).unwrap().len as usize;
         let bytes = std::fs::read(layout.journal()).unwrap();
         for at in 0..len {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            std::fs::write(layout.journal(), &damaged).unwrap();
+            let mut torn_end = bytes.clone();
+            torn_end[at] ^= 1;
+            std::fs::write(layout.journal(), &torn_end).unwrap();
             assert!(Journal::open(&layout).is_err(), "byte {at}");
-            assert_eq!(std::fs::read(layout.journal()).unwrap(), damaged, "byte {at}");
+            assert_eq!(std::fs::read(layout.journal()).unwrap(), torn_end, "byte {at}");
         }
         std::fs::write(layout.journal(), "").unwrap();
         assert!(matches!(Journal::open(&layout), Err(Error::Magic { .. })));

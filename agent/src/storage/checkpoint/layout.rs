@@ -105,7 +105,7 @@ impl Layout {
     }
 
     /// The fetcher's cache.
-    pub fn fetched(&self) -> PathBuf {
+    pub fn fetch_cache(&self) -> PathBuf {
         self.work.join("fetched")
     }
 
@@ -138,7 +138,7 @@ impl Layout {
     pub(crate) fn private_directories(&self) -> [PathBuf; 7] {
         [
             self.shim_dir(),
-            self.fetched(),
+            self.fetch_cache(),
             self.networks(),
             self.images(),
             self.layers(),
@@ -184,8 +184,8 @@ impl Layout {
 /// It is not.
 pub fn component<'a>(field: &'static str, id: &'a str) -> Result<&'a str, InvalidId> {
     let fits = (1..=NAME_BYTES_MAX).contains(&id.len());
-    let plain = !id.chars().any(|c| c == '/' || c.is_control());
-    if fits && plain && id != "." && id != ".." {
+    let is_safe = !id.chars().any(|c| c == '/' || c.is_control());
+    if fits && is_safe && id != "." && id != ".." {
         Ok(id)
     } else {
         Err(InvalidId {

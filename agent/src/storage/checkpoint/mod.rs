@@ -35,7 +35,7 @@ use crate::storage::file_lock;
 /// The maximum delay before written records are synced.
 const FLUSH_DELAY: Duration = Duration::from_millis(50);
 /// The retry interval on a full disk.
-const FULL_RETRY: Duration = Duration::from_millis(500);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A full disk is logged once per this many retries.
 const FULL_LOG_INTERVAL: u32 = 20;
 
@@ -76,7 +76,7 @@ pub type Tickets = UnboundedSender<Result<u64, journal::Error>>;
 pub struct Checkpoint {
     shared: Arc<Shared>,
     batches: mpsc::Sender<Batch>,
-    durable: Tickets,
+    completed: Tickets,
     /// When the written records must be synced.
     flush_at: Option<Instant>,
     /// Set after a fatal error.
@@ -96,15 +96,15 @@ struct Shared {
 #[derive(Debug)]
 struct Batch {
     records: Vec<Record>,
-    need: Durability,
+    durability: Durability,
     ticket: u64,
     gates: Vec<Gate>,
 }
 
 impl Checkpoint {
-    /// Locks the work directory, reads the journal, and starts the writer thread. `durable` receives the tickets of
+    /// Locks the work directory, reads the journal, and starts the writer thread. `completed` receives the tickets of
     /// completed batches in order, or a fatal error.
-    pub fn open(layout: &Layout, durable: Tickets) -> Result<(Self, SavedState), Error> {
+    pub fn open(layout: &Layout, completed: Tickets) -> Result<(Self, SavedState), Error> {
         let prepare = |path: &Path| {
             let path = path.display().to_string();
             move |source| Error::Prepare { path, source }
@@ -125,16 +125,16 @@ impl Checkpoint {
             queued: AtomicUsize::new(0),
         });
         let (batches, incoming) = mpsc::channel();
-        let (of_thread, tickets) = (Arc::clone(&shared), durable.clone());
+        let (thread_shared, tickets) = (Arc::clone(&shared), completed.clone());
         std::thread::Builder::new()
             .name("checkpoint".into())
             .stack_size(256 << 10)
-            .spawn(move || write(&of_thread, &incoming, &tickets))
+            .spawn(move || write(&thread_shared, &incoming, &tickets))
             .map_err(Error::Thread)?;
         let checkpoint = Self {
             shared,
             batches,
-            durable,
+            completed,
             flush_at: None,
             has_failed: false,
             _lock: lock,
@@ -144,8 +144,8 @@ impl Checkpoint {
 
     /// Appends a batch. Returns true if it already has the required durability. Otherwise its ticket is returned later,
     /// unless it needs none. The gates fire just before that, directly from the writer.
-    pub fn append(&mut self, records: Vec<Record>, need: Durability, ticket: u64, gates: Vec<Gate>) -> bool {
-        match need {
+    pub fn append(&mut self, records: Vec<Record>, durability: Durability, ticket: u64, gates: Vec<Gate>) -> bool {
+        match durability {
             // Its sync covers all earlier writes.
             Durability::Durable => self.flush_at = None,
             Durability::Written => self.flush_at = self.flush_at.or_else(|| Some(Instant::now() + FLUSH_DELAY)),
@@ -153,7 +153,7 @@ impl Checkpoint {
         }
         let batch = Batch {
             records,
-            need,
+            durability,
             ticket,
             gates,
         };
@@ -175,7 +175,7 @@ impl Checkpoint {
         self.flush_at = None;
         self.enqueue(Batch {
             records: Vec::new(),
-            need: Durability::Durable,
+            durability: Durability::Durable,
             ticket: 0,
             gates: Vec::new(),
         });
@@ -187,13 +187,13 @@ impl Checkpoint {
         if self.has_failed {
             return Ok(false);
         }
-        if batch.need == Durability::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
+        if batch.durability == Durability::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
             return Err(batch);
         }
         let Some(mut journal) = self.shared.journal.try_lock() else {
             return Err(batch);
         };
-        if !journal.has_room(&batch.records) {
+        if !journal.fits_preallocated(&batch.records) {
             return Err(batch);
         }
         match journal.append(&mut batch.records) {
@@ -201,7 +201,7 @@ impl Checkpoint {
             Err(error) if error.is_full() => return Err(batch),
             Err(error) => {
                 // The driver stops on this error.
-                let _ = self.durable.send(Err(error));
+                let _ = self.completed.send(Err(error));
                 self.has_failed = true;
                 return Ok(false);
             }
@@ -222,13 +222,13 @@ impl Checkpoint {
 impl Shared {
     /// Appends records, and retries for as long as the disk is full.
     fn append(&self, mut records: Vec<Record>) -> Result<(), journal::Error> {
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
             let appended = self.journal.lock().append(&mut records);
             match appended {
                 Err(error) if error.is_full() => {
-                    if tries % FULL_LOG_INTERVAL == 0 {
-                        let error = full(&error);
+                    if attempts % FULL_LOG_INTERVAL == 0 {
+                        let error = describe_error(&error);
                         tracing::error!(
                             error,
                             "the disk is full: no task is started and no update is sent until there is space"
@@ -236,14 +236,14 @@ impl Shared {
                     }
                 }
                 appended => {
-                    if tries > 0 && appended.is_ok() {
+                    if attempts > 0 && appended.is_ok() {
                         tracing::warn!("the disk has space again: resuming");
                     }
                     return appended;
                 }
             }
-            tries += 1;
-            std::thread::sleep(FULL_RETRY);
+            attempts += 1;
+            std::thread::sleep(FULL_DISK_RETRY_INTERVAL);
         }
     }
 
@@ -258,7 +258,7 @@ impl Shared {
     }
 }
 
-fn full(error: &journal::Error) -> String {
+fn describe_error(error: &journal::Error) -> String {
     let cause = std::error::Error::source(error);
     cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
@@ -276,28 +276,28 @@ fn set_topdir_flag(directory: &Path) {
     }
 }
 
-fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, durable: &Tickets) {
+fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, completed: &Tickets) {
     while let Ok(first) = batches.recv() {
         let group: Vec<Batch> = std::iter::once(first).chain(batches.try_iter()).collect();
-        let need = group
+        let durability = group
             .iter()
-            .map(|batch| batch.need)
+            .map(|batch| batch.durability)
             .max()
             .unwrap_or(Durability::Durable);
         let (mut records, mut waiting, count) = (Vec::new(), Vec::new(), group.len());
         for batch in group {
             records.extend(batch.records);
-            if batch.need > Durability::Nothing {
+            if batch.durability > Durability::Nothing {
                 waiting.push((batch.ticket, batch.gates));
             }
         }
         let mut result = shared.append(records);
         shared.queued.fetch_sub(count, Ordering::Release);
-        if result.is_ok() && need == Durability::Durable {
+        if result.is_ok() && durability == Durability::Durable {
             result = shared.sync();
         }
         if let Err(error) = result {
-            let _ = durable.send(Err(error));
+            let _ = completed.send(Err(error));
             return;
         }
         // Gates go first, because their waiters take longest to get a CPU.
@@ -309,7 +309,7 @@ fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, durable: &Tickets) {
             }
         }
         for ticket in tickets.into_iter().filter(|ticket| *ticket > 0) {
-            if durable.send(Ok(ticket)).is_err() {
+            if completed.send(Ok(ticket)).is_err() {
                 return;
             }
         }
@@ -332,7 +332,7 @@ mod tests {
     fn what_need_only_be_written_is_there_at_once_and_never_before_what_came_earlier() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let (tickets, mut durable) = unbounded_channel();
+        let (tickets, mut completed) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
         let boot_of = |checkpoint: &Checkpoint| checkpoint.shared.journal.lock().saved().boot.clone();
 
@@ -347,7 +347,7 @@ mod tests {
         assert!(!checkpoint.append(boot("3"), Durability::Written, 3, Vec::new()));
         drop(busy);
         for ticket in [2, 3] {
-            assert_eq!(durable.blocking_recv().unwrap().unwrap(), ticket);
+            assert_eq!(completed.blocking_recv().unwrap().unwrap(), ticket);
         }
         assert_eq!(boot_of(&checkpoint).as_deref(), Some("3"));
     }
@@ -356,13 +356,13 @@ mod tests {
     fn a_flush_is_made_for_nobody_who_waits() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
-        let (tickets, mut durable) = unbounded_channel();
+        let (tickets, mut completed) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
         assert!(checkpoint.append(boot("1"), Durability::Written, 1, Vec::new()));
         checkpoint.flush();
         assert!(checkpoint.flush_at().is_none());
         assert!(!checkpoint.append(boot("2"), Durability::Durable, 2, Vec::new()));
-        assert_eq!(durable.blocking_recv().unwrap().unwrap(), 2);
+        assert_eq!(completed.blocking_recv().unwrap().unwrap(), 2);
         assert!(checkpoint.shared.journal.lock().unsynced().is_none());
     }
 }

@@ -94,7 +94,7 @@ impl SavedState {
                 {
                     task.launch.acknowledged = Some(status.state);
                     if let (Some(_), Some(uuid)) = (&task.launch.executor, status.uuid) {
-                        remember(&mut task.launch.seen, uuid);
+                        remember_uuid(&mut task.launch.seen, uuid);
                     }
                 }
             }
@@ -210,7 +210,7 @@ pub(crate) fn has_any<T, E>(
 }
 
 /// Adds a UUID, and drops the oldest beyond [`SEEN_MAX`].
-pub(crate) fn remember(seen: &mut Vec<Vec<u8>>, uuid: Vec<u8>) {
+pub(crate) fn remember_uuid(seen: &mut Vec<Vec<u8>>, uuid: Vec<u8>) {
     if seen.len() >= SEEN_MAX {
         seen.remove(0);
     }

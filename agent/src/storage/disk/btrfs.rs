@@ -32,28 +32,28 @@ impl BackEnd for Btrfs {
             return Err(String::new());
         }
         let probe = sandboxes.join(format!("{PROBE}-{}", std::process::id()));
-        let tried = self.make(&probe, Limit::fixed(1 << 20));
-        tried.map_err(|error| {
-            let place = sandboxes.display();
-            format!("btrfs enforces limits after `btrfs quota enable {place}`: {error}")
+        let created = self.create(&probe, Limit::fixed(1 << 20));
+        created.map_err(|error| {
+            let directory = sandboxes.display();
+            format!("btrfs enforces limits after `btrfs quota enable {directory}`: {error}")
         })?;
         self.remove(&probe)
             .map_err(|error| format!("failed to remove {}: {error}", probe.display()))?;
         Ok("a subvolume with a quota group limit for each sandbox, enforced by the kernel".into())
     }
 
-    fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
-        let (parent, name) = parts(sandbox)?;
+    fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
+        let (parent, name) = parent_and_name(sandbox)?;
         btrfs::create(parent.as_fd(), &name)?;
-        let limited = open_directory(sandbox).and_then(|directory| {
+        let limit_set = open_directory(sandbox).and_then(|directory| {
             rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o700))?;
-            let number = btrfs::number(directory.as_fd())?;
-            btrfs::set_limit(directory.as_fd(), number, limit.bytes)
+            let subvolume_id = btrfs::number(directory.as_fd())?;
+            btrfs::set_limit(directory.as_fd(), subvolume_id, limit.bytes)
         });
-        if limited.is_err() {
+        if limit_set.is_err() {
             let _ = btrfs::destroy(parent.as_fd(), &name);
         }
-        limited
+        limit_set
     }
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
@@ -61,7 +61,7 @@ impl BackEnd for Btrfs {
         btrfs::set_limit(directory.as_fd(), btrfs::number(directory.as_fd())?, bytes)
     }
 
-    fn has(&self, sandbox: &Path) -> bool {
+    fn owns(&self, sandbox: &Path) -> bool {
         let is_root = std::fs::symlink_metadata(sandbox).is_ok_and(|status| status.ino() == btrfs::ROOT_NUMBER);
         is_root && file_system(sandbox) == MAGIC
     }
@@ -72,8 +72,8 @@ impl BackEnd for Btrfs {
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        let (parent, name) = parts(sandbox)?;
-        let number = btrfs::number(open_directory(sandbox)?.as_fd())?;
+        let (parent, name) = parent_and_name(sandbox)?;
+        let subvolume_id = btrfs::number(open_directory(sandbox)?.as_fd())?;
         match btrfs::destroy(parent.as_fd(), &name) {
             // It contains a nested subvolume.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
@@ -83,12 +83,12 @@ impl BackEnd for Btrfs {
         }
         // Newer kernels remove the quota group themselves; older ones allow it only after cleanup. A leftover entry is
         // harmless.
-        let _ = btrfs::forget(parent.as_fd(), number);
+        let _ = btrfs::forget(parent.as_fd(), subvolume_id);
         Ok(())
     }
 }
 
-fn parts(sandbox: &Path) -> io::Result<(std::os::fd::OwnedFd, CString)> {
+fn parent_and_name(sandbox: &Path) -> io::Result<(std::os::fd::OwnedFd, CString)> {
     let parent = open_directory(sandbox.parent().unwrap_or(Path::new("/")))?;
     let name = CString::new(sandbox.file_name().unwrap_or_default().as_encoded_bytes())?;
     Ok((parent, name))

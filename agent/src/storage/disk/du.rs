@@ -5,12 +5,12 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::timeout::{Duration, Instant};
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::{BackEnd, Limit, Unusable, make_plain};
+use super::{BackEnd, Limit, Unusable, create_plain};
 use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
@@ -37,15 +37,15 @@ impl BackEnd for Du {
         ))
     }
 
-    fn make(&self, sandbox: &Path, _: Limit) -> io::Result<()> {
-        make_plain(sandbox)
+    fn create(&self, sandbox: &Path, _: Limit) -> io::Result<()> {
+        create_plain(sandbox)
     }
 
     fn resize(&self, _: &Path, _: u64) -> io::Result<()> {
         Ok(())
     }
 
-    fn has(&self, _: &Path) -> bool {
+    fn owns(&self, _: &Path) -> bool {
         false
     }
 
@@ -65,24 +65,24 @@ pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
 }
 
 /// Like [`measure`], with a timeout. Also returns whether the scan completed.
-pub(crate) fn measure_within(directory: &Path, time: Duration) -> io::Result<(u64, bool)> {
+pub(crate) fn measure_within(directory: &Path, timeout: Duration) -> io::Result<(u64, bool)> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty())?;
-    let (mut total, mut seen) = (0, HashSet::new());
-    let until = Instant::now().checked_add(time);
-    let is_all = add(&root, 0, until, &mut total, &mut seen)?;
-    Ok((total, is_all))
+    let (mut total, mut seen_inodes) = (0, HashSet::new());
+    let deadline = Instant::now().checked_add(timeout);
+    let is_complete = add_usage(&root, 0, deadline, &mut total, &mut seen_inodes)?;
+    Ok((total, is_complete))
 }
 
 /// Returns false on a timeout.
-fn add(
+fn add_usage(
     directory: &OwnedFd,
     depth: u32,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
     total: &mut u64,
-    seen: &mut HashSet<u64>,
+    seen_inodes: &mut HashSet<u64>,
 ) -> io::Result<bool> {
-    if until.is_some_and(|until| Instant::now() >= until) {
+    if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
         return Ok(false);
     }
     for entry in Dir::read_from(directory)? {
@@ -96,7 +96,7 @@ fn add(
             Err(Errno::NOENT) => continue,
             result => result?,
         };
-        if status.st_nlink > 1 && !FileType::from_raw_mode(status.st_mode).is_dir() && !seen.insert(status.st_ino) {
+        if status.st_nlink > 1 && !FileType::from_raw_mode(status.st_mode).is_dir() && !seen_inodes.insert(status.st_ino) {
             continue;
         }
         let bytes = u64::try_from(status.st_blocks).unwrap_or(0).saturating_mul(BLOCK_BYTES);
@@ -109,8 +109,8 @@ fn add(
             let path = std::ffi::OsStr::from_bytes(name.to_bytes());
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
             // A directory that cannot be opened is a mount point, or was removed.
-            if let Ok(inner) = confined_path::resolve(directory.as_fd(), Path::new(path), flags, Mode::empty())
-                && !add(&inner, depth + 1, until, total, seen)?
+            if let Ok(subdirectory) = confined_path::resolve(directory.as_fd(), Path::new(path), flags, Mode::empty())
+                && !add_usage(&subdirectory, depth + 1, deadline, total, seen_inodes)?
             {
                 return Ok(false);
             }
@@ -126,11 +126,11 @@ mod tests {
     #[test]
     fn what_lies_in_a_directory_is_counted_once() {
         let directory = tempfile::tempdir_in("/var/tmp").unwrap();
-        let inner = directory.path().join("a/b");
-        std::fs::create_dir_all(&inner).unwrap();
-        std::fs::write(inner.join("file"), vec![1; 1 << 20]).unwrap();
-        std::fs::hard_link(inner.join("file"), inner.join("again")).unwrap();
-        std::os::unix::fs::symlink("/", inner.join("link")).unwrap();
+        let subdirectory = directory.path().join("a/b");
+        std::fs::create_dir_all(&subdirectory).unwrap();
+        std::fs::write(subdirectory.join("file"), vec![1; 1 << 20]).unwrap();
+        std::fs::hard_link(subdirectory.join("file"), subdirectory.join("again")).unwrap();
+        std::os::unix::fs::symlink("/", subdirectory.join("link")).unwrap();
         let used = measure(directory.path()).unwrap();
         assert!((1 << 20..=(1 << 20) + (64 << 10)).contains(&used), "{used}");
     }

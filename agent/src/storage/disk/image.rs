@@ -26,7 +26,7 @@ use proffer_images::checksum;
 
 use self::pool::ImagePool;
 use self::sizing::ImageSize;
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, open_directory, unmount, with_parents};
+use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, create_plain, open_directory, unmount, with_parents};
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
 const BLOCK_BYTES: u64 = 4096;
@@ -41,7 +41,7 @@ const READ_MOUNTS_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct SandboxImages {
     directory: PathBuf,
-    stock: ImagePool,
+    pool: ImagePool,
     /// The read-only mounts, least recently used first.
     read_mounts: Mutex<VecDeque<PathBuf>>,
 }
@@ -49,7 +49,7 @@ pub(super) struct SandboxImages {
 impl SandboxImages {
     pub(super) fn new(directory: PathBuf) -> Self {
         SandboxImages {
-            stock: ImagePool::new(directory.with_file_name(POOL_DIRECTORY)),
+            pool: ImagePool::new(directory.with_file_name(POOL_DIRECTORY)),
             directory,
             read_mounts: Mutex::default(),
         }
@@ -57,35 +57,35 @@ impl SandboxImages {
 
     /// Returns the path of a sandbox's image. Container IDs are unique; task IDs in a pod are unique only within it.
     fn image(&self, sandbox: &Path) -> PathBuf {
-        let own = sandbox.file_name().unwrap_or_default();
+        let file_name = sandbox.file_name().unwrap_or_default();
         let mut name = OsString::new();
-        let above = sandbox.parent();
-        if let Some(pod) = above.and_then(Path::file_name).filter(|_| own == SHARED) {
+        let parent = sandbox.parent();
+        if let Some(pod) = parent.and_then(Path::file_name).filter(|_| file_name == SHARED) {
             name.push(pod);
             name.push(SHARED_SUFFIX);
             return self.directory.join(name);
         }
-        let above = above.filter(|above| above.ends_with(TASKS));
-        if let Some(pod) = above.and_then(Path::parent).and_then(Path::file_name) {
+        let parent = parent.filter(|parent| parent.ends_with(TASKS));
+        if let Some(pod) = parent.and_then(Path::parent).and_then(Path::file_name) {
             name.push(pod);
             name.push(".");
             // A task ID alone can reach the maximum length of a file name.
-            if name.len() + own.len() + SUFFIX.len() > NAME_BYTES_MAX {
+            if name.len() + file_name.len() + SUFFIX.len() > NAME_BYTES_MAX {
                 name.push(".");
-                name.push(checksum::of(own.as_encoded_bytes()).to_string());
+                name.push(checksum::of(file_name.as_encoded_bytes()).to_string());
                 name.push(SUFFIX);
                 return self.directory.join(name);
             }
         }
-        name.push(own);
+        name.push(file_name);
         name.push(SUFFIX);
         self.directory.join(name)
     }
 
     /// Removes the images without a sandbox, which a crash can leave behind, and empties the pool.
-    fn sweep(&self, sandboxes: &Path) -> io::Result<()> {
-        let mut left: Vec<PathBuf> = entries(&self.directory)?;
-        left.extend(entries(self.stock.directory())?);
+    fn remove_orphans(&self, sandboxes: &Path) -> io::Result<()> {
+        let mut orphans: Vec<PathBuf> = entries(&self.directory)?;
+        orphans.extend(entries(self.pool.directory())?);
         for framework in entries(sandboxes)? {
             for task in entries(&framework)? {
                 for run in entries(&task)? {
@@ -93,7 +93,7 @@ impl SandboxImages {
                     let in_pod = entries(&run.join(TASKS)).unwrap_or_default();
                     for sandbox in in_pod.into_iter().chain([run.join(SHARED), run]) {
                         let image = self.image(&sandbox);
-                        left.retain(|path| *path != image);
+                        orphans.retain(|path| *path != image);
                     }
                 }
             }
@@ -103,7 +103,7 @@ impl SandboxImages {
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => std::fs::remove_dir_all(path),
             removed => removed,
         };
-        for path in &left {
+        for path in &orphans {
             match remove(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(image = %path.display(), %error, "failed to remove an unused disk image");
@@ -126,7 +126,7 @@ impl BackEnd for SandboxImages {
     }
 
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
-        for directory in [&self.directory, self.stock.directory()] {
+        for directory in [&self.directory, self.pool.directory()] {
             std::fs::DirBuilder::new()
                 .mode(0o700)
                 .recursive(true)
@@ -140,30 +140,30 @@ impl BackEnd for SandboxImages {
         if !output.status.success() {
             return Err(format!("mkfs.ext4 -V: {}", output.status));
         }
-        let loops = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loops.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
-        self.sweep(sandboxes)
+        let loop_control = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
+        loop_control.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
+        self.remove_orphans(sandboxes)
             .map_err(|error| format!("failed to clean up {}: {error}", self.directory.display()))?;
         Ok("an ext4 image for each sandbox with a limit, enforced by the kernel".into())
     }
 
-    fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
-        let shape = ImageSize(limit);
-        let prepared = self.stock.take(shape)?;
+    fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
+        let size = ImageSize(limit);
+        let prepared = self.pool.take(size)?;
         let image = self.image(sandbox);
-        prepared.name(&image)?;
-        let made = with_parents(sandbox, || make_plain(sandbox)).and_then(|()| {
+        prepared.link_to(&image)?;
+        let created = with_parents(sandbox, || create_plain(sandbox)).and_then(|()| {
             let attached = prepared.attach(sandbox);
             if attached.is_err() {
                 let _ = std::fs::remove_dir(sandbox);
             }
             attached
         });
-        match &made {
-            Ok(()) => self.stock.refill(shape, prepared),
+        match &created {
+            Ok(()) => self.pool.refill(size, prepared),
             Err(_) => drop(std::fs::remove_file(&image)),
         }
-        made
+        created
     }
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
@@ -179,7 +179,7 @@ impl BackEnd for SandboxImages {
         sizing::reserve_surplus(&root, Path::new(device), bytes)
     }
 
-    fn has(&self, sandbox: &Path) -> bool {
+    fn owns(&self, sandbox: &Path) -> bool {
         self.image(sandbox).is_file()
     }
 
@@ -191,7 +191,7 @@ impl BackEnd for SandboxImages {
         Ok(Some((status.f_blocks - status.f_bfree) * status.f_frsize))
     }
 
-    fn ended(&self, sandbox: &Path) {
+    fn container_exited(&self, sandbox: &Path) {
         if !is_mounted(sandbox).unwrap_or(false) {
             return;
         }
@@ -204,11 +204,11 @@ impl BackEnd for SandboxImages {
     fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
         // The lock prevents a double mount.
         let mut read_mounts = self.read_mounts.lock();
-        if let Some(place) = read_mounts.iter().position(|path| path == sandbox) {
-            read_mounts.remove(place);
+        if let Some(index) = read_mounts.iter().position(|path| path == sandbox) {
+            read_mounts.remove(index);
         }
         if !is_mounted(sandbox)? {
-            loop_mount::mount_to_read(&File::open(self.image(sandbox))?, sandbox)?;
+            loop_mount::mount_read_only(&File::open(self.image(sandbox))?, sandbox)?;
         } else if is_writable(sandbox)? {
             // Its container is running.
             return Ok(());

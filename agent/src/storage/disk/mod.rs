@@ -4,7 +4,7 @@
 //! first usable one creates the sandboxes of tasks that request `disk`; other tasks have no limit. Each back end
 //! recognizes its own sandboxes, so a change of settings does not affect existing ones.
 //!
-//! The life cycle of a limited sandbox: `make` -> its container runs -> `ended` -> (`mount_for_reading`)* -> `remove`.
+//! The life cycle of a limited sandbox: `create` -> its container runs -> `container_exited` -> (`mount_for_reading`)* -> `remove`.
 
 mod btrfs;
 pub(crate) mod du;
@@ -38,10 +38,10 @@ trait BackEnd: Send + Sync + fmt::Debug {
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable>;
 
     /// Creates a sandbox with a limit, owned by the agent. May fail with `NotFound` if the parent is missing.
-    fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()>;
+    fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()>;
 
-    /// Returns true if its directories cannot be renamed. `make` must then be atomic.
-    fn make_in_place(&self) -> bool {
+    /// Returns true if its directories cannot be renamed. `create` must then be atomic.
+    fn creates_in_place(&self) -> bool {
         false
     }
 
@@ -49,13 +49,13 @@ trait BackEnd: Send + Sync + fmt::Debug {
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()>;
 
     /// Returns true if it created this sandbox.
-    fn has(&self, sandbox: &Path) -> bool;
+    fn owns(&self, sandbox: &Path) -> bool;
 
     /// Returns the sandbox's usage, if that is known without a scan.
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>>;
 
     /// Called when the sandbox's container has exited.
-    fn ended(&self, sandbox: &Path) {
+    fn container_exited(&self, sandbox: &Path) {
         let _ = sandbox;
     }
 
@@ -123,7 +123,7 @@ impl fmt::Display for Choice {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Choice::Best => "auto",
-            Choice::Named(place) => BACK_ENDS[*place],
+            Choice::Named(index) => BACK_ENDS[*index],
             Choice::None => "none",
         })
     }
@@ -134,8 +134,8 @@ impl Choice {
         if text == "auto" {
             return Some(Choice::Best);
         }
-        let place = BACK_ENDS.iter().position(|name| *name == text)?;
-        Some(Choice::Named(place))
+        let index = BACK_ENDS.iter().position(|name| *name == text)?;
+        Some(Choice::Named(index))
     }
 }
 
@@ -165,26 +165,26 @@ impl Disk {
             chosen: None,
             note: "disabled: nothing keeps a task within its `disk`".into(),
         };
-        let mut refusals = Vec::new();
-        let wanted = |place: &usize| match choice {
+        let mut advice = Vec::new();
+        let is_candidate = |index: &usize| match choice {
             Choice::Best => true,
-            Choice::Named(named) => *place == named,
+            Choice::Named(chosen_index) => *index == chosen_index,
             Choice::None => false,
         };
-        for place in (0..disk.back_ends.len()).filter(wanted) {
-            let back_end = &disk.back_ends[place];
+        for index in (0..disk.back_ends.len()).filter(is_candidate) {
+            let back_end = &disk.back_ends[index];
             match back_end.probe(sandboxes) {
                 Ok(text) => {
                     disk.note = format!("{}: {text}", back_end.name());
                     // Adds advice on enabling a better back end, if there is any.
-                    refusals.retain(|refusal: &String| !refusal.is_empty());
-                    if !refusals.is_empty() {
-                        disk.note = format!("{} ({})", disk.note, refusals.join("; "));
+                    advice.retain(|text: &String| !text.is_empty());
+                    if !advice.is_empty() {
+                        disk.note = format!("{} ({})", disk.note, advice.join("; "));
                     }
-                    disk.chosen = Some(place);
+                    disk.chosen = Some(index);
                     return Ok(disk);
                 }
-                Err(reason) if choice == Choice::Best => refusals.push(reason),
+                Err(reason) if choice == Choice::Best => advice.push(reason),
                 Err(reason) => {
                     let reason = if reason.is_empty() {
                         format!("{} is on a different kind of file system", sandboxes.display())
@@ -204,7 +204,7 @@ impl Disk {
 
     /// Returns the name of the back end for new sandboxes.
     pub fn name(&self) -> Option<&'static str> {
-        self.chosen.map(|place| self.back_ends[place].name())
+        self.chosen.map(|index| self.back_ends[index].name())
     }
 
     /// Returns true if the kernel rejects writes beyond a limit.
@@ -216,10 +216,10 @@ impl Disk {
     ///
     /// # Errors
     /// The creation failed and was rolled back.
-    pub fn make(&self, sandbox: &Path, limit: Option<Limit>) -> io::Result<()> {
+    pub fn create(&self, sandbox: &Path, limit: Option<Limit>) -> io::Result<()> {
         with_parents(sandbox, || match (self.chosen, limit) {
-            (Some(place), Some(limit)) => self.back_ends[place].make(sandbox, limit),
-            _ => make_plain(sandbox),
+            (Some(index), Some(limit)) => self.back_ends[index].create(sandbox, limit),
+            _ => create_plain(sandbox),
         })
     }
 
@@ -228,41 +228,41 @@ impl Disk {
     /// # Errors
     /// The resize failed, and the limit is unchanged.
     pub fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
-        self.of(sandbox)
+        self.back_end_of(sandbox)
             .map_or(Ok(()), |back_end| back_end.resize(sandbox, bytes))
     }
 
     /// Creates a directory with a limit, or resizes the existing one. The parent must exist.
     pub fn ensure(&self, directory: &Path, bytes: u64) -> io::Result<()> {
         match std::fs::symlink_metadata(directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.make_atomically(directory, bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.create_atomically(directory, bytes),
             Err(error) => Err(error),
             Ok(_) => self.resize(directory, bytes),
         }
     }
 
     /// Creates a directory atomically, so that a crash cannot leave it without its limit.
-    fn make_atomically(&self, directory: &Path, bytes: u64) -> io::Result<()> {
-        if self.chosen.is_some_and(|place| self.back_ends[place].make_in_place()) {
-            return self.make(directory, Some(Limit::fixed(bytes)));
+    fn create_atomically(&self, directory: &Path, bytes: u64) -> io::Result<()> {
+        if self.chosen.is_some_and(|index| self.back_ends[index].creates_in_place()) {
+            return self.create(directory, Some(Limit::fixed(bytes)));
         }
-        let making = directory.with_extension("making");
-        if making.exists() {
-            self.remove(&making)?;
+        let temporary = directory.with_extension("making");
+        if temporary.exists() {
+            self.remove(&temporary)?;
         }
-        self.make(&making, Some(Limit::fixed(bytes)))?;
-        std::fs::rename(making, directory)
+        self.create(&temporary, Some(Limit::fixed(bytes)))?;
+        std::fs::rename(temporary, directory)
     }
 
     /// Returns a sandbox's usage, if that is known without a scan.
     pub fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
-        self.of(sandbox).map_or(Ok(None), |back_end| back_end.used(sandbox))
+        self.back_end_of(sandbox).map_or(Ok(None), |back_end| back_end.used(sandbox))
     }
 
     /// Notifies the back end that the sandbox's container has exited.
-    pub fn ended(&self, sandbox: &Path) {
-        if let Some(back_end) = self.of(sandbox) {
-            back_end.ended(sandbox);
+    pub fn container_exited(&self, sandbox: &Path) {
+        if let Some(back_end) = self.back_end_of(sandbox) {
+            back_end.container_exited(sandbox);
         }
     }
 
@@ -271,24 +271,24 @@ impl Disk {
     /// # Errors
     /// The disk is full.
     pub fn reserve(&self, volume: &Path) -> io::Result<()> {
-        self.of(volume).map_or(Ok(()), |back_end| back_end.reserve(volume))
+        self.back_end_of(volume).map_or(Ok(()), |back_end| back_end.reserve(volume))
     }
 
     /// Unmounts a directory until the next [`Self::ensure`].
     pub fn release_mounts(&self, directory: &Path) -> io::Result<()> {
-        self.of(directory)
+        self.back_end_of(directory)
             .map_or(Ok(()), |back_end| back_end.release_mounts(directory))
     }
 
     /// Makes a sandbox's files readable, by mounting its image if necessary.
     pub fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
-        self.of(sandbox)
+        self.back_end_of(sandbox)
             .map_or(Ok(()), |back_end| back_end.mount_for_reading(sandbox))
     }
 
     /// Removes a sandbox and its contents.
     pub fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        match self.of(sandbox) {
+        match self.back_end_of(sandbox) {
             Some(back_end) => back_end.remove(sandbox),
             None => remove::remove(sandbox),
         }
@@ -296,28 +296,28 @@ impl Disk {
 
     /// Returns true if a back end enforces the directory's limit. Otherwise it must be scanned.
     pub(crate) fn is_limited(&self, directory: &Path) -> bool {
-        self.of(directory).is_some()
+        self.back_end_of(directory).is_some()
     }
 
-    fn of(&self, sandbox: &Path) -> Option<&dyn BackEnd> {
-        let found = self.back_ends.iter().find(|back_end| back_end.has(sandbox));
+    fn back_end_of(&self, sandbox: &Path) -> Option<&dyn BackEnd> {
+        let found = self.back_ends.iter().find(|back_end| back_end.owns(sandbox));
         found.map(AsRef::as_ref)
     }
 }
 
-/// Runs `make`, and retries after creating the parents if they are missing, which is rare.
-fn with_parents(sandbox: &Path, make: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    match make() {
+/// Runs `create`, and retries after creating the parents if they are missing, which is rare.
+fn with_parents(sandbox: &Path, create: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    match create() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             std::fs::create_dir_all(sandbox.parent().unwrap_or(Path::new("/")))?;
-            make()
+            create()
         }
-        made => made,
+        created => created,
     }
 }
 
 /// Creates a directory without a quota.
-fn make_plain(sandbox: &Path) -> io::Result<()> {
+fn create_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
 }

@@ -9,12 +9,12 @@ use std::path::Path;
 
 use proffer_shim::quota;
 
-use super::{BackEnd, Limit, Unusable, file_system, make_plain, open_directory};
+use super::{BackEnd, Limit, Unusable, file_system, create_plain, open_directory};
 
 /// The agent's range of project IDs.
-const FIRST: u32 = 0x5000_0000;
-const COUNT: u32 = 0x1000_0000;
-const TRIES_MAX: u32 = 1000;
+const PROJECT_ID_FIRST: u32 = 0x5000_0000;
+const PROJECT_ID_COUNT: u32 = 0x1000_0000;
+const ATTEMPTS_MAX: u32 = 1000;
 
 /// Writes beyond the quota fail with `ENOSPC`, even for root.
 pub(super) const XFS: ProjectQuota = ProjectQuota {
@@ -49,7 +49,7 @@ impl ProjectQuota {
             return None;
         }
         let project = quota::project(open_directory(sandbox).ok()?.as_fd()).ok()?;
-        (FIRST..FIRST + COUNT).contains(&project).then_some(project)
+        (PROJECT_ID_FIRST..PROJECT_ID_FIRST + PROJECT_ID_COUNT).contains(&project).then_some(project)
     }
 }
 
@@ -70,8 +70,8 @@ impl BackEnd for ProjectQuota {
         }
     }
 
-    fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
-        make_plain(sandbox)?;
+    fn create(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
+        create_plain(sandbox)?;
         let assigned = assign_project(sandbox, limit.bytes);
         if assigned.is_err() {
             let _ = std::fs::remove_dir(sandbox);
@@ -86,7 +86,7 @@ impl BackEnd for ProjectQuota {
         }
     }
 
-    fn has(&self, sandbox: &Path) -> bool {
+    fn owns(&self, sandbox: &Path) -> bool {
         self.project(sandbox).is_some()
     }
 
@@ -111,8 +111,8 @@ impl BackEnd for ProjectQuota {
 fn assign_project(sandbox: &Path, bytes: u64) -> io::Result<()> {
     let directory = open_directory(sandbox)?;
     let first = crc32c::crc32c(sandbox.as_os_str().as_encoded_bytes());
-    for step in 0..TRIES_MAX {
-        let project = FIRST + first.wrapping_add(step) % COUNT;
+    for step in 0..ATTEMPTS_MAX {
+        let project = PROJECT_ID_FIRST + first.wrapping_add(step) % PROJECT_ID_COUNT;
         let taken = quota::get(directory.as_fd(), project)?;
         if taken.is_some_and(|quota| quota.limit_bytes > 0 || quota.used_bytes > 0) {
             continue;

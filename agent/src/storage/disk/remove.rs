@@ -23,7 +23,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
         OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
         Mode::empty(),
     )?;
-    let root = enter(&parent, &name)?;
+    let root = open_subdirectory(&parent, &name)?;
     let mut moved = 0;
     empty(&root, &root, 0, &mut moved)?;
     // Directories that were moved up need another pass.
@@ -34,7 +34,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     Ok(rustix::fs::unlinkat(&parent, &name, AtFlags::REMOVEDIR)?)
 }
 
-fn enter(parent: impl AsFd, name: &CStr) -> rustix::io::Result<OwnedFd> {
+fn open_subdirectory(parent: impl AsFd, name: &CStr) -> rustix::io::Result<OwnedFd> {
     use std::os::unix::ffi::OsStrExt;
     let path = Path::new(std::ffi::OsStr::from_bytes(name.to_bytes()));
     resolve(
@@ -66,9 +66,9 @@ fn empty(root: &OwnedFd, directory: &OwnedFd, depth: usize, moved: &mut u64) -> 
             *moved += 1;
             move_up(root, directory, name)?;
         } else {
-            let inner = enter(directory, name)?;
-            empty(root, &inner, depth + 1, moved)?;
-            drop(inner);
+            let subdirectory = open_subdirectory(directory, name)?;
+            empty(root, &subdirectory, depth + 1, moved)?;
+            drop(subdirectory);
             rustix::fs::unlinkat(directory, name, AtFlags::REMOVEDIR)?;
         }
     }
@@ -95,17 +95,17 @@ mod tests {
     #[test]
     fn links_are_not_followed() {
         let directory = tempfile::tempdir().unwrap();
-        let (inner, outer) = (directory.path().join("inner"), directory.path().join("outer"));
-        std::fs::create_dir_all(inner.join("a/b")).unwrap();
+        let (subdirectory, outer) = (directory.path().join("inner"), directory.path().join("outer"));
+        std::fs::create_dir_all(subdirectory.join("a/b")).unwrap();
         std::fs::create_dir(&outer).unwrap();
         std::fs::write(outer.join("kept"), "").unwrap();
-        symlink(&outer, inner.join("a/link")).unwrap();
-        symlink(outer.join("kept"), inner.join("file")).unwrap();
-        symlink("..", inner.join("a/b/up")).unwrap();
-        remove(&inner).unwrap();
-        assert!(!inner.exists() && outer.join("kept").exists());
-        symlink(&outer, &inner).unwrap();
-        assert!(remove(&inner).is_err(), "a link in the place of the directory");
+        symlink(&outer, subdirectory.join("a/link")).unwrap();
+        symlink(outer.join("kept"), subdirectory.join("file")).unwrap();
+        symlink("..", subdirectory.join("a/b/up")).unwrap();
+        remove(&subdirectory).unwrap();
+        assert!(!subdirectory.exists() && outer.join("kept").exists());
+        symlink(&outer, &subdirectory).unwrap();
+        assert!(remove(&subdirectory).is_err(), "a link in the place of the directory");
         assert!(outer.join("kept").exists());
     }
 
@@ -113,17 +113,17 @@ mod tests {
     fn a_tree_of_any_depth_is_removed() {
         // On tmpfs, because a disk is slow for so many directories.
         let directory = tempfile::tempdir_in("/dev/shm").unwrap();
-        let inner = directory.path().join("inner");
-        std::fs::create_dir(&inner).unwrap();
-        let mut at = rustix::fs::open(&inner, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap();
+        let subdirectory = directory.path().join("inner");
+        std::fs::create_dir(&subdirectory).unwrap();
+        let mut at = rustix::fs::open(&subdirectory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap();
         for _ in 0..5000 {
             rustix::fs::mkdirat(&at, "d", Mode::RWXU).unwrap();
             rustix::fs::mknodat(&at, "f", FileType::RegularFile, Mode::RWXU, 0).unwrap();
             at = rustix::fs::openat(&at, "d", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap();
         }
         drop(at);
-        remove(&inner).unwrap();
-        assert!(!inner.exists());
+        remove(&subdirectory).unwrap();
+        assert!(!subdirectory.exists());
     }
 
     #[test]
@@ -134,21 +134,21 @@ mod tests {
             return;
         }
         let directory = tempfile::tempdir().unwrap();
-        let inner = directory.path().join("inner");
-        std::fs::create_dir_all(inner.join("mounted")).unwrap();
+        let subdirectory = directory.path().join("inner");
+        std::fs::create_dir_all(subdirectory.join("mounted")).unwrap();
         mount(
             "proffer-test",
-            inner.join("mounted"),
+            subdirectory.join("mounted"),
             "tmpfs",
             MountFlags::empty(),
             None,
         )
         .unwrap();
-        std::fs::write(inner.join("mounted/kept"), "").unwrap();
-        let removed = remove(&inner);
-        let kept = inner.join("mounted/kept").exists();
-        unmount(inner.join("mounted"), UnmountFlags::empty()).unwrap();
+        std::fs::write(subdirectory.join("mounted/kept"), "").unwrap();
+        let removed = remove(&subdirectory);
+        let kept = subdirectory.join("mounted/kept").exists();
+        unmount(subdirectory.join("mounted"), UnmountFlags::empty()).unwrap();
         assert!(removed.is_err() && kept);
-        remove(&inner).unwrap();
+        remove(&subdirectory).unwrap();
     }
 }

@@ -21,27 +21,27 @@ pub(super) fn ensure(directory: &Path) -> io::Result<()> {
 }
 
 /// Removes the directory's own bind mount, unless something is mounted in it.
-pub(super) fn give_up(directory: &Path) {
+pub(super) fn release(directory: &Path) {
     let Ok(directory) = directory.canonicalize() else {
         return;
     };
     let mounts = std::fs::read_to_string(MOUNTS).unwrap_or_default();
-    if points(&mounts).any(|(point, _)| point == directory) {
+    if mount_points(&mounts).any(|(point, _)| point == directory) {
         let _ = unmount(&directory, UnmountFlags::NOFOLLOW);
     }
 }
 
 /// Returns true if the mount that contains the directory is shared.
 fn is_shared(mounts: &str, directory: &Path) -> bool {
-    let around = points(mounts).filter(|(point, _)| directory.starts_with(point));
+    let enclosing = mount_points(mounts).filter(|(point, _)| directory.starts_with(point));
     // Of several mounts on one path, the last is on top.
-    around
+    enclosing
         .max_by_key(|(point, _)| point.components().count())
         .is_some_and(|(_, shared)| shared)
 }
 
 /// Returns each mount point, and whether it is shared (proc_pid_mountinfo(5)).
-fn points(mounts: &str) -> impl Iterator<Item = (PathBuf, bool)> {
+fn mount_points(mounts: &str) -> impl Iterator<Item = (PathBuf, bool)> {
     mounts.lines().filter_map(|line| {
         let (before, _) = line.split_once(" - ")?;
         let mut fields = before.split(' ').skip(4);

@@ -24,22 +24,22 @@ use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate};
 use rustix::mount::{MoveMountFlags, move_mount};
 
 use super::image::loop_mount::{self, MountDurability};
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, program, shared_mount, unmount};
+use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, create_plain, program, shared_mount, unmount};
 
 const BLOCK_BYTES: u64 = 4096;
 /// The usual bytes-per-inode ratio.
-const BYTES_PER_FILE: u64 = 16 << 10;
-const FILES_MIN: u64 = 1024;
-const FILE_RECORD_BYTES: u64 = 256;
+const BYTES_PER_INODE: u64 = 16 << 10;
+const INODES_MIN: u64 = 1024;
+const INODE_BYTES: u64 = 256;
 /// The smallest journal that ext4 allows.
 const JOURNAL_BYTES: u64 = 4 << 20;
 /// An image shrinks only if that frees at least this much. Some slack remains, because resize2fs(8) may drop the last
 /// block group.
 const SHRINK_BYTES_MIN: u64 = 64 << 20;
-const SHRINK_BYTES_LEFT: u64 = 16 << 20;
+const SHRINK_SLACK_BYTES: u64 = 16 << 20;
 /// How long to wait for a starting or exiting container to release a loop device.
-const BUSY_MAX: Duration = Duration::from_secs(2);
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct VolumeImages {
@@ -63,12 +63,12 @@ impl VolumeImages {
 
     /// Removes a volume's image and its empty parent directories.
     fn remove_image(&self, image: &Path) -> io::Result<()> {
-        for beside in [base(image), making(image)] {
-            let _ = std::fs::remove_file(beside);
+        for sidecar in [overhead_file(image), temporary_path(image)] {
+            let _ = std::fs::remove_file(sidecar);
         }
         std::fs::remove_file(image)?;
-        let own = |directory: &&Path| directory.starts_with(&self.directory) && **directory != self.directory;
-        for parent in image.ancestors().skip(1).take_while(own) {
+        let is_below_root = |directory: &&Path| directory.starts_with(&self.directory) && **directory != self.directory;
+        for parent in image.ancestors().skip(1).take_while(is_below_root) {
             if std::fs::remove_dir(parent).is_err() {
                 break;
             }
@@ -83,28 +83,28 @@ impl BackEnd for VolumeImages {
     }
 
     fn probe(&self, _: &Path) -> Result<String, Unusable> {
-        let made = DirBuilder::new().mode(0o700).recursive(true).create(&self.directory);
-        made.map_err(|error| format!("failed to create {}: {error}", self.directory.display()))?;
+        let created = DirBuilder::new().mode(0o700).recursive(true).create(&self.directory);
+        created.map_err(|error| format!("failed to create {}: {error}", self.directory.display()))?;
         for name in ["mkfs.ext4", "e2fsck"] {
             run(program(name).arg("-V"), name, &[0])
                 .map_err(|error| format!("disk images need {name} (package e2fsprogs): {error}"))?;
         }
-        let loops = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loops.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
+        let loop_control = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
+        loop_control.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
         Ok("an ext4 image for each volume, enforced by the kernel".into())
     }
 
-    fn make_in_place(&self) -> bool {
+    fn creates_in_place(&self) -> bool {
         true
     }
 
-    fn make(&self, volume: &Path, limit: Limit) -> io::Result<()> {
+    fn create(&self, volume: &Path, limit: Limit) -> io::Result<()> {
         let image = self.image(volume);
         shared_mount::ensure(&self.volumes)?;
         if !image.exists() {
-            make_image(&image, limit.bytes)?;
+            create_image(&image, limit.bytes)?;
         }
-        let mounted = make_plain(volume).and_then(|()| {
+        let mounted = create_plain(volume).and_then(|()| {
             let attached = attach(&image, volume, limit.bytes);
             if attached.is_err() {
                 let _ = std::fs::remove_dir(volume);
@@ -126,7 +126,7 @@ impl BackEnd for VolumeImages {
         if !is_mounted(volume)? {
             // After a reboot, or an agent restart in another mount namespace.
             shared_mount::ensure(&self.volumes)?;
-            check(&image)?;
+            repair_if_needed(&image)?;
             attach(&image, volume, 0)?;
             let _ = std::fs::remove_dir(volume.join("lost+found"));
         }
@@ -134,22 +134,22 @@ impl BackEnd for VolumeImages {
             let volume = volume.display();
             tracing::warn!(%volume, %error, "failed to preallocate the volume: writes to it may be lost if the disk fills up");
         }
-        let (capacity, wanted) = (capacity(volume, &image)?, rounded(bytes));
-        if capacity < wanted {
+        let (capacity, requested) = (capacity(volume, &image)?, rounded(bytes));
+        if capacity < requested {
             change_offline(volume, &image, || grow(&image, bytes))?;
-        } else if capacity - wanted >= SHRINK_BYTES_MIN && used(volume, &image)? + SHRINK_BYTES_LEFT <= wanted {
-            let less = capacity - wanted - SHRINK_BYTES_LEFT;
-            if let Err(error) = change_offline(volume, &image, || shrink(&image, less)) {
+        } else if capacity - requested >= SHRINK_BYTES_MIN && used(volume, &image)? + SHRINK_SLACK_BYTES <= requested {
+            let reduction = capacity - requested - SHRINK_SLACK_BYTES;
+            if let Err(error) = change_offline(volume, &image, || shrink(&image, reduction)) {
                 tracing::warn!(volume = %volume.display(), %error, "failed to shrink the volume's image");
             }
         }
-        let kept = self::capacity(volume, &image)?
-            .checked_sub(wanted)
+        let surplus = self::capacity(volume, &image)?
+            .checked_sub(requested)
             .ok_or_else(too_small)?;
-        reserve_surplus(rustix::fs::minor(std::fs::metadata(volume)?.dev()), kept)
+        reserve_surplus(rustix::fs::minor(std::fs::metadata(volume)?.dev()), surplus)
     }
 
-    fn has(&self, volume: &Path) -> bool {
+    fn owns(&self, volume: &Path) -> bool {
         self.image(volume).is_file()
     }
 
@@ -171,7 +171,7 @@ impl BackEnd for VolumeImages {
 
     fn release_mounts(&self, volume: &Path) -> io::Result<()> {
         unmount(volume)?;
-        shared_mount::give_up(&self.volumes);
+        shared_mount::release(&self.volumes);
         Ok(())
     }
 
@@ -198,17 +198,17 @@ impl BackEnd for VolumeImages {
         if let Err(error) = emptied {
             tracing::debug!(image = %image.display(), %error, "failed to free the space of a removed volume early");
         }
-        shared_mount::give_up(&self.volumes);
+        shared_mount::release(&self.volumes);
         self.remove_image(&image)
     }
 }
 
 /// Creates a volume's image atomically.
-fn make_image(image: &Path, bytes: u64) -> io::Result<()> {
+fn create_image(image: &Path, bytes: u64) -> io::Result<()> {
     if let Some(parent) = image.parent() {
         DirBuilder::new().mode(0o700).recursive(true).create(parent)?;
     }
-    let making = making(image);
+    let temporary = temporary_path(image);
     let options = OpenOptions::new()
         .read(true)
         .write(true)
@@ -216,16 +216,16 @@ fn make_image(image: &Path, bytes: u64) -> io::Result<()> {
         .truncate(true)
         .mode(0o600)
         .clone();
-    let make = || {
-        let file = options.open(&making)?;
+    let create = || {
+        let file = options.open(&temporary)?;
         extend_file(&file, length(bytes))?;
-        make_file_system(&making, files(bytes))?;
-        std::fs::write(base(image), measure_overhead(&file)?.to_string())?;
+        format_image(&temporary, inodes(bytes))?;
+        std::fs::write(overhead_file(image), measure_overhead(&file)?.to_string())?;
         file.sync_all()?;
-        std::fs::rename(&making, image)
+        std::fs::rename(&temporary, image)
     };
-    make().inspect_err(|_| {
-        let _ = std::fs::remove_file(&making);
+    create().inspect_err(|_| {
+        let _ = std::fs::remove_file(&temporary);
     })
 }
 
@@ -258,7 +258,7 @@ fn measure_overhead(image: &File) -> io::Result<u64> {
 /// Mounts an image on its volume's directory, with the limit already in effect. A `bytes` of zero leaves the limit to
 /// the caller.
 fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
-    let (mount, number) = mounted(image)?;
+    let (mount, number) = mount_detached(image)?;
     let root = rustix::fs::openat(
         &mount,
         c".",
@@ -276,8 +276,8 @@ fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// Returns a detached mount of an image and its loop device number. Reuses a device that a container holds.
-fn mounted(image: &Path) -> io::Result<(OwnedFd, u32)> {
-    let until = Instant::now() + BUSY_MAX;
+fn mount_detached(image: &Path) -> io::Result<(OwnedFd, u32)> {
+    let deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
         let Some(number) = device_of(image)? else {
             let file = OpenOptions::new().read(true).write(true).open(image)?;
@@ -286,8 +286,8 @@ fn mounted(image: &Path) -> io::Result<(OwnedFd, u32)> {
         match loop_mount::detached_device(number, MountDurability::Durable) {
             Ok(mount) => return Ok((mount, number)),
             // The device is being released, so retry until the deadline.
-            Err(error) if Instant::now() > until => return Err(error),
-            Err(_) => std::thread::sleep(BUSY_PAUSE),
+            Err(error) if Instant::now() > deadline => return Err(error),
+            Err(_) => std::thread::sleep(BUSY_POLL_INTERVAL),
         }
     }
 }
@@ -303,13 +303,13 @@ fn change_offline(volume: &Path, image: &Path, change: impl FnOnce() -> io::Resu
 }
 
 fn wait_until_free(image: &Path) -> io::Result<()> {
-    let until = Instant::now() + BUSY_MAX;
+    let deadline = Instant::now() + BUSY_TIMEOUT;
     while device_of(image)?.is_some() {
-        if Instant::now() > until {
+        if Instant::now() > deadline {
             let problem = "failed to resize the volume: a container is still using it";
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, problem));
         }
-        std::thread::sleep(BUSY_PAUSE);
+        std::thread::sleep(BUSY_POLL_INTERVAL);
     }
     Ok(())
 }
@@ -317,10 +317,10 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
 /// Grows an unmounted image.
 fn grow(image: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(image)?;
-    let before = file.metadata()?.len();
-    if let Err(error) = extend_file(&file, length(bytes).max(before)) {
+    let old_length = file.metadata()?.len();
+    if let Err(error) = extend_file(&file, length(bytes).max(old_length)) {
         // Releases a partial preallocation.
-        file.set_len(before)?;
+        file.set_len(old_length)?;
         return Err(error);
     }
     // Exit code 1 means that errors were repaired.
@@ -329,10 +329,10 @@ fn grow(image: &Path, bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Shrinks an unmounted image by `less` bytes.
-fn shrink(image: &Path, less: u64) -> io::Result<()> {
+/// Shrinks an unmounted image by `reduction` bytes.
+fn shrink(image: &Path, reduction: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(image)?;
-    let length = (file.metadata()?.len().saturating_sub(less)).next_multiple_of(BLOCK_BYTES);
+    let length = (file.metadata()?.len().saturating_sub(reduction)).next_multiple_of(BLOCK_BYTES);
     run(program("e2fsck").args(["-f", "-p"]).arg(image), "e2fsck", &[0, 1])?;
     let blocks = (length / BLOCK_BYTES).to_string();
     run(program("resize2fs").arg(image).arg(blocks), "resize2fs", &[0])?;
@@ -341,7 +341,7 @@ fn shrink(image: &Path, less: u64) -> io::Result<()> {
 }
 
 /// Repairs an unused image if it is marked as having errors.
-fn check(image: &Path) -> io::Result<()> {
+fn repair_if_needed(image: &Path) -> io::Result<()> {
     if device_of(image)?.is_some() {
         return Ok(());
     }
@@ -382,7 +382,7 @@ fn used(volume: &Path, image: &Path) -> io::Result<u64> {
 
 /// Returns the overhead of the empty file system.
 fn overhead(image: &Path) -> u64 {
-    let text = std::fs::read_to_string(base(image));
+    let text = std::fs::read_to_string(overhead_file(image));
     text.ok().and_then(|text| text.parse().ok()).unwrap_or(BLOCK_BYTES)
 }
 
@@ -400,23 +400,23 @@ fn rounded(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES)
 }
 
-fn files(bytes: u64) -> u64 {
-    (bytes / BYTES_PER_FILE).max(FILES_MIN)
+fn inodes(bytes: u64) -> u64 {
+    (bytes / BYTES_PER_INODE).max(INODES_MIN)
 }
 
 /// Returns the image size for a limit, including inode tables, block bitmaps, superblock copies and the journal.
 fn length(bytes: u64) -> u64 {
-    let own = files(bytes) * FILE_RECORD_BYTES + bytes / 1024 + (4 << 20) + JOURNAL_BYTES;
-    rounded(bytes + own)
+    let metadata_bytes = inodes(bytes) * INODE_BYTES + bytes / 1024 + (4 << 20) + JOURNAL_BYTES;
+    rounded(bytes + metadata_bytes)
 }
 
 /// Returns the file that stores the overhead of the empty file system.
-fn base(image: &Path) -> PathBuf {
+fn overhead_file(image: &Path) -> PathBuf {
     image.with_extension("ext4.base")
 }
 
 /// Returns the temporary name of an incomplete image.
-fn making(image: &Path) -> PathBuf {
+fn temporary_path(image: &Path) -> PathBuf {
     image.with_extension("making")
 }
 
@@ -429,12 +429,12 @@ fn run(command: &mut Command, name: &str, successes: &[i32]) -> io::Result<()> {
     Err(io::Error::other(format!("{name}: {}: {}", output.status, text.trim())))
 }
 
-fn make_file_system(image: &Path, files: u64) -> io::Result<()> {
+fn format_image(image: &Path, inodes: u64) -> io::Result<()> {
     let journal = format!("size={}", JOURNAL_BYTES >> 20);
     let mut command = program("mkfs.ext4");
     command
         .args(["-q", "-F", "-b", "4096", "-m", "0"])
-        .args(["-I", &FILE_RECORD_BYTES.to_string(), "-N", &files.to_string()])
+        .args(["-I", &INODE_BYTES.to_string(), "-N", &inodes.to_string()])
         .args(["-O", "has_journal,^resize_inode", "-J", &journal])
         .args(["-E", "lazy_itable_init=1,nodiscard,root_owner=0:0"])
         .arg(image);

@@ -49,7 +49,7 @@ pub(crate) enum Format {
 }
 
 /// The file name suffixes of archives, longer ones first.
-const ENDINGS: [(&str, Format); 9] = [
+const ARCHIVE_SUFFIXES: [(&str, Format); 9] = [
     (".tar.gz", Format::TarGz),
     (".tgz", Format::TarGz),
     (".tar.xz", Format::TarXz),
@@ -61,28 +61,28 @@ const ENDINGS: [(&str, Format); 9] = [
     (".gz", Format::Gz),
 ];
 /// Archives that Mesos extracts but Proffer does not.
-const REFUSED: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
+const UNSUPPORTED_SUFFIXES: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
 
 impl Artifact {
     /// Parses a URI.
     pub(crate) fn parse(uri: &Uri) -> Result<Self, String> {
-        let shown: String = redact::uri(&uri.value).chars().take(200).collect();
-        let failed = |problem: String| format!("command.uris: `{}`: {problem}", shown.escape_debug());
+        let redacted: String = redact::uri(&uri.value).chars().take(200).collect();
+        let failed = |problem: String| format!("command.uris: `{}`: {problem}", redacted.escape_debug());
         if uri.value.len() > TEXT_BYTES_MAX || uri.value.contains(['\0', '\n', '\r']) {
             return Err(failed(format!(
                 "must be at most {TEXT_BYTES_MAX} bytes without line breaks or NUL characters"
             )));
         }
         let source = source(&uri.value).map_err(failed)?;
-        let base = match &source {
+        let file_name = match &source {
             Source::Local(path) => path.file_name().map(|name| name.to_string_lossy().into_owned()),
             Source::Remote(url) => url.path().rsplit('/').next().map(unescaped),
         };
-        let base = base.filter(|name| !name.is_empty());
-        let name = match (&uri.output_file, &base) {
+        let file_name = file_name.filter(|name| !name.is_empty());
+        let name = match (&uri.output_file, &file_name) {
             (Some(name), _) => relative(name).map_err(|problem| failed(format!("output_file: {problem}")))?,
             (None, Some(name)) => relative(name).map_err(|problem| failed(format!("its file name {problem}")))?,
-            (None, None) => return Err(failed("names no file: set `output_file`".into())),
+            (None, None) => return Err(failed("the URI has no file name: set `output_file`".into())),
         };
         if RESERVED.iter().any(|reserved| Path::new(reserved) == name) {
             return Err(failed(format!(
@@ -92,8 +92,8 @@ impl Artifact {
         }
         let executable = uri.executable();
         let unpack = if uri.extract() && !executable {
-            let ending = base.unwrap_or_default().to_ascii_lowercase();
-            format(&ending).map_err(failed)?
+            let suffix = file_name.unwrap_or_default().to_ascii_lowercase();
+            format(&suffix).map_err(failed)?
         } else {
             None
         };
@@ -126,33 +126,33 @@ fn source(value: &str) -> Result<Source, String> {
     }
     let accepted = "http://…, https://…, file:///… and absolute paths are accepted";
     let Some((scheme, _)) = value.split_once("://") else {
-        return Err(format!("is not an absolute path; {accepted}"));
+        return Err(format!("the value is not an absolute path; {accepted}"));
     };
     if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
-        return Err(format!("has an unsupported scheme; {accepted}"));
+        return Err(format!("the URI has an unsupported scheme; {accepted}"));
     }
     let without_fragment = value.split('#').next().unwrap_or(value);
     transport::address(without_fragment).map(Source::Remote)
 }
 
 fn format(name: &str) -> Result<Option<Format>, String> {
-    if let Some(ending) = REFUSED.iter().find(|ending| name.ends_with(**ending)) {
+    if let Some(suffix) = UNSUPPORTED_SUFFIXES.iter().find(|suffix| name.ends_with(**suffix)) {
         return Err(format!(
-            "{ending} cannot be extracted; tar, tar.gz, tar.xz, tar.zst, zip and gz can. Set `extract` to \
+            "{suffix} cannot be extracted; tar, tar.gz, tar.xz, tar.zst, zip and gz can. Set `extract` to \
              false to keep the file as it is"
         ));
     }
-    let found = ENDINGS.iter().find(|(ending, _)| name.ends_with(ending));
+    let found = ARCHIVE_SUFFIXES.iter().find(|(suffix, _)| name.ends_with(suffix));
     Ok(found.map(|(_, format)| *format))
 }
 
 /// Validates a relative path that cannot escape its directory.
 fn relative(name: &str) -> Result<PathBuf, String> {
     let path = Path::new(name);
-    let plain = path.components().all(|part| matches!(part, Component::Normal(_)));
-    let short = name.split('/').all(|part| (1..=255).contains(&part.len()));
-    let clean = !name.chars().any(char::is_control) && name.len() <= TEXT_BYTES_MAX;
-    if plain && short && clean && !name.is_empty() {
+    let is_normal = path.components().all(|part| matches!(part, Component::Normal(_)));
+    let has_valid_lengths = name.split('/').all(|part| (1..=255).contains(&part.len()));
+    let is_printable = !name.chars().any(char::is_control) && name.len() <= TEXT_BYTES_MAX;
+    if is_normal && has_valid_lengths && is_printable && !name.is_empty() {
         Ok(path.to_owned())
     } else {
         Err(format!(
@@ -164,12 +164,12 @@ fn relative(name: &str) -> Result<PathBuf, String> {
 
 /// Decodes percent escapes. Malformed ones are kept.
 fn unescaped(text: &str) -> String {
-    let (bytes, mut result, mut at) = (text.as_bytes(), Vec::new(), 0);
-    while let Some(byte) = bytes.get(at) {
-        let digits = (*byte == b'%').then(|| text.get(at + 1..at + 3)).flatten();
+    let (bytes, mut result, mut position) = (text.as_bytes(), Vec::new(), 0);
+    while let Some(byte) = bytes.get(position) {
+        let digits = (*byte == b'%').then(|| text.get(position + 1..position + 3)).flatten();
         match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(value) => (result.push(value), at += 3),
-            None => (result.push(*byte), at += 1),
+            Some(value) => (result.push(value), position += 3),
+            None => (result.push(*byte), position += 1),
         };
     }
     String::from_utf8_lossy(&result).into_owned()

@@ -39,7 +39,7 @@ pub(super) struct Cache {
 struct State {
     entries: HashMap<String, CacheEntry>,
     in_flight: HashMap<String, Arc<SharedDownload>>,
-    parts: u64,
+    last_part_number: u64,
 }
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ struct SharedDownload(OnceLock<Option<Result<Arc<Content>, String>>>);
 #[derive(Debug)]
 pub(super) struct Content {
     path: PathBuf,
-    pub(super) note: Metadata,
+    pub(super) info: Metadata,
     /// True if it did not fit in the cache and is removed after use.
     transient: bool,
 }
@@ -128,19 +128,19 @@ impl Cache {
         Ok(cache)
     }
 
-    /// Returns the content of a URI, unless `wanted` turns false first. `fill` downloads into a file. It gets the
+    /// Returns the content of a URI, unless `is_wanted` turns false first. `fill` downloads into a file. It gets the
     /// cached version, if any, and returns `None` if that is still current.
     pub(super) fn get(
         &self,
         uri: &str,
         checksum: Option<&str>,
-        wanted: &dyn Fn() -> bool,
+        is_wanted: &dyn Fn() -> bool,
         fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let key = key(uri, checksum);
         let mut state = self.state.lock();
-        while let Some(flight) = state.in_flight.get(&key).cloned() {
-            if let Some(result) = self.wait(state, &flight, wanted) {
+        while let Some(download) = state.in_flight.get(&key).cloned() {
+            if let Some(result) = self.wait(state, &download, is_wanted) {
                 return result;
             }
             state = self.state.lock();
@@ -149,21 +149,21 @@ impl Cache {
         if checksum.is_some()
             && let Some(entry) = state.entries.get_mut(&key)
         {
-            return Ok(entry.used());
+            return Ok(entry.touch());
         }
-        let have = state.entries.get(&key).map(|entry| Arc::clone(&entry.content));
-        let flight = Arc::new(SharedDownload::default());
-        state.in_flight.insert(key.clone(), Arc::clone(&flight));
-        state.parts += 1;
-        let part = self.directory.join(format!("{PART_PREFIX}{}", state.parts));
+        let cached_version = state.entries.get(&key).map(|entry| Arc::clone(&entry.content));
+        let download = Arc::new(SharedDownload::default());
+        state.in_flight.insert(key.clone(), Arc::clone(&download));
+        state.last_part_number += 1;
+        let part = self.directory.join(format!("{PART_PREFIX}{}", state.last_part_number));
         drop(state);
 
-        let result = self.fill(uri, &key, &part, have.as_ref(), fill);
+        let result = self.fill(uri, &key, &part, cached_version.as_ref(), fill);
         if result.is_err() {
             let _ = fs::remove_file(&part);
         }
         let mut state = self.state.lock();
-        let _ = flight.0.set((result.is_ok() || wanted()).then(|| result.clone()));
+        let _ = download.0.set((result.is_ok() || is_wanted()).then(|| result.clone()));
         state.in_flight.remove(&key);
         self.changed.notify_all();
         result
@@ -181,13 +181,13 @@ impl Cache {
             state
                 .entries
                 .get(key)
-                .is_some_and(|entry| entry.content.note == content.note)
+                .is_some_and(|entry| entry.content.info == content.info)
         }) {
             self.remove(&mut state, &key);
         }
     }
 
-    pub(super) fn held(&self) -> CacheUsage {
+    pub(super) fn usage(&self) -> CacheUsage {
         let state = self.state.lock();
         CacheUsage {
             entries: state.entries.len() as u64,
@@ -199,15 +199,15 @@ impl Cache {
     fn wait(
         &self,
         mut state: MutexGuard<'_, State>,
-        flight: &SharedDownload,
-        wanted: &dyn Fn() -> bool,
+        download: &SharedDownload,
+        is_wanted: &dyn Fn() -> bool,
     ) -> Option<Result<Arc<Content>, String>> {
         loop {
-            if let Some(result) = flight.0.get() {
+            if let Some(result) = download.0.get() {
                 return result.clone();
             }
-            if !wanted() {
-                return Some(Err("was cancelled".into()));
+            if !is_wanted() {
+                return Some(Err("the download was cancelled".into()));
             }
             self.changed.wait_for(&mut state, POLL_INTERVAL);
         }
@@ -218,7 +218,7 @@ impl Cache {
         uri: &str,
         key: &str,
         part: &Path,
-        have: Option<&Arc<Content>>,
+        cached_version: Option<&Arc<Content>>,
         fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let failed =
@@ -229,19 +229,19 @@ impl Cache {
             .mode(0o600)
             .open(part)
             .map_err(failed)?;
-        let downloaded = fill(&mut file, have.map(|have| &have.note.version))?;
+        let downloaded = fill(&mut file, cached_version.map(|cached_version| &cached_version.info.version))?;
         let Some(downloaded) = downloaded else {
             let _ = fs::remove_file(part);
             let mut state = self.state.lock();
             return match state.entries.get_mut(key) {
-                Some(entry) => Ok(entry.used()),
+                Some(entry) => Ok(entry.touch()),
                 // Evicted in the meantime, but this call still holds it.
-                None => have
+                None => cached_version
                     .cloned()
                     .ok_or_else(|| "the server responded with 304 Not Modified, but nothing is cached".into()),
             };
         };
-        let note = Metadata {
+        let info = Metadata {
             uri: uri.to_owned(),
             checksum: downloaded.checksum.to_string(),
             bytes: downloaded.bytes,
@@ -249,11 +249,11 @@ impl Cache {
         };
         let mut state = self.state.lock();
         self.remove(&mut state, key);
-        let transient = !self.evict(&mut state, note.bytes);
+        let transient = !self.evict(&mut state, info.bytes);
         let content = |path: PathBuf| {
             Arc::new(Content {
                 path,
-                note: note.clone(),
+                info: info.clone(),
                 transient,
             })
         };
@@ -262,13 +262,13 @@ impl Cache {
         }
         let path = self.directory.join(key);
         fs::rename(part, &path).map_err(failed)?;
-        let text = serde_json::to_vec(&note).map_err(|error| failed(error.into()))?;
+        let text = serde_json::to_vec(&info).map_err(|error| failed(error.into()))?;
         fs::write(metadata_path(&path), text).map_err(failed)?;
         let mut entry = CacheEntry {
             content: content(path),
             used: SystemTime::now(),
         };
-        let content = entry.used();
+        let content = entry.touch();
         state.entries.insert(key.to_owned(), entry);
         Ok(content)
     }
@@ -303,15 +303,15 @@ impl Cache {
 
 impl State {
     fn bytes(&self) -> u64 {
-        self.entries.values().map(|entry| entry.content.note.bytes).sum()
+        self.entries.values().map(|entry| entry.content.info.bytes).sum()
     }
 }
 
 impl CacheEntry {
     /// Records the use on disk too, so that the eviction order survives a restart.
-    fn used(&mut self) -> Arc<Content> {
+    fn touch(&mut self) -> Arc<Content> {
         self.used = SystemTime::now();
-        let touched = File::open(metadata_path(&self.content.path)).and_then(|note| note.set_modified(self.used));
+        let touched = File::open(metadata_path(&self.content.path)).and_then(|info| info.set_modified(self.used));
         if let Err(error) = touched {
             tracing::debug!(%error, "failed to update the access time of a cached download");
         }
@@ -331,18 +331,18 @@ fn metadata_path(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-fn load_entry(path: &Path, note_path: &Path) -> Option<CacheEntry> {
-    let note: Metadata = serde_json::from_slice(&fs::read(note_path).ok()?).ok()?;
+fn load_entry(path: &Path, info_path: &Path) -> Option<CacheEntry> {
+    let info: Metadata = serde_json::from_slice(&fs::read(info_path).ok()?).ok()?;
     let metadata = fs::symlink_metadata(path).ok()?;
-    let used = fs::symlink_metadata(note_path)
+    let used = fs::symlink_metadata(info_path)
         .and_then(|metadata| metadata.modified())
         .ok()?;
     let content = Arc::new(Content {
         path: path.to_owned(),
-        note,
+        info,
         transient: false,
     });
-    (metadata.is_file() && metadata.len() == content.note.bytes).then_some(CacheEntry { content, used })
+    (metadata.is_file() && metadata.len() == content.info.bytes).then_some(CacheEntry { content, used })
 }
 
 #[cfg(test)]
@@ -386,7 +386,7 @@ mod tests {
         let b = cache.get("b", sum, &|| true, give("bbbb")).unwrap();
         drop(cache.get("a", sum, &|| true, |_, _| panic!("is kept")).unwrap());
         drop(cache.get("c", sum, &|| true, give("cccc")).unwrap());
-        assert_eq!(cache.held().entries, 2);
+        assert_eq!(cache.usage().entries, 2);
         assert_eq!(
             read(&cache.get("b", sum, &|| true, |_, _| panic!("is in use")).unwrap()),
             "bbbb"
@@ -395,11 +395,11 @@ mod tests {
         let large = cache.get("d", sum, &|| true, give("dddddddddd")).unwrap();
         assert_eq!(read(&large), "dddddddddd");
         drop(large);
-        assert_eq!(names(directory.path()), 2 * cache.held().entries as usize);
+        assert_eq!(names(directory.path()), 2 * cache.usage().entries as usize);
         drop(b);
         drop(cache.get("e", sum, &|| true, give("eeeeeeeeee")).unwrap());
         assert_eq!(
-            cache.held(),
+            cache.usage(),
             CacheUsage {
                 entries: 1,
                 bytes: 10,
@@ -423,7 +423,7 @@ mod tests {
         fs::write(metadata_path(&path("c")), "{").unwrap();
         fs::write(directory.path().join(".part-7"), "half").unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
-        assert_eq!(cache.held().entries, 1);
+        assert_eq!(cache.usage().entries, 1);
         assert_eq!(names(directory.path()), 2);
         assert_eq!(
             read(&cache.get("a", Some("s"), &|| true, |_, _| panic!("is kept")).unwrap()),
@@ -431,7 +431,7 @@ mod tests {
         );
         let a = cache.get("a", Some("s"), &|| true, |_, _| panic!("is kept")).unwrap();
         cache.discard(&a);
-        assert_eq!((cache.held().entries, names(directory.path())), (0, 0));
+        assert_eq!((cache.usage().entries, names(directory.path())), (0, 0));
     }
 
     #[test]
@@ -439,13 +439,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
         drop(cache.get("a", None, &|| true, give("old")).unwrap());
-        let same = cache.get("a", None, &|| true, |_, have| {
-            assert_eq!(have.unwrap().etag.as_deref(), Some("\"1\""));
+        let same = cache.get("a", None, &|| true, |_, cached_version| {
+            assert_eq!(cached_version.unwrap().etag.as_deref(), Some("\"1\""));
             Ok(None)
         });
         assert_eq!(read(&same.unwrap()), "old");
         assert_eq!(read(&cache.get("a", None, &|| true, give("newer")).unwrap()), "newer");
-        assert_eq!(cache.held().bytes, 5);
+        assert_eq!(cache.usage().bytes, 5);
     }
 
     #[test]
@@ -457,9 +457,9 @@ mod tests {
             for _ in 0..8 {
                 scope.spawn(|| {
                     waiting.wait();
-                    let content = cache.get("a", Some("s"), &|| true, |file, have| {
+                    let content = cache.get("a", Some("s"), &|| true, |file, cached_version| {
                         downloads.fetch_add(1, Ordering::Relaxed);
-                        give("content")(file, have)
+                        give("content")(file, cached_version)
                     });
                     assert_eq!(read(&content.unwrap()), "content");
                 });

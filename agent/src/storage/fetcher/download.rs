@@ -32,19 +32,19 @@ pub(super) struct Downloaded {
     pub(super) version: Version,
 }
 
-pub(super) struct Order<'a> {
+pub(super) struct DownloadRequest<'a> {
     pub(super) url: &'a Uri,
-    pub(super) to: &'a mut File,
+    pub(super) file: &'a mut File,
     pub(super) bytes_max: u64,
     /// The cached version.
-    pub(super) have: Option<&'a Version>,
+    pub(super) cached_version: Option<&'a Version>,
     /// True to follow redirects to plain HTTP.
-    pub(super) plain_redirects: bool,
+    pub(super) allow_http_redirects: bool,
 }
 
 /// A partial download.
-struct Part<'a> {
-    to: &'a mut File,
+struct PartialDownload<'a> {
+    file: &'a mut File,
     hasher: Hasher,
     bytes: u64,
     version: Version,
@@ -55,11 +55,11 @@ struct Part<'a> {
 /// Returns `None` if the cached version is current.
 pub(super) async fn download(
     settings: &Settings,
-    order: Order<'_>,
+    download_request: DownloadRequest<'_>,
     progress: &mut Progress,
 ) -> Result<Option<Downloaded>, String> {
-    let mut part = Part {
-        to: order.to,
+    let mut part = PartialDownload {
+        file: download_request.file,
         hasher: Hasher::new(),
         bytes: 0,
         version: Version::default(),
@@ -67,11 +67,11 @@ pub(super) async fn download(
     };
     let (mut failures, downloader) = (0, Downloader::new(settings));
     loop {
-        let before = part.bytes;
-        let headers = request_headers(&part, order.have);
-        let request = downloader.request(&Method::GET, order.url, &headers, order.plain_redirects);
+        let bytes_before = part.bytes;
+        let headers = request_headers(&part, download_request.cached_version);
+        let request = downloader.request(&Method::GET, download_request.url, &headers, download_request.allow_http_redirects);
         let outcome = match request.await {
-            Ok(response) => receive(response, &mut part, order.bytes_max, progress).await,
+            Ok(response) => receive(response, &mut part, download_request.bytes_max, progress).await,
             Err(error) => Err(error),
         };
         let error = match outcome {
@@ -86,17 +86,17 @@ pub(super) async fn download(
             Err(Error::Permanent(problem) | Error::NotTls(problem)) => return Err(problem),
             Err(Error::Transient(problem)) => problem,
         };
-        failures = if part.bytes > before { 1 } else { failures + 1 };
-        let is_cached = order.have.is_some() && part.bytes == 0;
+        failures = if part.bytes > bytes_before { 1 } else { failures + 1 };
+        let is_cached = download_request.cached_version.is_some() && part.bytes == 0;
         if failures >= if is_cached { CACHED_ATTEMPTS_MAX } else { ATTEMPTS_MAX } {
             return Err(format!("{error} (tried {failures} times)"));
         }
-        progress.say(&format!("{error}; trying again after {} bytes", part.bytes));
+        progress.log(&format!("{error}; trying again after {} bytes", part.bytes));
         tokio::time::sleep(settings.pause * 4_u32.pow(failures - 1)).await;
     }
 }
 
-fn request_headers(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
+fn request_headers(part: &PartialDownload<'_>, cached_version: Option<&Version>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name, value: Option<&str>| {
         if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
@@ -109,10 +109,10 @@ fn request_headers(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
             set(header::IF_RANGE, Some(validator));
         }
         _ => {
-            set(header::IF_NONE_MATCH, have.and_then(|have| have.etag.as_deref()));
+            set(header::IF_NONE_MATCH, cached_version.and_then(|cached_version| cached_version.etag.as_deref()));
             set(
                 header::IF_MODIFIED_SINCE,
-                have.and_then(|have| have.last_modified.as_deref()),
+                cached_version.and_then(|cached_version| cached_version.last_modified.as_deref()),
             );
         }
     }
@@ -122,7 +122,7 @@ fn request_headers(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
 /// Receives the body. Returns `None` on `304 Not Modified`.
 async fn receive(
     mut download: Download,
-    part: &mut Part<'_>,
+    part: &mut PartialDownload<'_>,
     bytes_max: u64,
     progress: &mut Progress,
 ) -> Result<Option<()>, Error> {
@@ -150,7 +150,7 @@ async fn receive(
     let total = length.map(|length| part.bytes.saturating_add(length));
     let too_large = || {
         Error::Permanent(format!(
-            "is larger than {bytes_max} bytes, which is what the task may fetch"
+            "the file is larger than {bytes_max} bytes, which is what the task may fetch"
         ))
     };
     if total.is_some_and(|total| total > bytes_max) {
@@ -161,25 +161,25 @@ async fn receive(
             return Err(too_large());
         }
         part.append(&data)?;
-        progress.at(part.bytes, total);
+        progress.log_bytes(part.bytes, total);
     }
     Ok(Some(()))
 }
 
-impl Part<'_> {
+impl PartialDownload<'_> {
     fn restart(&mut self) -> Result<(), Error> {
-        let failed = |error: std::io::Error| Error::Permanent(format!("cannot be written: {error}"));
+        let failed = |error: std::io::Error| Error::Permanent(format!("failed to write the downloaded file: {error}"));
         self.hasher = Hasher::new();
         self.bytes = 0;
-        self.to.set_len(0).map_err(failed)?;
-        self.to.rewind().map_err(failed)
+        self.file.set_len(0).map_err(failed)?;
+        self.file.rewind().map_err(failed)
     }
 
     fn append(&mut self, data: &[u8]) -> Result<(), Error> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
-        let written = self.to.write_all(data);
-        written.map_err(|error| Error::Permanent(format!("cannot be written: {error}")))
+        let written = self.file.write_all(data);
+        written.map_err(|error| Error::Permanent(format!("failed to write the downloaded file: {error}")))
     }
 }
 

@@ -28,14 +28,14 @@ pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     }
     // Does not block on a FIFO, or follow a symlink swapped in after the check.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let how = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    let file = File::from(rustix::fs::openat2(CWD, &source, flags, Mode::empty(), how)?);
+    let resolve_flags = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
+    let file = File::from(rustix::fs::openat2(CWD, &source, flags, Mode::empty(), resolve_flags)?);
     let metadata = file.metadata()?;
     if !metadata.is_file() || rustix::fs::fstatfs(&file)?.f_type == rustix::fs::PROC_SUPER_MAGIC {
-        return Err(denied("is not a regular file".into()));
+        return Err(denied("the path is not a regular file".into()));
     }
     if !permits(&metadata, user, 4) {
-        return Err(denied("the task's user may not read it".into()));
+        return Err(denied("the task's user may not read the file".into()));
     }
     Ok(file)
 }

@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::artifact::Source;
 use self::cache::{Cache, Content};
-use self::download::{Downloaded, Order, Version};
+use self::download::{Downloaded, DownloadRequest, Version};
 use self::unpack::Budget;
 use crate::spec::User;
 use crate::storage::confined_path::Destination;
@@ -60,12 +60,12 @@ pub(crate) struct Fetcher {
     connection: transport::Settings,
     cache: Cache,
     permits: Arc<Semaphore>,
-    counts: Counts,
+    counters: Counters,
 }
 
 /// Counters since the agent started.
 #[derive(Debug, Default)]
-struct Counts {
+struct Counters {
     running: AtomicU64,
     succeeded: AtomicU64,
     failed: AtomicU64,
@@ -79,7 +79,7 @@ pub(crate) struct FetcherMetrics {
     pub(crate) failed: u64,
     pub(crate) bytes: u64,
     /// The size of the cache.
-    pub(crate) held: CacheUsage,
+    pub(crate) cache: CacheUsage,
 }
 
 pub(crate) struct FetchRequest<'a> {
@@ -101,7 +101,7 @@ pub(crate) struct FetchRequest<'a> {
 pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
     let destination = Destination::open(sandbox, user)?;
     let log = destination.create(Path::new(LOG_FILE))?;
-    destination.give(&log, 0o640)?;
+    destination.set_owner_and_mode(&log, 0o640)?;
     Ok(log)
 }
 
@@ -127,7 +127,7 @@ impl Fetcher {
             },
             cache: Cache::open(&settings.directory, settings.cache_bytes)?,
             permits: Arc::new(Semaphore::new(settings.parallel)),
-            counts: Counts::default(),
+            counters: Counters::default(),
             settings,
         })
     }
@@ -137,29 +137,29 @@ impl Fetcher {
         Arc::clone(&self.permits)
     }
 
-    pub(crate) fn figures(&self) -> FetcherMetrics {
-        let counts = &self.counts;
+    pub(crate) fn metrics(&self) -> FetcherMetrics {
+        let counters = &self.counters;
         FetcherMetrics {
-            running: counts.running.load(Relaxed),
-            succeeded: counts.succeeded.load(Relaxed),
-            failed: counts.failed.load(Relaxed),
-            bytes: counts.bytes.load(Relaxed),
-            held: self.cache.held(),
+            running: counters.running.load(Relaxed),
+            succeeded: counters.succeeded.load(Relaxed),
+            failed: counters.failed.load(Relaxed),
+            bytes: counters.bytes.load(Relaxed),
+            cache: self.cache.usage(),
         }
     }
 
     /// Fetches all artifacts of a task. Blocks; must not be called on a thread of the runtime.
     pub(crate) fn fetch(&self, task: &FetchRequest<'_>, runtime: &Handle) -> Result<(), String> {
-        let counts = &self.counts;
-        counts.running.fetch_add(1, Relaxed);
+        let counters = &self.counters;
+        counters.running.fetch_add(1, Relaxed);
         let result = self.fetch_all(task, runtime);
-        counts.running.fetch_sub(1, Relaxed);
-        let counted = if result.is_ok() {
-            &counts.succeeded
+        counters.running.fetch_sub(1, Relaxed);
+        let counter = if result.is_ok() {
+            &counters.succeeded
         } else {
-            &counts.failed
+            &counters.failed
         };
-        counted.fetch_add(1, Relaxed);
+        counter.fetch_add(1, Relaxed);
         result
     }
 
@@ -170,7 +170,7 @@ impl Fetcher {
             Some(log) => log.try_clone(),
             None => open_log(task.sandbox, task.user),
         };
-        let mut run = TaskFetch {
+        let mut fetch = TaskFetch {
             fetcher: self,
             runtime,
             user: task.user,
@@ -178,14 +178,14 @@ impl Fetcher {
             cancelled: task.cancelled.clone(),
             progress: Progress::new(log.ok()),
         };
-        let wanted = || !*task.cancelled.borrow();
-        let most = task.disk_bytes.unwrap_or(u64::MAX).min(self.settings.bytes_max);
-        let mut budget = Budget::new(most, &wanted);
+        let is_wanted = || !*task.cancelled.borrow();
+        let bytes_max = task.disk_bytes.unwrap_or(u64::MAX).min(self.settings.bytes_max);
+        let mut budget = Budget::new(bytes_max, &is_wanted);
         for uri in task.uris {
             let artifact = Artifact::parse(uri)?;
-            run.progress.of(&artifact.to_string());
-            run.fetch_artifact(&artifact, &mut budget).map_err(|problem| {
-                run.progress.say(&problem);
+            fetch.progress.set_subject(&artifact.to_string());
+            fetch.fetch_artifact(&artifact, &mut budget).map_err(|problem| {
+                fetch.progress.log(&problem);
                 format!("command.uris: `{artifact}`: {problem}")
             })?;
         }
@@ -195,22 +195,22 @@ impl Fetcher {
 
 impl TaskFetch<'_> {
     fn fetch_artifact(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
-        self.progress.say("fetching");
+        self.progress.log("fetching");
         match &artifact.source {
-            Source::Remote(url) if artifact.cache => self.kept(artifact, url, budget),
+            Source::Remote(url) if artifact.cache => self.fetch_through_cache(artifact, url, budget),
             source => {
                 let (mut file, staged) = self.stage(artifact)?;
-                let sum = match source {
+                let checksum_found = match source {
                     Source::Local(path) => self.copy_local(path, &mut file, budget)?,
                     Source::Remote(url) => {
-                        let downloaded = self.download(artifact, url, &mut file, budget.left(), None)?;
+                        let downloaded = self.download(artifact, url, &mut file, budget.remaining_bytes(), None)?;
                         let downloaded =
                             downloaded.ok_or("the server responded with 304 Not Modified, but nothing is cached")?;
-                        budget.take(downloaded.bytes).map_err(text)?;
+                        budget.charge_bytes(downloaded.bytes).map_err(error_text)?;
                         downloaded.checksum
                     }
                 };
-                check(artifact, sum)?;
+                check(artifact, checksum_found)?;
                 self.install(artifact, &mut file, &staged, budget)
             }
         }
@@ -223,8 +223,8 @@ impl TaskFetch<'_> {
             Some(_) => PathBuf::from(".fetched"),
             None => artifact.name.clone(),
         };
-        let made = self.destination.create(&name);
-        let file = made.map_err(|error| format!("failed to create `{}` in the sandbox: {error}", name.display()))?;
+        let created = self.destination.create(&name);
+        let file = created.map_err(|error| format!("failed to create `{}` in the sandbox: {error}", name.display()))?;
         Ok((file, name))
     }
 
@@ -238,59 +238,59 @@ impl TaskFetch<'_> {
     ) -> Result<(), String> {
         if let Some(format) = artifact.unpack {
             let unpacked = unpack::unpack(file, format, &artifact.name, &self.destination, budget);
-            unpacked.map_err(|error| format!("failed to extract it: {error}"))?;
-            self.destination.remove(staged).map_err(text)?;
-            self.progress.say("unpacked");
+            unpacked.map_err(|error| format!("failed to extract the archive: {error}"))?;
+            self.destination.remove(staged).map_err(error_text)?;
+            self.progress.log("unpacked");
             return Ok(());
         }
         // Every user of the container may read it; the sandbox keeps other users out.
         let mode = if artifact.executable { 0o755 } else { 0o644 };
-        let given = self.destination.give(file, mode);
-        given.map_err(|error| format!("failed to set its owner: {error}"))?;
-        self.progress.say(&format!("saved as `{}`", artifact.name.display()));
+        let owner_set = self.destination.set_owner_and_mode(file, mode);
+        owner_set.map_err(|error| format!("failed to set the file's owner: {error}"))?;
+        self.progress.log(&format!("saved as `{}`", artifact.name.display()));
         Ok(())
     }
 
     fn copy_local(&mut self, path: &Path, to: &mut File, budget: &mut Budget<'_>) -> Result<Checksum, String> {
-        let mut from = local::open(path, self.user).map_err(text)?;
-        let mut seen = 0;
+        let mut from = local::open(path, self.user).map_err(error_text)?;
+        let mut charged = 0;
         let copied = checksum::copy(&mut from, to, |total| {
-            let more = total - std::mem::replace(&mut seen, total);
-            budget.take(more)
+            let new_bytes = total - std::mem::replace(&mut charged, total);
+            budget.charge_bytes(new_bytes)
         });
-        copied.map_err(|error| format!("failed to copy it: {error}"))
+        copied.map_err(|error| format!("failed to copy the file: {error}"))
     }
 
     /// Fetches through the cache.
-    fn kept(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
-        let mut last = String::new();
+    fn fetch_through_cache(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
+        let mut last_problem = String::new();
         for _ in 0..2 {
-            let content = self.cached(artifact, url, budget.left())?;
-            check(artifact, content.note.checksum.parse()?)?;
+            let content = self.cached(artifact, url, budget.remaining_bytes())?;
+            check(artifact, content.info.checksum.parse()?)?;
             match self.use_content(artifact, &content, budget)? {
                 Ok(()) => return Ok(()),
                 // The cached file is damaged, so download it again.
                 Err(problem) => {
-                    self.progress.say(&problem);
+                    self.progress.log(&problem);
                     self.fetcher.cache.discard(&content);
-                    last = problem;
+                    last_problem = problem;
                 }
             }
         }
-        Err(last)
+        Err(last_problem)
     }
 
     fn cached(&mut self, artifact: &Artifact, url: &http::Uri, bytes_max: u64) -> Result<Arc<Content>, String> {
         let (fetcher, cancelled) = (self.fetcher, self.cancelled.clone());
-        let wanted = || !*cancelled.borrow();
+        let is_wanted = || !*cancelled.borrow();
         let checksum = artifact.checksum.map(|checksum| checksum.to_string());
         fetcher
             .cache
-            .get(&artifact.uri, checksum.as_deref(), &wanted, |file, have| {
-                let downloaded = self.download(artifact, url, file, bytes_max, have);
-                let downloaded = match (downloaded, have) {
-                    (Err(problem), Some(_)) if wanted() => {
-                        self.progress.say(&format!("{problem}; using the cached copy"));
+            .get(&artifact.uri, checksum.as_deref(), &is_wanted, |file, cached_version| {
+                let downloaded = self.download(artifact, url, file, bytes_max, cached_version);
+                let downloaded = match (downloaded, cached_version) {
+                    (Err(problem), Some(_)) if is_wanted() => {
+                        self.progress.log(&format!("{problem}; using the cached copy"));
                         None
                     }
                     (downloaded, _) => downloaded?,
@@ -309,28 +309,28 @@ impl TaskFetch<'_> {
         content: &Content,
         budget: &mut Budget<'_>,
     ) -> Result<Result<(), String>, String> {
-        let mut kept = match content.open() {
-            Ok(kept) => kept,
+        let mut cached_file = match content.open() {
+            Ok(cached_file) => cached_file,
             Err(error) => return Ok(Err(format!("failed to read the cached copy: {error}"))),
         };
         let damaged = || Ok(Err("the cached copy is damaged".to_owned()));
         if let Some(format) = artifact.unpack {
-            let sum = checksum::copy(&mut kept, &mut io::sink(), |_| budget.take(0)).map_err(text)?;
-            if sum.to_string() != content.note.checksum {
+            let checksum_found = checksum::copy(&mut cached_file, &mut io::sink(), |_| budget.charge_bytes(0)).map_err(error_text)?;
+            if checksum_found.to_string() != content.info.checksum {
                 return damaged();
             }
-            let unpacked = unpack::unpack(&mut kept, format, &artifact.name, &self.destination, budget);
-            unpacked.map_err(|error| format!("failed to extract it: {error}"))?;
-            self.progress.say("unpacked");
+            let unpacked = unpack::unpack(&mut cached_file, format, &artifact.name, &self.destination, budget);
+            unpacked.map_err(|error| format!("failed to extract the archive: {error}"))?;
+            self.progress.log("unpacked");
             return Ok(Ok(()));
         }
         let (mut file, staged) = self.stage(artifact)?;
-        let copied = checksum::copy(&mut kept, &mut file, |_| budget.take(0));
-        if copied.map_err(text)?.to_string() != content.note.checksum {
-            self.destination.remove(&staged).map_err(text)?;
+        let copied = checksum::copy(&mut cached_file, &mut file, |_| budget.charge_bytes(0));
+        if copied.map_err(error_text)?.to_string() != content.info.checksum {
+            self.destination.remove(&staged).map_err(error_text)?;
             return damaged();
         }
-        budget.take(content.note.bytes).map_err(text)?;
+        budget.charge_bytes(content.info.bytes).map_err(error_text)?;
         self.install(artifact, &mut file, &staged, budget).map(Ok)
     }
 
@@ -341,26 +341,26 @@ impl TaskFetch<'_> {
         url: &http::Uri,
         to: &mut File,
         bytes_max: u64,
-        have: Option<&Version>,
+        cached_version: Option<&Version>,
     ) -> Result<Option<Downloaded>, String> {
-        let order = Order {
+        let request = DownloadRequest {
             url,
-            to,
+            file: to,
             bytes_max,
-            have,
-            plain_redirects: artifact.checksum.is_some(),
+            cached_version,
+            allow_http_redirects: artifact.checksum.is_some(),
         };
         let (fetcher, progress, cancelled) = (self.fetcher, &mut self.progress, &mut self.cancelled);
         let downloaded = self.runtime.block_on(async {
             tokio::select! {
-                downloaded = download::download(&fetcher.connection, order, progress) => downloaded,
+                downloaded = download::download(&fetcher.connection, request, progress) => downloaded,
                 // A dropped sender also cancels.
-                _ = cancelled.wait_for(|cancelled| *cancelled) => Err("was cancelled".into()),
+                _ = cancelled.wait_for(|cancelled| *cancelled) => Err("the download was cancelled".into()),
             }
         })?;
         if let Some(downloaded) = &downloaded {
-            fetcher.counts.bytes.fetch_add(downloaded.bytes, Relaxed);
-            progress.say(&format!("{}, {}", format_bytes(downloaded.bytes), downloaded.checksum));
+            fetcher.counters.bytes.fetch_add(downloaded.bytes, Relaxed);
+            progress.log(&format!("{}, {}", format_bytes(downloaded.bytes), downloaded.checksum));
         }
         Ok(downloaded)
     }
@@ -368,11 +368,11 @@ impl TaskFetch<'_> {
 
 fn check(artifact: &Artifact, found: Checksum) -> Result<(), String> {
     match artifact.checksum {
-        Some(wanted) if wanted != found => Err(format!("has the checksum {found}, but {wanted} was expected")),
+        Some(expected) if expected != found => Err(format!("the file has the checksum {found}, but {expected} was expected")),
         _ => Ok(()),
     }
 }
 
-fn text(error: io::Error) -> String {
+fn error_text(error: io::Error) -> String {
     error.to_string()
 }

@@ -16,7 +16,7 @@ pub(crate) struct Progress {
     file: Option<File>,
     start: Instant,
     subject: String,
-    said: Instant,
+    last_logged: Instant,
 }
 
 impl Progress {
@@ -26,17 +26,17 @@ impl Progress {
             file,
             start: now,
             subject: String::new(),
-            said: now,
+            last_logged: now,
         }
     }
 
     /// Sets the subject of the following lines.
-    pub(crate) fn of(&mut self, subject: &str) {
+    pub(crate) fn set_subject(&mut self, subject: &str) {
         self.subject = subject.to_owned();
-        self.said = Instant::now();
+        self.last_logged = Instant::now();
     }
 
-    pub(crate) fn say(&mut self, text: &str) {
+    pub(crate) fn log(&mut self, text: &str) {
         let line = format!(
             "[{:8.3} s] {}: {text}\n",
             self.start.elapsed().as_secs_f64(),
@@ -50,14 +50,14 @@ impl Progress {
     }
 
     /// Writes a progress line, at most once per [`INTERVAL`].
-    pub(super) fn at(&mut self, bytes: u64, total: Option<u64>) {
-        if self.said.elapsed() < INTERVAL {
+    pub(super) fn log_bytes(&mut self, bytes: u64, total: Option<u64>) {
+        if self.last_logged.elapsed() < INTERVAL {
             return;
         }
-        self.said = Instant::now();
+        self.last_logged = Instant::now();
         match total {
-            Some(total) => self.say(&format!("{} of {}", format_bytes(bytes), format_bytes(total))),
-            None => self.say(&format_bytes(bytes)),
+            Some(total) => self.log(&format!("{} of {}", format_bytes(bytes), format_bytes(total))),
+            None => self.log(&format_bytes(bytes)),
         }
     }
 }

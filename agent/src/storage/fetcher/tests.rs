@@ -223,7 +223,7 @@ fn a_file_of_a_server_comes_and_belongs_to_the_user() {
         "{error}"
     );
     assert_eq!(server.heads().len(), 2, "a refusal is not asked for again");
-    let figures = place.fetcher.figures();
+    let figures = place.fetcher.metrics();
     assert_eq!(
         (figures.succeeded, figures.failed, figures.running, figures.bytes),
         (1, 1, 0, 7)
@@ -240,7 +240,7 @@ fn what_has_another_checksum_is_not_used() {
             error.contains("checksum") && error.contains(&server.url("x")),
             "{error}"
         );
-        assert_eq!(place.fetcher.figures().held.entries, 0);
+        assert_eq!(place.fetcher.metrics().cache.entries, 0);
         fs::remove_dir_all(place.path("s")).unwrap();
     }
     fs::write(place.path("local"), "evil").unwrap();

@@ -40,7 +40,7 @@ pub(crate) enum Error {
     NotFound(String),
     /// It is a FIFO, a device, or a link that escapes the sandbox.
     #[error("path: `{}` cannot be read: {reason}; only regular files and directories inside the sandbox are served", path.escape_debug())]
-    Refused {
+    Unreadable {
         /// The virtual path.
         path: String,
         reason: String,
@@ -59,17 +59,17 @@ pub(crate) struct FileChunk {
 
 /// Reads up to `length` bytes, and no more than [`READ_BYTES_MAX`].
 pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>) -> Result<FileChunk, Error> {
-    let (sandbox, inner) = resolve(layout, path)?;
+    let (sandbox, relative) = resolve(layout, path)?;
     let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
-    if rotated_log::NAMES.contains(&inner) {
-        return output(inner, offset, length, |name| open_in(&sandbox, name, path));
+    if rotated_log::NAMES.contains(&relative) {
+        return output(relative, offset, length, |name| open_in(&sandbox, name, path));
     }
-    let file = open_in(&sandbox, Path::new(inner), path)?;
-    let refused = |reason: io::Error| Error::Refused {
+    let file = open_in(&sandbox, Path::new(relative), path)?;
+    let unreadable = |reason: io::Error| Error::Unreadable {
         path: path.to_owned(),
         reason: reason.to_string(),
     };
-    let metadata = file.metadata().map_err(refused)?;
+    let metadata = file.metadata().map_err(unreadable)?;
     let size = metadata.len();
     let length = length.min(size.saturating_sub(offset));
     let mut data = vec![0; usize::try_from(length).unwrap_or(0)];
@@ -79,7 +79,7 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
             Ok(0) => break,
             Ok(count) => filled += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(unreadable(error)),
         }
     }
     data.truncate(filled);
@@ -102,15 +102,15 @@ fn output(
 
 /// Lists a directory of a sandbox.
 pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Error> {
-    let (sandbox, inner) = resolve(layout, path)?;
-    let directory = open_any(&sandbox, Path::new(inner), OFlags::RDONLY | OFlags::DIRECTORY, path)?;
-    let refused = |errno: rustix::io::Errno| Error::Refused {
+    let (sandbox, relative) = resolve(layout, path)?;
+    let directory = open_any(&sandbox, Path::new(relative), OFlags::RDONLY | OFlags::DIRECTORY, path)?;
+    let unreadable = |errno: rustix::io::Errno| Error::Unreadable {
         path: path.to_owned(),
         reason: errno.to_string(),
     };
     let mut files = Vec::new();
-    for entry in rustix::fs::Dir::read_from(&directory).map_err(refused)?.take(LIST_MAX) {
-        let entry = entry.map_err(refused)?;
+    for entry in rustix::fs::Dir::read_from(&directory).map_err(unreadable)?.take(LIST_MAX) {
+        let entry = entry.map_err(unreadable)?;
         let name = entry.file_name();
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
@@ -138,21 +138,21 @@ pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Err
 }
 
 /// Reads what a task wrote to `stdout` or `stderr`.
-pub(crate) fn written(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<FileChunk, Error> {
-    output(name, offset, length.min(READ_BYTES_MAX), |inner| {
-        open_in(sandbox, inner, name)
+pub(crate) fn read_task_output(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<FileChunk, Error> {
+    output(name, offset, length.min(READ_BYTES_MAX), |relative| {
+        open_in(sandbox, relative, name)
     })
 }
 
 /// Opens a file for repeated reads. For task output, this is the current file.
 pub(crate) fn open(layout: &Layout, path: &str) -> Result<File, Error> {
-    let (sandbox, inner) = resolve(layout, path)?;
-    open_in(&sandbox, Path::new(inner), path)
+    let (sandbox, relative) = resolve(layout, path)?;
+    open_in(&sandbox, Path::new(relative), path)
 }
 
 /// Returns the container or pod whose sandbox contains the path.
 pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Error> {
-    let (run, _) = run(layout, path)?;
+    let (run, _) = resolve_run(layout, path)?;
     let name = run.file_name().unwrap_or_default();
     Ok(ContainerId(name.to_string_lossy().into_owned()))
 }
@@ -160,45 +160,45 @@ pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Erro
 /// Mounts the sandbox that contains the path, if necessary.
 pub(crate) fn mount_for_reading(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
     let (sandbox, _) = resolve(layout, path)?;
-    disk.mount_for_reading(&sandbox).map_err(|error| Error::Refused {
+    disk.mount_for_reading(&sandbox).map_err(|error| Error::Unreadable {
         path: path.to_owned(),
         reason: error.to_string(),
     })
 }
 
 /// Opens a regular file in a sandbox, following only symlinks that stay inside.
-fn open_in(sandbox: &Path, inner: &Path, path: &str) -> Result<File, Error> {
-    let refused = |reason: String| Error::Refused {
+fn open_in(sandbox: &Path, relative: &Path, path: &str) -> Result<File, Error> {
+    let unreadable = |reason: String| Error::Unreadable {
         path: path.to_owned(),
         reason,
     };
-    let file = open_any(sandbox, inner, OFlags::RDONLY | OFlags::NONBLOCK, path)?;
-    let metadata = file.metadata().map_err(|error| refused(error.to_string()))?;
+    let file = open_any(sandbox, relative, OFlags::RDONLY | OFlags::NONBLOCK, path)?;
+    let metadata = file.metadata().map_err(|error| unreadable(error.to_string()))?;
     if metadata.is_dir() {
-        return Err(refused("it is a directory".into()));
+        return Err(unreadable("it is a directory".into()));
     }
     if !metadata.is_file() {
-        return Err(refused("it is not a regular file".into()));
+        return Err(unreadable("it is not a regular file".into()));
     }
     // A hard link to a file that the task's user could link but not read.
     let owner = std::fs::metadata(sandbox).map_or(0, |sandbox| sandbox.uid());
     if metadata.nlink() > 1 && metadata.uid() != owner && metadata.mode() & 0o004 == 0 {
-        return Err(refused("it is a hard link to a file that the task does not own".into()));
+        return Err(unreadable("it is a hard link to a file that the task does not own".into()));
     }
     Ok(file)
 }
 
-fn open_any(sandbox: &Path, inner: &Path, flags: OFlags, path: &str) -> Result<File, Error> {
+fn open_any(sandbox: &Path, relative: &Path, flags: OFlags, path: &str) -> Result<File, Error> {
     let root = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let opened = rustix::fs::open(sandbox, root, Mode::empty())
-        .and_then(|root| confined_path::resolve(&root, inner, flags, Mode::empty()));
+        .and_then(|root| confined_path::resolve(&root, relative, flags, Mode::empty()));
     opened.map(File::from).map_err(|errno| match errno {
         Errno::NOENT => Error::NotFound(path.to_owned()),
-        Errno::XDEV => Error::Refused {
+        Errno::XDEV => Error::Unreadable {
             path: path.to_owned(),
             reason: "it leads out of the sandbox".into(),
         },
-        errno => Error::Refused {
+        errno => Error::Unreadable {
             path: path.to_owned(),
             reason: errno.to_string(),
         },
@@ -207,15 +207,15 @@ fn open_any(sandbox: &Path, inner: &Path, flags: OFlags, path: &str) -> Result<F
 
 /// Splits a virtual path into a sandbox, which may be nested in a pod, and the path within it.
 fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
-    let (run, inner) = run(layout, path)?;
-    let (place, below) = inner.split_once('/').unwrap_or((inner, ""));
-    match place {
-        TASKS if !below.is_empty() && is_pod(&run) => {
-            let (task, inner) = below.split_once('/').unwrap_or((below, ""));
-            Ok((run.join(TASKS).join(component("task_id", task)?), inner))
+    let (run, relative) = resolve_run(layout, path)?;
+    let (first, rest) = relative.split_once('/').unwrap_or((relative, ""));
+    match first {
+        TASKS if !rest.is_empty() && is_pod(&run) => {
+            let (task, relative) = rest.split_once('/').unwrap_or((rest, ""));
+            Ok((run.join(TASKS).join(component("task_id", task)?), relative))
         }
-        SHARED if is_pod(&run) => Ok((run.join(SHARED), below)),
-        _ => Ok((run, inner)),
+        SHARED if is_pod(&run) => Ok((run.join(SHARED), rest)),
+        _ => Ok((run, relative)),
     }
 }
 
@@ -227,30 +227,30 @@ pub(crate) fn owner_of(path: &str) -> Option<(&str, &str)> {
 
 /// Returns the part of a virtual path after the run.
 pub(crate) fn inner_path(path: &str) -> Option<&str> {
-    parts(path).map(|(.., inner)| inner)
+    parts(path).map(|(.., relative)| relative)
 }
 
 /// Splits a virtual path into framework, executor or task, run, and the rest.
 fn parts(path: &str) -> Option<(&str, &str, &str, &str)> {
     let mut parts = path.strip_prefix('/')?.splitn(7, '/');
     let mut next = || parts.next();
-    let shape = (next()?, next()?, next()?, next()?, next()?, next()?);
-    let ("frameworks", framework, "executors", task, "runs", run) = shape else {
+    let segments = (next()?, next()?, next()?, next()?, next()?, next()?);
+    let ("frameworks", framework, "executors", task, "runs", run) = segments else {
         return None;
     };
     Some((framework, task, run, parts.next().unwrap_or_default()))
 }
 
 /// Returns the sandbox of the path's run, and the path within it.
-fn run<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
-    let bad = || Error::Path(path.chars().take(300).collect());
-    let (framework, task, run, inner) = parts(path).ok_or_else(bad)?;
+fn resolve_run<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
+    let invalid_path = || Error::Path(path.chars().take(300).collect());
+    let (framework, task, run, relative) = parts(path).ok_or_else(invalid_path)?;
     let sandbox = if run == "latest" {
         latest(&layout.task(framework, task)?).ok_or_else(|| Error::NotFound(path.to_owned()))?
     } else {
         layout.sandbox(framework, task, run)?
     };
-    Ok((sandbox, inner))
+    Ok((sandbox, relative))
 }
 
 /// Returns a task's newest sandbox. There are several only if the task ID was reused.
@@ -337,7 +337,7 @@ mod tests {
             0,
         )
         .unwrap();
-        for inner in [
+        for relative in [
             "absolute",
             "relative",
             "root/etc/passwd",
@@ -354,12 +354,12 @@ mod tests {
             "",
             ".",
         ] {
-            let path = format!("/frameworks/f/executors/t/runs/latest/{inner}");
-            assert!(read(&layout, &path, 0, None).is_err(), "{inner}");
+            let path = format!("/frameworks/f/executors/t/runs/latest/{relative}");
+            assert!(read(&layout, &path, 0, None).is_err(), "{relative}");
         }
-        for inner in ["root", "neighbours", "magic"] {
-            let path = format!("/frameworks/f/executors/t/runs/latest/{inner}");
-            assert!(list(&layout, &path).is_err(), "{inner}");
+        for relative in ["root", "neighbours", "magic"] {
+            let path = format!("/frameworks/f/executors/t/runs/latest/{relative}");
+            assert!(list(&layout, &path).is_err(), "{relative}");
         }
         for path in [
             "/etc/passwd",
@@ -379,15 +379,15 @@ mod tests {
     fn what_is_swapped_while_it_is_read_leads_nowhere() {
         let (directory, layout, sandbox) = sandbox();
         let outside = directory.path().join("outside");
-        for (place, text) in [(&outside, "secret"), (&sandbox.join("dir"), "own")] {
-            std::fs::create_dir_all(place).unwrap();
-            std::fs::write(place.join("file"), text).unwrap();
+        for (first, text) in [(&outside, "secret"), (&sandbox.join("dir"), "own")] {
+            std::fs::create_dir_all(first).unwrap();
+            std::fs::write(first.join("file"), text).unwrap();
         }
         symlink(&outside, sandbox.join("link")).unwrap();
         let path = "/frameworks/f/executors/t/runs/c/dir/file";
         let directory_path = "/frameworks/f/executors/t/runs/c/dir";
         let done = std::sync::atomic::AtomicBool::new(false);
-        let (own, refused) = std::thread::scope(|scope| {
+        let (own, unreadable) = std::thread::scope(|scope| {
             scope.spawn(|| {
                 // Swaps the directory and the symlink as fast as possible.
                 while !done.load(std::sync::atomic::Ordering::Relaxed) {
@@ -396,22 +396,22 @@ mod tests {
                     rustix::fs::renameat_with(rustix::fs::CWD, &here, rustix::fs::CWD, &there, flags).unwrap();
                 }
             });
-            let (mut own, mut refused) = (0, 0);
+            let (mut own, mut unreadable) = (0, 0);
             for _ in 0..5_000 {
                 match read(&layout, path, 0, None) {
                     Ok(part) => {
                         assert_eq!(part.data, b"own");
                         own += 1;
                     }
-                    Err(_) => refused += 1,
+                    Err(_) => unreadable += 1,
                 }
                 for file in list(&layout, directory_path).unwrap_or_default() {
                     assert_eq!(file.size, Some(3), "{file:?} is the one outside");
                 }
             }
             done.store(true, std::sync::atomic::Ordering::Relaxed);
-            (own, refused)
+            (own, unreadable)
         });
-        assert_eq!(own + refused, 5_000);
+        assert_eq!(own + unreadable, 5_000);
     }
 }

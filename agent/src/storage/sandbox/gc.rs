@@ -10,7 +10,7 @@ use crate::storage::checkpoint::layout::{Layout, SHARED, TASKS};
 use crate::storage::disk::Disk;
 
 /// Touches the sandbox of an exited container, so that its age starts now.
-pub(crate) fn ended(sandbox: &Path) {
+pub(crate) fn mark_finished(sandbox: &Path) {
     let touched = std::fs::File::open(sandbox).and_then(|directory| directory.set_modified(SystemTime::now()));
     if let Err(error) = touched {
         tracing::debug!(sandbox = %sandbox.display(), %error, "failed to update the sandbox's modification time");
@@ -31,12 +31,12 @@ pub(crate) fn age_max(delay: Duration, headroom: f64, used: f64) -> Duration {
 /// Returns the used fraction of the disk's space or inodes, whichever is higher.
 pub(crate) fn used(directory: &Path) -> std::io::Result<f64> {
     let status = rustix::fs::statvfs(directory)?;
-    let share = |total: u64, free: u64, available: u64| {
+    let fraction = |total: u64, free: u64, available: u64| {
         let used = total.saturating_sub(free) as f64;
         used / (used + available as f64).max(1.0)
     };
-    let space = share(status.f_blocks, status.f_bfree, status.f_bavail);
-    let inodes = share(status.f_files, status.f_ffree, status.f_favail);
+    let space = fraction(status.f_blocks, status.f_bfree, status.f_bavail);
+    let inodes = fraction(status.f_files, status.f_ffree, status.f_favail);
     Ok(space.max(inodes))
 }
 
@@ -72,8 +72,8 @@ pub(crate) fn remove_old(
         let name = run.file_name().unwrap_or_default();
         live.contains(name.to_string_lossy().as_ref())
     };
-    let ended = tasks.iter().flat_map(|task| entries(task)).filter(|run| !is_live(run));
-    let aged = ended.filter_map(|run| Some((age(&run).filter(|age| *age >= delay)?, run)));
+    let finished = tasks.iter().flat_map(|task| entries(task)).filter(|run| !is_live(run));
+    let aged = finished.filter_map(|run| Some((age(&run).filter(|age| *age >= delay)?, run)));
     let mut old: Vec<(Duration, PathBuf)> = aged.collect();
     old.sort_unstable();
     let mut removed = 0;
@@ -174,8 +174,8 @@ mod tests {
         let runs = [("a", 2), ("b", 3), ("c", 1)].map(|(task, hours)| {
             let run = layout.sandbox("f", task, "run").unwrap();
             std::fs::create_dir_all(&run).unwrap();
-            let ended = SystemTime::now() - Duration::from_secs(3600 * hours);
-            std::fs::File::open(&run).unwrap().set_modified(ended).unwrap();
+            let finished = SystemTime::now() - Duration::from_secs(3600 * hours);
+            std::fs::File::open(&run).unwrap().set_modified(finished).unwrap();
             run
         });
         remove_old(&layout, &disk, &HashSet::new(), AGE_MIN, &|| !runs[1].exists());

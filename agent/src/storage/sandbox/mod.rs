@@ -41,20 +41,20 @@ pub(crate) enum Parent {
 }
 
 /// Creates a sandbox with a limit, owned by the user. Fails if it exists, because a container is launched only once.
-pub(crate) fn make(
+pub(crate) fn create(
     sandbox: &Path,
     parent: Parent,
     user: &User,
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
-    disk.make(sandbox, limit).map_err(failed("create", sandbox))?;
+    disk.create(sandbox, limit).map_err(failed("create", sandbox))?;
     set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     // The owner changes last, so that only the agent can touch the directory until then.
     let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
     rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
         .map_err(|errno| failed("set the mode of", sandbox)(errno.into()))?;
-    own(&directory, user).map_err(failed("set the owner of", sandbox))
+    chown_to(&directory, user).map_err(failed("set the owner of", sandbox))
 }
 
 /// Opens a sandbox to every user in its container, but not to other host users. Only for a container with an image,
@@ -76,9 +76,9 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
 }
 
 /// Closes the parent, or admits the group of the task's user if it was closed for an earlier task of the same id.
-fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
+fn set_parent(sandbox: &Path, access: Parent, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
-    if wanted == Parent::Private {
+    if access == Parent::Private {
         modes::set(parent, PRIVATE_DIRECTORY)?;
         return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, UNLISTED);
     }
@@ -90,7 +90,7 @@ fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
 }
 
 /// Changes the owner of a sandbox and of one file in it. No process of the user may have run yet.
-pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
+pub(crate) fn change_owner(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
     let failed = |source: io::Error| failed("set the owner of", sandbox)(source);
     let directory = File::open(sandbox).map_err(failed)?;
     let (uid, gid) = (rustix::fs::Uid::from_raw(user.uid), rustix::fs::Gid::from_raw(user.gid));
@@ -99,12 +99,12 @@ pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error
         Err(rustix::io::Errno::NOENT) => {}
         result => result.map_err(|errno| failed(errno.into()))?,
     }
-    own(&directory, user).map_err(failed)
+    chown_to(&directory, user).map_err(failed)
 }
 
 /// Creates a pod's sandbox and its shared directory, to which `limit` applies. The agent owns both, and the tasks'
 /// group may enter them. Idempotent, but calls for one pod must not overlap.
-pub(crate) fn make_pod(
+pub(crate) fn create_pod(
     sandbox: &Path,
     parent: Parent,
     user: &User,
@@ -117,11 +117,11 @@ pub(crate) fn make_pod(
         set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     }
     let shared = sandbox.join(SHARED);
-    for (path, made) in [
+    for (path, created) in [
         (sandbox, DirBuilder::new().mode(0o750).create(sandbox)),
-        (&shared, disk.make(&shared, limit)),
+        (&shared, disk.create(&shared, limit)),
     ] {
-        match made {
+        match created {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
             result => result.map_err(failed("create", path))?,
         }
@@ -129,8 +129,8 @@ pub(crate) fn make_pod(
         let opened = rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750));
         opened.map_err(|errno| failed("set the mode of", path)(errno.into()))?;
         if rustix::process::geteuid().is_root() {
-            let given = std::os::unix::fs::fchown(&directory, None, Some(user.gid));
-            given.map_err(failed("set the group of", path))?;
+            let chowned = std::os::unix::fs::fchown(&directory, None, Some(user.gid));
+            chowned.map_err(failed("set the group of", path))?;
         }
     }
     Ok(())
@@ -139,14 +139,14 @@ pub(crate) fn make_pod(
 /// Returns true for a pod's sandbox. The owner is checked, because a task may create its own `tasks` directory.
 fn is_pod(sandbox: &Path) -> bool {
     let agent = rustix::process::geteuid().as_raw();
-    let is_agents = |path: &Path| {
+    let is_owned_by_agent = |path: &Path| {
         let metadata = std::fs::symlink_metadata(path);
         metadata.is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == agent)
     };
-    is_agents(sandbox) && is_agents(&sandbox.join(TASKS))
+    is_owned_by_agent(sandbox) && is_owned_by_agent(&sandbox.join(TASKS))
 }
 
-fn own(file: &File, user: &User) -> io::Result<()> {
+fn chown_to(file: &File, user: &User) -> io::Result<()> {
     if rustix::process::geteuid().as_raw() == user.uid && rustix::process::getegid().as_raw() == user.gid {
         return Ok(());
     }

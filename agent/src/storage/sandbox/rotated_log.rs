@@ -48,14 +48,14 @@ pub(super) fn read<E>(
     length: u64,
     open: impl Fn(&Path) -> Result<File, E>,
 ) -> Result<Read, E> {
-    let back_to = if length == 0 { u64::MAX } else { offset };
-    let parts = parts(name, back_to, &open)?;
+    let oldest_offset = if length == 0 { u64::MAX } else { offset };
+    let parts = open_files(name, oldest_offset, &open)?;
     let size = parts[0].end();
     // The file with the offset, or the first one after it: the task may have truncated or removed one in the middle.
     let next = parts.iter().rev().find(|part| offset < part.end()).unwrap_or(&parts[0]);
-    let wanted = length.min(size.saturating_sub(offset));
-    if wanted > 0 && offset < next.start {
-        let hole = wanted.min(next.start - offset);
+    let requested = length.min(size.saturating_sub(offset));
+    if requested > 0 && offset < next.start {
+        let hole = requested.min(next.start - offset);
         return Ok(Read {
             size,
             kept_from: Some(next.start),
@@ -66,7 +66,7 @@ pub(super) fn read<E>(
     for part in parts.iter().rev() {
         let at = offset + data.len() as u64;
         if at >= part.start && at < part.end() {
-            let take = (wanted - data.len() as u64).min(part.end() - at);
+            let take = (requested - data.len() as u64).min(part.end() - at);
             read_at(&part.file, at - part.start, take, &mut data);
         }
     }
@@ -84,50 +84,50 @@ pub(super) fn read<E>(
 ///    `stdout`.
 /// 2. A new `stdout` is created. The scan may then have seen a file twice or stopped at a second gap, so it is
 ///    repeated.
-fn parts<E>(name: &str, back_to: u64, open: &impl Fn(&Path) -> Result<File, E>) -> Result<Vec<LogFile>, E> {
-    let numbered = |number: u32| match number {
+fn open_files<E>(name: &str, oldest_offset: u64, open: &impl Fn(&Path) -> Result<File, E>) -> Result<Vec<LogFile>, E> {
+    let open_numbered = |number: u32| match number {
         0 => open(Path::new(name)),
         _ => open(Path::new(&format!("{name}.{number}"))),
     };
     let mut scans = 0;
     loop {
-        let first = numbered(0).map(part);
+        let first = open_numbered(0).map(log_file);
         let identity = first.as_ref().ok().and_then(|part| part.identity);
         let mut missing = u32::from(first.is_err());
-        let (mut parts, refusal) = match first {
+        let (mut parts, open_error) = match first {
             Ok(part) => (vec![part], None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let reached = |parts: &[LogFile]| {
+        let covers_offset = |parts: &[LogFile]| {
             let oldest = parts.last();
-            oldest.is_some_and(|oldest| oldest.start <= back_to || oldest.start == 0)
+            oldest.is_some_and(|oldest| oldest.start <= oldest_offset || oldest.start == 0)
         };
         for number in 1..FILES_MAX {
-            if reached(&parts) || missing > 1 {
+            if covers_offset(&parts) || missing > 1 {
                 break;
             }
-            let Ok(file) = numbered(number) else {
+            let Ok(file) = open_numbered(number) else {
                 missing += 1;
                 continue;
             };
             missing = 0;
-            let older = part(file);
+            let older = log_file(file);
             if parts.last().is_none_or(|newer| older.start < newer.start) {
                 parts.push(older);
             }
         }
         scans += 1;
-        let settled =
-            parts.len() == 1 && reached(&parts) || numbered(0).ok().and_then(|file| part(file).identity) == identity;
-        match refusal {
-            _ if !settled && scans < SCANS_MAX => {}
+        let is_stable =
+            parts.len() == 1 && covers_offset(&parts) || open_numbered(0).ok().and_then(|file| log_file(file).identity) == identity;
+        match open_error {
+            _ if !is_stable && scans < SCANS_MAX => {}
             Some(error) if parts.is_empty() => return Err(error),
             _ => return Ok(parts),
         }
     }
 }
 
-fn part(file: File) -> LogFile {
+fn log_file(file: File) -> LogFile {
     let mut text = [0; 20];
     let length = rustix::fs::fgetxattr(&file, LOG_START_ATTRIBUTE, &mut text).unwrap_or(0);
     let start = text

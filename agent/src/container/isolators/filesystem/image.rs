@@ -20,7 +20,7 @@ const IN_ROOT: u64 = 0x10;
 
 /// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
-    image.make_upper(&container.sandbox).map_err(|source| Error::System {
+    image.create_writable_layer(&container.sandbox).map_err(|source| Error::System {
         action: "create the writable layer of the image".into(),
         source,
     })?;

@@ -23,18 +23,18 @@ pub(in crate::storage::disk) enum MountDurability {
 }
 
 /// Returns a detached mount, which is unmounted when dropped, and the number of its loop device.
-pub(in crate::storage::disk) fn detached(image: &File, keeping: MountDurability) -> io::Result<(OwnedFd, u32)> {
+pub(in crate::storage::disk) fn detached(image: &File, durability: MountDurability) -> io::Result<(OwnedFd, u32)> {
     let device = loopback::attach(image.as_fd(), false)?;
-    let mount = detached_device(device.number, keeping)?;
+    let mount = detached_device(device.number, durability)?;
     Ok((mount, device.number))
 }
 
 /// Returns a detached mount of an existing loop device.
-pub(in crate::storage::disk) fn detached_device(number: u32, keeping: MountDurability) -> io::Result<OwnedFd> {
+pub(in crate::storage::disk) fn detached_device(number: u32, durability: MountDurability) -> io::Result<OwnedFd> {
     let context = fsopen(c"ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(context.as_fd(), c"source", format!("/dev/loop{number}"))?;
     fsconfig_set_flag(context.as_fd(), c"noinit_itable")?;
-    match keeping {
+    match durability {
         MountDurability::Durable => set_durable_options(&context)?,
         MountDurability::Volatile => {
             fsconfig_set_string(context.as_fd(), c"errors", c"continue")?;
@@ -60,7 +60,7 @@ fn set_durable_options(context: &OwnedFd) -> io::Result<()> {
     Ok(fsconfig_set_flag(context.as_fd(), c"nodiscard")?)
 }
 
-pub(super) fn mount_to_read(image: &File, directory: &Path) -> io::Result<()> {
+pub(super) fn mount_read_only(image: &File, directory: &Path) -> io::Result<()> {
     let device = loopback::attach(image.as_fd(), true)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME | MountFlags::RDONLY;
     let source = CString::new(format!("/dev/loop{}", device.number))?;

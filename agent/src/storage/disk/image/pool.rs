@@ -31,7 +31,7 @@ const BUCKETS_MAX: usize = 4;
 /// A bucket holds as many images as were requested, up to this number.
 const READY_MAX: usize = 8;
 /// The delay before a taken image is replaced.
-const PAUSE: Duration = Duration::from_millis(10);
+const REFILL_DELAY: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct ImagePool {
@@ -43,23 +43,23 @@ pub(super) struct ImagePool {
 #[derive(Debug)]
 struct Shared {
     directory: PathBuf,
-    made: AtomicU64,
+    created: AtomicU64,
     /// Least recently used first.
     buckets: Mutex<Vec<Bucket>>,
 }
 
 #[derive(Debug)]
 struct Bucket {
-    shape: ImageSize,
+    size: ImageSize,
     template: Option<Arc<Template>>,
-    asked: usize,
+    requested: usize,
     ready: Vec<PooledImage>,
 }
 
 /// The thread that refills buckets.
 #[derive(Debug)]
 struct Filler {
-    orders: mpsc::Sender<(ImageSize, PooledImage)>,
+    requests: mpsc::Sender<(ImageSize, PooledImage)>,
     thread: JoinHandle<()>,
 }
 
@@ -68,7 +68,7 @@ impl ImagePool {
     pub(super) fn new(directory: PathBuf) -> Self {
         let shared = Shared {
             directory,
-            made: AtomicU64::default(),
+            created: AtomicU64::default(),
             buckets: Mutex::default(),
         };
         ImagePool {
@@ -82,39 +82,39 @@ impl ImagePool {
     }
 
     /// Takes an image, or creates one if none is ready. Pass it to [`ImagePool::refill`] once it is in use.
-    pub(super) fn take(&self, shape: ImageSize) -> io::Result<PooledImage> {
-        let (ready, template, forgotten) = self.shared.ask(shape);
+    pub(super) fn take(&self, size: ImageSize) -> io::Result<PooledImage> {
+        let (ready, template, evicted) = self.shared.take_from_bucket(size);
         let taken = match ready {
             Some(ready) => Ok(ready),
-            None => self.shared.prepare(shape, template),
+            None => self.shared.prepare(size, template),
         };
-        drop(forgotten);
+        drop(evicted);
         taken
     }
 
     /// Schedules a replacement for `used`, and the removal of its name in the pool.
-    pub(super) fn refill(&self, shape: ImageSize, used: PooledImage) {
+    pub(super) fn refill(&self, size: ImageSize, used: PooledImage) {
         let mut filler = self.filler.lock();
         if filler.is_none() {
-            let (orders, incoming) = mpsc::channel();
+            let (requests, incoming) = mpsc::channel();
             let shared = Arc::clone(&self.shared);
             let thread = std::thread::Builder::new().name("disk-stock".into()).spawn(move || {
                 let mut next = incoming.recv().ok();
-                while let Some((shape, used)) = next {
+                while let Some((size, used)) = next {
                     // Leaves the CPU to the launch that took the image, unless more launches follow.
-                    let more = incoming.recv_timeout(PAUSE);
+                    let next_request = incoming.recv_timeout(REFILL_DELAY);
                     drop(used);
-                    shared.fill(shape);
-                    next = more.or_else(|_| incoming.recv()).ok();
+                    shared.fill(size);
+                    next = next_request.or_else(|_| incoming.recv()).ok();
                 }
             });
             match thread {
-                Ok(thread) => *filler = Some(Filler { orders, thread }),
+                Ok(thread) => *filler = Some(Filler { requests, thread }),
                 Err(error) => tracing::debug!(%error, "failed to start the thread that refills the disk image pool"),
             }
         }
         if let Some(filler) = &*filler {
-            let _ = filler.orders.send((shape, used));
+            let _ = filler.requests.send((size, used));
         }
     }
 }
@@ -124,8 +124,8 @@ impl Drop for ImagePool {
         // Dropping the buckets removes their images.
         self.shared.buckets.lock().clear();
         let filler = self.filler.get_mut();
-        if let Some(Filler { orders, thread }) = filler.take() {
-            drop(orders);
+        if let Some(Filler { requests, thread }) = filler.take() {
+            drop(requests);
             let _ = thread.join();
         }
     }
@@ -134,27 +134,27 @@ impl Drop for ImagePool {
 impl Shared {
     /// Returns a ready image, the template, and an evicted bucket. Dropping the last is slow, so the caller does it
     /// without the lock.
-    fn ask(&self, shape: ImageSize) -> (Option<PooledImage>, Option<Arc<Template>>, Option<Bucket>) {
+    fn take_from_bucket(&self, size: ImageSize) -> (Option<PooledImage>, Option<Arc<Template>>, Option<Bucket>) {
         let mut buckets = self.buckets.lock();
-        let mut bucket = match buckets.iter().position(|bucket| bucket.shape == shape) {
-            Some(place) => buckets.remove(place),
+        let mut bucket = match buckets.iter().position(|bucket| bucket.size == size) {
+            Some(index) => buckets.remove(index),
             None => Bucket {
-                shape,
+                size,
                 template: None,
-                asked: 0,
+                requested: 0,
                 ready: Vec::new(),
             },
         };
-        bucket.asked = (bucket.asked + 1).min(READY_MAX);
-        let answer = (bucket.ready.pop(), bucket.template.clone());
+        bucket.requested = (bucket.requested + 1).min(READY_MAX);
+        let available = (bucket.ready.pop(), bucket.template.clone());
         buckets.push(bucket);
-        let forgotten = (buckets.len() > BUCKETS_MAX).then(|| buckets.remove(0));
-        (answer.0, answer.1, forgotten)
+        let evicted = (buckets.len() > BUCKETS_MAX).then(|| buckets.remove(0));
+        (available.0, available.1, evicted)
     }
 
     /// Creates an image, and caches its template.
-    fn prepare(&self, shape: ImageSize, template: Option<Arc<Template>>) -> io::Result<PooledImage> {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
+    fn prepare(&self, size: ImageSize, template: Option<Arc<Template>>) -> io::Result<PooledImage> {
+        let number = self.created.fetch_add(1, Ordering::Relaxed);
         let image = TemporaryFile(self.directory.join(format!("stock.{number}")));
         let file = OpenOptions::new()
             .read(true)
@@ -165,42 +165,42 @@ impl Shared {
         match template {
             Some(template) => template.write(&file)?,
             None => {
-                shape.make(&file, &image.0)?;
+                size.create(&file, &image.0)?;
                 if let Some(template) = Template::read(&file)? {
-                    self.remember(shape, template);
+                    self.cache_template(size, template);
                 }
             }
         }
         let (mount, device) = loop_mount::detached(&file, MountDurability::Volatile)?;
-        sizing::limit(mount.as_fd(), device, shape.0.bytes)?;
+        sizing::limit(mount.as_fd(), device, size.0.bytes)?;
         Ok(PooledImage { mount, image })
     }
 
-    fn remember(&self, shape: ImageSize, template: Template) {
+    fn cache_template(&self, size: ImageSize, template: Template) {
         let mut buckets = self.buckets.lock();
-        if let Some(bucket) = buckets.iter_mut().find(|bucket| bucket.shape == shape) {
+        if let Some(bucket) = buckets.iter_mut().find(|bucket| bucket.size == size) {
             bucket.template = Some(Arc::new(template));
         }
     }
 
     /// Fills a bucket, unless it was evicted.
-    fn fill(&self, shape: ImageSize) {
+    fn fill(&self, size: ImageSize) {
         loop {
             let template = {
                 let mut buckets = self.buckets.lock();
-                let bucket = buckets.iter_mut().find(|bucket| bucket.shape == shape);
-                match bucket.filter(|bucket| bucket.ready.len() < bucket.asked) {
+                let bucket = buckets.iter_mut().find(|bucket| bucket.size == size);
+                match bucket.filter(|bucket| bucket.ready.len() < bucket.requested) {
                     Some(bucket) => bucket.template.clone(),
                     None => return,
                 }
             };
-            let prepared = match self.prepare(shape, template) {
+            let prepared = match self.prepare(size, template) {
                 Ok(prepared) => prepared,
                 // The next launch reports the error.
                 Err(error) => return tracing::debug!(%error, "failed to refill the disk image pool"),
             };
             let mut buckets = self.buckets.lock();
-            match buckets.iter_mut().find(|bucket| bucket.shape == shape) {
+            match buckets.iter_mut().find(|bucket| bucket.size == size) {
                 Some(bucket) => bucket.ready.push(prepared),
                 None => {
                     drop(buckets);
@@ -220,7 +220,7 @@ pub(super) struct PooledImage {
 
 impl PooledImage {
     /// Hard-links the image to a new path on the same file system.
-    pub(super) fn name(&self, image: &Path) -> io::Result<()> {
+    pub(super) fn link_to(&self, image: &Path) -> io::Result<()> {
         std::fs::hard_link(&self.image.0, image)
     }
 

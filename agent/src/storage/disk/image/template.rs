@@ -26,10 +26,10 @@ impl Template {
     pub(super) fn read(image: &File) -> io::Result<Option<Self>> {
         let length = image.metadata()?.len();
         let mut blocks = Vec::new();
-        let mut at = 0;
+        let mut position = 0;
         let mut read = 0;
-        while at < length {
-            let data = match rustix::fs::seek(image, SeekFrom::Data(at)) {
+        while position < length {
+            let data = match rustix::fs::seek(image, SeekFrom::Data(position)) {
                 Err(Errno::NXIO) => break,
                 data => data?,
             };
@@ -38,12 +38,12 @@ impl Template {
             if read > BYTES_MAX {
                 return Ok(None);
             }
-            at = data;
-            while at < hole {
-                let mut block = vec![0; (hole - at).min(BLOCK_BYTES) as usize];
-                image.read_exact_at(&mut block, at)?;
-                let offset = at;
-                at += block.len() as u64;
+            position = data;
+            while position < hole {
+                let mut block = vec![0; (hole - position).min(BLOCK_BYTES) as usize];
+                image.read_exact_at(&mut block, position)?;
+                let offset = position;
+                position += block.len() as u64;
                 if block.iter().any(|byte| *byte != 0) {
                     blocks.push((offset, block.into()));
                 }
@@ -69,13 +69,13 @@ mod tests {
 
     #[test]
     fn what_is_written_is_what_was_read_and_as_sparse() {
-        let (made, again) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
-        made.set_len(1 << 30).unwrap();
+        let (created, again) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+        created.set_len(1 << 30).unwrap();
         let block = |byte| [byte; BLOCK_BYTES as usize];
         for (offset, byte) in [(0, 1), (1 << 20, 0), (3 << 20, 2), ((1 << 30) - BLOCK_BYTES, 3)] {
-            made.write_all_at(&block(byte), offset).unwrap();
+            created.write_all_at(&block(byte), offset).unwrap();
         }
-        let template = Template::read(&made).unwrap().unwrap();
+        let template = Template::read(&created).unwrap().unwrap();
         assert_eq!(template.blocks.len(), 3, "what is zero is left out");
         template.write(&again).unwrap();
         let mut found = block(9);
@@ -90,11 +90,11 @@ mod tests {
 
     #[test]
     fn what_is_large_is_not_kept() {
-        let made = tempfile::tempfile().unwrap();
+        let created = tempfile::tempfile().unwrap();
         let block = vec![1; 1 << 20];
-        for place in 0..=(BYTES_MAX >> 20) as u64 {
-            made.write_all_at(&block, place << 20).unwrap();
+        for index in 0..=(BYTES_MAX >> 20) as u64 {
+            created.write_all_at(&block, index << 20).unwrap();
         }
-        assert!(Template::read(&made).unwrap().is_none());
+        assert!(Template::read(&created).unwrap().is_none());
     }
 }

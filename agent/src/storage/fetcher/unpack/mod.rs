@@ -45,7 +45,7 @@ pub(super) fn unpack(
             };
             let mut to = destination.create(&name)?;
             budget.copy(&mut Compression::Gzip.read(input)?, &mut to)?;
-            destination.give(&to, 0o644)
+            destination.set_owner_and_mode(&to, 0o644)
         }
     }
 }
@@ -54,42 +54,42 @@ pub(super) fn unpack(
 pub(super) struct Budget<'a> {
     bytes_left: u64,
     entries_left: u64,
-    wanted: &'a dyn Fn() -> bool,
+    is_wanted: &'a dyn Fn() -> bool,
 }
 
 impl<'a> Budget<'a> {
-    pub(super) fn new(bytes: u64, wanted: &'a dyn Fn() -> bool) -> Self {
+    pub(super) fn new(bytes: u64, is_wanted: &'a dyn Fn() -> bool) -> Self {
         Budget {
             bytes_left: bytes,
             entries_left: ENTRIES_MAX,
-            wanted,
+            is_wanted,
         }
     }
 
-    pub(super) fn left(&self) -> u64 {
+    pub(super) fn remaining_bytes(&self) -> u64 {
         self.bytes_left
     }
 
-    fn entry(&mut self) -> io::Result<()> {
+    fn charge_entry(&mut self) -> io::Result<()> {
         self.entries_left = self
             .entries_left
             .checked_sub(1)
-            .ok_or_else(|| io::Error::other(format!("has more than {ENTRIES_MAX} entries")))?;
-        self.go_on()
+            .ok_or_else(|| io::Error::other(format!("the archive has more than {ENTRIES_MAX} entries")))?;
+        self.check_cancelled()
     }
 
-    pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
+    pub(super) fn charge_bytes(&mut self, bytes: u64) -> io::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            io::Error::other("is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")
+            io::Error::other("the artifact is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")
         })?;
-        self.go_on()
+        self.check_cancelled()
     }
 
-    fn go_on(&self) -> io::Result<()> {
-        if (self.wanted)() {
+    fn check_cancelled(&self) -> io::Result<()> {
+        if (self.is_wanted)() {
             Ok(())
         } else {
-            Err(io::Error::other("was cancelled"))
+            Err(io::Error::other("the fetch was cancelled"))
         }
     }
 
@@ -103,7 +103,7 @@ impl<'a> Budget<'a> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            self.take(count as u64)?;
+            self.charge_bytes(count as u64)?;
             to.write_all(&buffer[..count])?;
             total += count as u64;
         }
@@ -111,24 +111,24 @@ impl<'a> Budget<'a> {
 }
 
 /// Validates an entry's path. It is empty for the root directory.
-fn path_of(name: &[u8]) -> io::Result<PathBuf> {
+fn entry_path(name: &[u8]) -> io::Result<PathBuf> {
     use std::os::unix::ffi::OsStrExt;
     let mut path = PathBuf::new();
     for part in Path::new(std::ffi::OsStr::from_bytes(name)).components() {
         match part {
             Component::Normal(part) => path.push(part),
             Component::CurDir => {}
-            _ => return Err(io::Error::other("is an absolute path or contains `..`")),
+            _ => return Err(io::Error::other("the name is an absolute path or contains `..`")),
         }
     }
     if name.contains(&0) {
-        return Err(io::Error::other("contains a NUL character"));
+        return Err(io::Error::other("the name contains a NUL character"));
     }
     Ok(path)
 }
 
 /// Adds the entry's name to an error.
-fn named(name: &[u8], error: &io::Error) -> io::Error {
+fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
     let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))
 }

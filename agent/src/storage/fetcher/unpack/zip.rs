@@ -10,7 +10,7 @@ use std::path::Path;
 use flate2::Crc;
 use flate2::read::DeflateDecoder;
 
-use super::{Budget, named, path_of};
+use super::{Budget, with_entry_name, entry_path};
 use crate::storage::confined_path::Destination;
 
 const END: [u8; 4] = *b"PK\x05\x06";
@@ -25,12 +25,12 @@ const LINK_BYTES_MAX: u64 = 4096;
 pub(super) fn unpack(file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
     let length = file.metadata()?.len();
     let Directory { offset, count } = find_directory(file, length)?;
-    let mut directory = BufReader::with_capacity(64 << 10, At { file, at: offset });
+    let mut directory = BufReader::with_capacity(64 << 10, PositionalReader { file, position: offset });
     for _ in 0..count {
-        budget.entry()?;
+        budget.charge_entry()?;
         let entry = Entry::read(&mut directory)?;
         let unpacked = entry.unpack(file, destination, budget);
-        unpacked.map_err(|error| named(&entry.name, &error))?;
+        unpacked.map_err(|error| with_entry_name(&entry.name, &error))?;
     }
     Ok(())
 }
@@ -41,30 +41,30 @@ struct Directory {
 }
 
 fn find_directory(file: &File, length: u64) -> io::Result<Directory> {
-    let not_zip = || io::Error::other("is not a complete zip archive");
+    let not_zip = || io::Error::other("the file is not a complete zip archive");
     let start = length.saturating_sub(END_BYTES_MAX);
     let mut tail = vec![0; usize::try_from(length - start).unwrap_or(0)];
     file.read_exact_at(&mut tail, start)?;
     let found = tail.windows(4).rposition(|window| *window == END).ok_or_else(not_zip)?;
     let end = tail.get(found..found + 22).ok_or_else(not_zip)?;
-    let (count, offset) = (u64::from(short(end, 10)), u64::from(long(end, 16)));
-    let at = start + found as u64;
+    let (count, offset) = (u64::from(u16_at(end, 10)), u64::from(u32_at(end, 16)));
+    let position = start + found as u64;
     if count != 0xffff && offset != 0xffff_ffff {
         return Ok(Directory { offset, count });
     }
     let mut locator = [0; 20];
-    file.read_exact_at(&mut locator, at.checked_sub(20).ok_or_else(not_zip)?)?;
+    file.read_exact_at(&mut locator, position.checked_sub(20).ok_or_else(not_zip)?)?;
     if locator[..4] != LOCATOR_64 {
         return Ok(Directory { offset, count });
     }
     let mut end = [0; 56];
-    file.read_exact_at(&mut end, quad(&locator, 8))?;
+    file.read_exact_at(&mut end, u64_at(&locator, 8))?;
     if end[..4] != END_64 {
         return Err(not_zip());
     }
     Ok(Directory {
-        offset: quad(&end, 48),
-        count: quad(&end, 32),
+        offset: u64_at(&end, 48),
+        count: u64_at(&end, 32),
     })
 }
 
@@ -83,42 +83,42 @@ struct Entry {
 
 impl Entry {
     fn read(directory: &mut impl Read) -> io::Result<Self> {
-        let mut head = [0; 46];
-        directory.read_exact(&mut head)?;
-        if head[..4] != CENTRAL {
-            return Err(io::Error::other("has a corrupt central directory"));
+        let mut header = [0; 46];
+        directory.read_exact(&mut header)?;
+        if header[..4] != CENTRAL {
+            return Err(io::Error::other("the zip archive has a corrupt central directory"));
         }
         let mut read = |length: u16| -> io::Result<Vec<u8>> {
             let mut bytes = vec![0; usize::from(length)];
             directory.read_exact(&mut bytes)?;
             Ok(bytes)
         };
-        let (name, extra) = (read(short(&head, 28))?, read(short(&head, 30))?);
-        read(short(&head, 32))?;
-        let is_unix = head[5] == 3;
+        let (name, extra) = (read(u16_at(&header, 28))?, read(u16_at(&header, 30))?);
+        read(u16_at(&header, 32))?;
+        let is_unix = header[5] == 3;
         let mut entry = Entry {
             name,
-            flags: short(&head, 8),
-            method: short(&head, 10),
-            crc: long(&head, 16),
-            packed_bytes: long(&head, 20).into(),
-            bytes: long(&head, 24).into(),
-            mode: is_unix.then(|| long(&head, 38) >> 16),
-            offset: long(&head, 42).into(),
+            flags: u16_at(&header, 8),
+            method: u16_at(&header, 10),
+            crc: u32_at(&header, 16),
+            packed_bytes: u32_at(&header, 20).into(),
+            bytes: u32_at(&header, 24).into(),
+            mode: is_unix.then(|| u32_at(&header, 38) >> 16),
+            offset: u32_at(&header, 42).into(),
         };
-        entry.widen(&extra);
+        entry.apply_zip64(&extra);
         Ok(entry)
     }
 
     /// Applies the Zip64 extra field, which holds the values that exceed 32 bits, in this order.
-    fn widen(&mut self, mut extra: &[u8]) {
-        while let (Some(head), Some(rest)) = (extra.get(..4), extra.get(4..)) {
-            let length = usize::from(short(head, 2)).min(rest.len());
-            if short(head, 0) == 1 {
-                let mut figures = rest[..length].chunks_exact(8).map(|bytes| quad(bytes, 0));
-                for figure in [&mut self.bytes, &mut self.packed_bytes, &mut self.offset] {
-                    if *figure == 0xffff_ffff {
-                        *figure = figures.next().unwrap_or(*figure);
+    fn apply_zip64(&mut self, mut extra: &[u8]) {
+        while let (Some(header), Some(rest)) = (extra.get(..4), extra.get(4..)) {
+            let length = usize::from(u16_at(header, 2)).min(rest.len());
+            if u16_at(header, 0) == 1 {
+                let mut values = rest[..length].chunks_exact(8).map(|bytes| u64_at(bytes, 0));
+                for field in [&mut self.bytes, &mut self.packed_bytes, &mut self.offset] {
+                    if *field == 0xffff_ffff {
+                        *field = values.next().unwrap_or(*field);
                     }
                 }
             }
@@ -127,37 +127,37 @@ impl Entry {
     }
 
     fn unpack(&self, file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
-        let path = path_of(&self.name)?;
+        let path = entry_path(&self.name)?;
         if self.name.ends_with(b"/") {
             return destination.directory(&path);
         }
         if path.as_os_str().is_empty() {
-            return Err(io::Error::other("has no name"));
+            return Err(io::Error::other("the entry has no name"));
         }
         if self.flags & 1 != 0 {
-            return Err(io::Error::other("is encrypted"));
+            return Err(io::Error::other("the entry is encrypted, which is not supported"));
         }
         let content = self.content(file)?;
         match self.method {
             0 => self.write(content, &path, destination, budget),
             8 => self.write(DeflateDecoder::new(content), &path, destination, budget),
             other => Err(io::Error::other(format!(
-                "uses compression method {other}; only stored and deflated entries are supported"
+                "the entry uses compression method {other}; only stored and deflated entries are supported"
             ))),
         }
     }
 
-    fn content<'a>(&self, file: &'a File) -> io::Result<io::Take<At<'a>>> {
-        let mut head = [0; 30];
-        file.read_exact_at(&mut head, self.offset)?;
-        if head[..4] != LOCAL {
+    fn content<'a>(&self, file: &'a File) -> io::Result<io::Take<PositionalReader<'a>>> {
+        let mut header = [0; 30];
+        file.read_exact_at(&mut header, self.offset)?;
+        if header[..4] != LOCAL {
             return Err(io::Error::other(
-                "has no header at the offset that the central directory gives",
+                "the entry has no header at the offset that the central directory gives",
             ));
         }
-        let skip = 30 + u64::from(short(&head, 26)) + u64::from(short(&head, 28));
-        let at = self.offset.saturating_add(skip);
-        Ok(At { file, at }.take(self.packed_bytes))
+        let skip = 30 + u64::from(u16_at(&header, 26)) + u64::from(u16_at(&header, 28));
+        let position = self.offset.saturating_add(skip);
+        Ok(PositionalReader { file, position }.take(self.packed_bytes))
     }
 
     fn write(
@@ -169,7 +169,7 @@ impl Entry {
     ) -> io::Result<()> {
         const KIND: u32 = 0o170_000;
         let mode = self.mode.unwrap_or(0o644);
-        let mut content = Checked {
+        let mut content = CrcReader {
             content: content.take(self.bytes.saturating_add(1)),
             crc: Crc::new(),
         };
@@ -178,7 +178,7 @@ impl Entry {
                 let mut to = destination.replace(path)?;
                 budget.copy(&mut content, &mut to)?;
                 self.check(&content.crc)?;
-                destination.give(&to, mode | 0o600)
+                destination.set_owner_and_mode(&to, mode | 0o600)
             }
             0o120_000 if self.bytes <= LINK_BYTES_MAX => {
                 use std::os::unix::ffi::OsStrExt;
@@ -188,23 +188,23 @@ impl Entry {
                 destination.symlink(path, Path::new(std::ffi::OsStr::from_bytes(&target)))
             }
             0o040_000 => destination.directory(path),
-            _ => Err(io::Error::other("is a device or a pipe, which is not supported")),
+            _ => Err(io::Error::other("the entry is a device or a pipe, which is not supported")),
         }
     }
 
     fn check(&self, crc: &Crc) -> io::Result<()> {
-        let whole = crc.sum() == self.crc && u64::from(crc.amount()) == self.bytes & 0xffff_ffff;
-        whole.then_some(()).ok_or_else(|| io::Error::other("is damaged"))
+        let is_intact = crc.sum() == self.crc && u64::from(crc.amount()) == self.bytes & 0xffff_ffff;
+        is_intact.then_some(()).ok_or_else(|| io::Error::other("the entry is damaged: its CRC or size does not match"))
     }
 }
 
 /// A reader that computes a CRC.
-struct Checked<R> {
+struct CrcReader<R> {
     content: R,
     crc: Crc,
 }
 
-impl<R: Read> Read for Checked<R> {
+impl<R: Read> Read for CrcReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(buffer)?;
         self.crc.update(&buffer[..count]);
@@ -213,27 +213,27 @@ impl<R: Read> Read for Checked<R> {
 }
 
 /// A positional reader, which leaves the file's offset unchanged.
-struct At<'a> {
+struct PositionalReader<'a> {
     file: &'a File,
-    at: u64,
+    position: u64,
 }
 
-impl Read for At<'_> {
+impl Read for PositionalReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(buffer, self.at)?;
-        self.at = self.at.saturating_add(count as u64);
+        let count = self.file.read_at(buffer, self.position)?;
+        self.position = self.position.saturating_add(count as u64);
         Ok(count)
     }
 }
 
-fn short(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes([bytes[at], bytes[at + 1]])
+fn u16_at(bytes: &[u8], position: usize) -> u16 {
+    u16::from_le_bytes([bytes[position], bytes[position + 1]])
 }
 
-fn long(bytes: &[u8], at: usize) -> u32 {
-    u32::from(short(bytes, at)) | u32::from(short(bytes, at + 2)) << 16
+fn u32_at(bytes: &[u8], position: usize) -> u32 {
+    u32::from(u16_at(bytes, position)) | u32::from(u16_at(bytes, position + 2)) << 16
 }
 
-fn quad(bytes: &[u8], at: usize) -> u64 {
-    u64::from(long(bytes, at)) | u64::from(long(bytes, at + 4)) << 32
+fn u64_at(bytes: &[u8], position: usize) -> u64 {
+    u64::from(u32_at(bytes, position)) | u64::from(u32_at(bytes, position + 4)) << 32
 }
