@@ -42,7 +42,7 @@ struct Executors {
     pending_replies: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
     streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
     resizes_started: u64,
-resizes_completed: u64,
+    resizes_completed: u64,
     /// Events that wait for earlier resizes, so that a new task finds its ports and memory ready.
     deferred_events: VecDeque<(u64, Effect)>,
 }
@@ -215,7 +215,12 @@ impl Driver {
             Event::Resized => {
                 self.executors.resizes_completed += 1;
                 let completed = self.executors.resizes_completed;
-                while self.executors.deferred_events.front().is_some_and(|(after, _)| *after <= completed) {
+                while self
+                    .executors
+                    .deferred_events
+                    .front()
+                    .is_some_and(|(after, _)| *after <= completed)
+                {
                     if let Some((_, effect)) = self.executors.deferred_events.pop_front() {
                         self.notify_executor(effect);
                     }
@@ -273,7 +278,7 @@ impl Driver {
                     durability = durability.max(Durability::Written);
                     records.push(record);
                 }
-                Effect::Note(record) => records.push(record),
+                Effect::WriteLazily(record) => records.push(record),
                 Effect::Launch(request) => {
                     let (gate, gate_receiver) = oneshot::channel();
                     gates.push(gate);
@@ -319,7 +324,7 @@ impl Driver {
         let containerizer = &self.launcher.containerizer;
         match effect {
             // Handled by `dispatch_effects`.
-            Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {}
+            Effect::Checkpoint(_) | Effect::Write(_) | Effect::WriteLazily(_) | Effect::Launch(_) => {}
             Effect::Watch(container) => self.watch(container),
             Effect::Terminate(container) => {
                 let image = self.launcher.images.get(&container);
@@ -347,7 +352,7 @@ impl Driver {
                 self.executors.resizes_started += 1;
                 self.resizes.push(*request);
             }
-            Effect::ApplyVolumes(wanted) => self.volume_changes.push(wanted),
+            Effect::ApplyVolumes(desired) => self.volume_changes.push(desired),
             Effect::Respond(request, result) => {
                 if result.is_err() {
                     self.executors.streams.remove(&request);

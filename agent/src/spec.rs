@@ -201,11 +201,11 @@ impl ImageRoot {
     /// The sandbox's path inside the container.
     pub const SANDBOX: &str = "/mnt/mesos/sandbox";
     /// The sandbox directory that holds the writable layer. Only root can enter it.
-    pub const OWN: &str = ".image";
+    pub const LAYER_DIRECTORY: &str = ".image";
 
     pub(crate) fn upper(&self, sandbox: &Path) -> WritableLayer {
         let layers = self.layers.iter().map(|name| self.directory.join(name));
-        WritableLayer::new(&sandbox.join(Self::OWN), layers, self.ids)
+        WritableLayer::new(&sandbox.join(Self::LAYER_DIRECTORY), layers, self.ids)
     }
 
     /// Creates the writable layer, with the mount points that the image lacks.
@@ -347,7 +347,7 @@ pub struct LogLimits {
 pub struct Policy {
     /// True if the operator named the isolators. An unavailable optional isolator is then an error instead of a
     /// warning.
-    pub named: bool,
+    pub explicit_isolators: bool,
     /// The mask of capabilities that containers may request.
     pub capabilities: u64,
     /// True if containers may disable seccomp.

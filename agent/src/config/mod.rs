@@ -466,7 +466,7 @@ impl Config {
                 )
             })?;
         let isolation: Vec<String> = args.isolation.into_iter().filter(|name| !name.is_empty()).collect();
-        let named = !isolation.is_empty();
+        let explicit_isolators = !isolation.is_empty();
         let (isolation, disk) = isolators(isolation, args.disk_isolation);
         let writable = existing_paths("writable", args.writable)?;
         let has_own_mounts = isolation.iter().any(|name| name == "filesystem");
@@ -476,7 +476,7 @@ impl Config {
         let mut resources = syntax::resources(&args.resources)?;
         let disk_is_detected = detect::add_missing(&mut resources, &work_dir)?;
         let policy = Policy {
-            named,
+            explicit_isolators,
             capabilities: capabilities(&args.allow_capabilities)?,
             unconfined: args.allow_unconfined_tasks,
             writable,

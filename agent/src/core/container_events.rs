@@ -5,7 +5,7 @@ use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
-use super::task::Ending;
+use super::task::Termination;
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
@@ -30,16 +30,16 @@ pub(super) fn launched(
             status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
         }
         (Ok(pid), Some(cause)) => {
-            task.phase = Phase::Ending(Ending {
+            task.phase = Phase::Terminating(Termination {
                 pid,
                 cause,
-                force_at: None,
+                kill_at: None,
             });
             effects.push(Effect::Watch(container.clone()));
             effects.push(Effect::Destroy(container.clone()));
         }
         (Err(failure), cancelled) => {
-            task.phase = Phase::Ended;
+            task.phase = Phase::Terminated;
             let draft = match cancelled {
                 Some(cause) => cancelled_status(cause),
                 None => failure_status(failure),
@@ -69,7 +69,7 @@ pub(super) fn exited(
     effects: &mut Vec<Effect>,
 ) {
     let Some(task) = core.tasks.get_mut(name) else { return };
-    if task.phase == Phase::Ended {
+    if task.phase == Phase::Terminated {
         return;
     }
     if task.executor.is_none() && !task.muted {
@@ -78,14 +78,14 @@ pub(super) fn exited(
     let Some(task) = core.tasks.get_mut(name) else { return };
     let never_ran = task.is_starting();
     let mut draft = match task.phase {
-        Phase::Ending(Ending {
-            cause, force_at: None, ..
+        Phase::Terminating(Termination {
+            cause, kill_at: None, ..
         }) if never_ran => cancelled_status(cause),
-        Phase::Ending(ending) => killed_status(ending.cause, exit),
+        Phase::Terminating(termination) => killed_status(termination.cause, exit),
         _ => exit_status(exit),
     };
     draft.exit_status = exit.wait_status();
-    task.phase = Phase::Ended;
+    task.phase = Phase::Terminated;
     finish(core, now, name, container, with_output(draft, exit), effects);
 }
 

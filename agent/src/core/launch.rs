@@ -10,7 +10,7 @@ use crate::container::images;
 use crate::container::networks;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout as paths;
-use crate::storage::checkpoint::record::{Fact, Launch};
+use crate::storage::checkpoint::record::{Launch, RecordBody};
 use crate::storage::fetcher::Artifact;
 
 pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effects: &mut Vec<Effect>) {
@@ -20,7 +20,9 @@ pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effe
     };
     if core.frameworks.get(&framework_id) != Some(&launch.framework) {
         core.frameworks.insert(framework_id.clone(), launch.framework.clone());
-        effects.push(Effect::Checkpoint(Fact::Framework(launch.framework.clone()).into()));
+        effects.push(Effect::Checkpoint(
+            RecordBody::Framework(launch.framework.clone()).into(),
+        ));
     }
     if launch.executor.is_some() {
         return executors::launch(core, now, &framework_id, launch, effects);
@@ -73,9 +75,9 @@ fn launch_task(
         executor: None,
         volumes: mounts.unwrap_or_default(),
     };
-    effects.push(Effect::Checkpoint(Fact::Launch(record).into()));
+    effects.push(Effect::Checkpoint(RecordBody::Launch(record).into()));
     if rejection.is_some() {
-        accepted.phase = Phase::Ended;
+        accepted.phase = Phase::Terminated;
     }
     core.containers
         .insert(ContainerId(request.container.0.clone()), Owner::Task(name.clone()));

@@ -42,8 +42,8 @@ use proffer_proto::{link, v1};
 
 use crate::container::networks;
 use crate::spec::{ContainerId, Exit, Recovered};
-use crate::storage::checkpoint::record::{self, Cause, Fact, Record};
-use crate::storage::checkpoint::state::has_any;
+use crate::storage::checkpoint::record::{self, Cause, Record, RecordBody};
+use crate::storage::checkpoint::state::has_tasks_or_executors;
 
 pub use crate::storage::checkpoint::record::{ExecutorName, TaskName};
 pub use executors::{Executor, ExecutorCall, Rejection, Timeouts};
@@ -136,7 +136,7 @@ pub enum Effect {
     /// Write this record before any later effect. It must survive an agent crash, but not a reboot.
     Write(Record),
     /// Write this record eventually; losing it is harmless.
-    Note(Record),
+    WriteLazily(Record),
     /// Create the sandbox and start the container.
     Launch(Box<LaunchRequest>),
     /// Wait for the exit of a running container.
@@ -259,7 +259,7 @@ pub struct Core {
     volumes: Option<record::Volumes>,
     checks: checks::Checks,
     /// The number of tasks terminated since the process started, by state.
-terminated_counts: BTreeMap<v1::TaskState, u64>,
+    terminated_counts: BTreeMap<v1::TaskState, u64>,
     /// True if the machine rebooted since the previous agent process.
     rebooted: bool,
     /// True if the agent stops once its tasks have terminated.
@@ -384,7 +384,7 @@ impl Core {
     /// Returns the effect that checkpoints the agent ID and the cluster ID.
     fn checkpoint_identity(&self) -> Effect {
         let (id, cluster) = (self.id.clone(), self.cluster.clone());
-        Effect::Checkpoint(Fact::Agent(record::Agent { id, cluster }).into())
+        Effect::Checkpoint(RecordBody::Agent(record::Agent { id, cluster }).into())
     }
 
     /// Returns the `AgentInfo`, including the agent ID.
@@ -519,14 +519,14 @@ impl Core {
                 self.networks.remove(&task.container);
             }
             self.checks.forget(name);
-            effects.push(Effect::Note(Fact::Forgotten(name.clone()).into()));
+            effects.push(Effect::WriteLazily(RecordBody::TaskRemoved(name.clone()).into()));
         }
-        self.forget_framework(&name.framework);
+        self.remove_framework_if_unused(&name.framework);
     }
 
     /// Removes a framework that has no tasks or executors left.
-    fn forget_framework(&mut self, framework: &str) {
-        if !has_any(framework, &self.tasks, &self.executors) {
+    fn remove_framework_if_unused(&mut self, framework: &str) {
+        if !has_tasks_or_executors(framework, &self.tasks, &self.executors) {
             self.frameworks.remove(framework);
         }
     }
@@ -569,12 +569,12 @@ fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>
             Some(Reason::ContainerLimitationDisk),
             "it exceeded its disk limit",
         ),
-        Cause::AgentLeaves => (
+        Cause::AgentLeaving => (
             TaskKilled,
             Some(Reason::AgentRemovedByOperator),
             "the agent is leaving the cluster",
         ),
-        Cause::GroupEnded => (TaskKilled, None, "another task of its group failed or was killed"),
+        Cause::GroupFailed => (TaskKilled, None, "another task of its group failed or was killed"),
         Cause::ExecutorShutDown => (
             TaskKilled,
             Some(Reason::ExecutorTerminated),
@@ -585,7 +585,7 @@ fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>
             Some(Reason::ExecutorRegistrationTimeout),
             "its executor did not subscribe in time",
         ),
-        Cause::NotSubscribedAgain => (
+        Cause::NotResubscribed => (
             TaskFailed,
             Some(Reason::ExecutorReregistrationTimeout),
             "its executor did not subscribe again in time",

@@ -12,13 +12,13 @@ use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Executor};
 use super::status_updates::{self, StatusDraft};
-use super::task::{Ending, Kill, SentToExecutor, Task};
+use super::task::{Kill, SentToExecutor, Task, Termination};
 use super::{
     Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks,
     container_events,
 };
 use crate::spec::{ContainerId, Recovered};
-use crate::storage::checkpoint::record::{Boot, Fact};
+use crate::storage::checkpoint::record::{Boot, RecordBody};
 use crate::storage::checkpoint::state::{SavedState, SavedTask};
 
 impl Core {
@@ -33,7 +33,7 @@ impl Core {
         let rebooted = saved.boot.as_ref().is_some_and(|boot| *boot != settings.boot_id);
         if saved.boot.as_ref() != Some(&settings.boot_id) {
             effects.push(Effect::Checkpoint(
-                Fact::Boot(Boot {
+                RecordBody::Boot(Boot {
                     id: settings.boot_id.clone(),
                 })
                 .into(),
@@ -56,7 +56,8 @@ impl Core {
         let task_containers = tasks.iter().filter(|(_, task)| !task.is_delegated());
         let task_containers = task_containers.map(|(name, task)| (task.container.clone(), Owner::Task(name.clone())));
         let executor_containers = executors.iter();
-        let executor_containers = executor_containers.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
+        let executor_containers =
+            executor_containers.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
         let mut core = Self {
             settings,
             ids,
@@ -73,7 +74,7 @@ impl Core {
             timers: BTreeSet::new(),
             checks,
             rebooted,
-terminated_counts: BTreeMap::new(),
+            terminated_counts: BTreeMap::new(),
             leaving: false,
         };
         let ended = core.tasks.iter().filter(|(_, task)| task.muted && !task.is_alive());
@@ -101,34 +102,34 @@ pub(super) fn found(
     effects: &mut Vec<Effect>,
 ) {
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let Phase::Recovering { ending } = task.phase else {
+    let Phase::Recovering { termination } = task.phase else {
         return;
     };
     match found {
         Recovered::Running { pid } => {
             effects.push(Effect::Watch(container.clone()));
-            match ending {
-                Some(ending) => {
-                    task.phase = Phase::Ending(Ending { pid, ..ending });
+            match termination {
+                Some(termination) => {
+                    task.phase = Phase::Terminating(Termination { pid, ..termination });
                     effects.push(Effect::Terminate(container.clone()));
                 }
                 None => task.phase = Phase::Running { pid },
             }
-            let unreported = task.is_starting() && ending.is_none();
+            let unreported = task.is_starting() && termination.is_none();
             checks::resume(core, now, name);
             if unreported {
                 status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
             }
         }
         Recovered::Exited(exit) => {
-            if let Some(ending) = ending {
-                task.phase = Phase::Ending(ending);
+            if let Some(termination) = termination {
+                task.phase = Phase::Terminating(termination);
             }
             container_events::exited(core, now, name, container, &exit, effects);
         }
         Recovered::Unknown => {
-            task.phase = Phase::Ended;
-            let draft = lost_status(core, name, ending);
+            task.phase = Phase::Terminated;
+            let draft = lost_status(core, name, termination);
             container_events::finish(core, now, name, container, draft, effects);
         }
     }
@@ -141,30 +142,30 @@ fn restore(saved: SavedTask) -> Task {
     task.updates = saved.updates;
     task.muted = saved.muted;
     task.phase = if task.latest.is_terminal() {
-        Phase::Ended
+        Phase::Terminated
     } else if task.is_delegated() {
         Phase::Delegated {
             sent: SentToExecutor::Yes,
-            killed: saved.ending.map(|(_, cause)| Kill {
+            killed: saved.termination.map(|(_, cause)| Kill {
                 grace: Duration::ZERO,
                 cause,
             }),
         }
     } else {
-        let ending = saved.ending.map(|(at, cause)| Ending {
+        let termination = saved.termination.map(|(at, cause)| Termination {
             pid: 0,
             cause,
-            force_at: Some(Timestamp(at)),
+            kill_at: Some(Timestamp(at)),
         });
-        Phase::Recovering { ending }
+        Phase::Recovering { termination }
     };
     task
 }
 
-pub(super) fn lost_status(core: &Core, name: &TaskName, ending: Option<Ending>) -> StatusDraft {
+pub(super) fn lost_status(core: &Core, name: &TaskName, termination: Option<Termination>) -> StatusDraft {
     let ran = core.tasks.get(name).is_some_and(|task| !task.is_starting());
-    if let (Some(ending), false) = (ending, ran) {
-        let (state, reason, message) = super::cause_status(ending.cause);
+    if let (Some(termination), false) = (termination, ran) {
+        let (state, reason, message) = super::cause_status(termination.cause);
         let reason = reason.unwrap_or(Reason::TaskKilledDuringLaunch);
         return StatusDraft::new(state)
             .by_agent(reason)
@@ -180,7 +181,11 @@ pub(super) fn lost_status(core: &Core, name: &TaskName, ending: Option<Ending>) 
         true => format!("the agent's machine was rebooted: {detail}"),
         false => format!("the agent was restarted: {detail}"),
     };
-    let state = if partition_aware { state } else { v1::TaskState::TaskLost };
+    let state = if partition_aware {
+        state
+    } else {
+        v1::TaskState::TaskLost
+    };
     StatusDraft::new(state)
         .by_agent(Reason::AgentRestarted)
         .with_message(message)

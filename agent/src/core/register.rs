@@ -7,7 +7,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
 use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate};
-use crate::storage::checkpoint::record::Fact;
+use crate::storage::checkpoint::record::RecordBody;
 
 const PROTOCOL: u32 = 1;
 
@@ -140,7 +140,7 @@ pub(super) fn framework_updated(core: &mut Core, framework: v1::FrameworkInfo, e
     };
     if let Some(stored) = core.frameworks.get_mut(id) {
         stored.clone_from(&framework);
-        effects.push(Effect::Checkpoint(Fact::Framework(framework).into()));
+        effects.push(Effect::Checkpoint(RecordBody::Framework(framework).into()));
     }
 }
 

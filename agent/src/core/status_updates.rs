@@ -8,7 +8,7 @@ use proffer_proto::{redact, v1};
 
 use super::task::Delivery;
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
-use crate::storage::checkpoint::record::{Fact, Update};
+use crate::storage::checkpoint::record::{RecordBody, Update};
 use crate::storage::checkpoint::state::remember_uuid;
 
 /// The status label that holds the digest of the task's image.
@@ -135,7 +135,7 @@ pub(super) fn push_status(
         framework: name.framework.clone(),
         status: status.clone(),
     };
-    let record = Fact::Update(update).into();
+    let record = RecordBody::Update(update).into();
     effects.push(match state.is_terminal() {
         true => Effect::Checkpoint(record),
         false => Effect::Write(record),
@@ -201,13 +201,13 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
     let head = task.updates.pop_front();
     let is_terminal = head.as_ref().is_some_and(|status| status.state().is_terminal());
     if let (Some(_), Some(uuid)) = (&task.executor, head.and_then(|status| status.uuid)) {
-        remember_uuid(&mut task.seen, uuid);
+        remember_uuid(&mut task.acknowledged_uuids, uuid);
     }
     if is_terminal {
         core.forget(&name, effects);
         return;
     }
-    effects.push(Effect::Note(Fact::Acknowledged(name.clone()).into()));
+    effects.push(Effect::WriteLazily(RecordBody::Acknowledged(name.clone()).into()));
     task.delivery = Delivery::default();
     send_head(core, now, &name, effects);
     core.set_timer(&name);

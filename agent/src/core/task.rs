@@ -29,7 +29,7 @@ pub struct Task {
     /// The ID of the first task of its group.
     pub group: Option<String>,
     /// The UUIDs of its executor's recently acknowledged updates, for deduplication.
-    pub(super) seen: Vec<Vec<u8>>,
+    pub(super) acknowledged_uuids: Vec<Vec<u8>>,
     /// True if no framework receives its updates. They are dropped, and the task is removed when it terminates.
     pub muted: bool,
     pub(super) delivery: Delivery,
@@ -41,7 +41,7 @@ pub enum Phase {
     /// Restored from the journal; its container has not been recovered yet.
     Recovering {
         /// Set if it was being terminated.
-        ending: Option<Ending>,
+        termination: Option<Termination>,
     },
     /// Its container is being started.
     Launching {
@@ -51,7 +51,7 @@ pub enum Phase {
     /// Its program runs.
     Running { pid: u32 },
     /// It is being terminated.
-    Ending(Ending),
+    Terminating(Termination),
     /// A custom executor runs it, inside the executor's container.
     Delegated {
         /// Whether it was sent to the executor.
@@ -60,7 +60,7 @@ pub enum Phase {
         killed: Option<Kill>,
     },
     /// Its container has exited, or its executor has reported a terminal state.
-    Ended,
+    Terminated,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,11 +80,11 @@ pub struct Kill {
 
 /// A termination in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ending {
+pub struct Termination {
     pub pid: u32,
     pub cause: Cause,
     /// When `SIGKILL` is due; `None` once it was sent.
-    pub force_at: Option<Timestamp>,
+    pub kill_at: Option<Timestamp>,
 }
 
 /// The retry state of the update in flight.
@@ -106,7 +106,7 @@ impl Task {
             image: None,
             executor: launch.executor.clone(),
             group: launch.group.clone(),
-            seen: launch.seen.clone(),
+            acknowledged_uuids: launch.acknowledged_uuids.clone(),
             muted: false,
             delivery: Delivery::default(),
             timer: None,
@@ -116,8 +116,8 @@ impl Task {
     /// Returns the pid of the main process, if it runs.
     pub fn pid(&self) -> Option<u32> {
         match self.phase {
-            Phase::Running { pid } | Phase::Ending(Ending { pid, .. }) => Some(pid),
-            Phase::Recovering { .. } | Phase::Launching { .. } | Phase::Delegated { .. } | Phase::Ended => None,
+            Phase::Running { pid } | Phase::Terminating(Termination { pid, .. }) => Some(pid),
+            Phase::Recovering { .. } | Phase::Launching { .. } | Phase::Delegated { .. } | Phase::Terminated => None,
         }
     }
 
@@ -133,7 +133,7 @@ impl Task {
 
     /// Returns true if its container may still have processes.
     pub fn is_alive(&self) -> bool {
-        self.phase != Phase::Ended
+        self.phase != Phase::Terminated
     }
 
     /// Converts the task to its v1 API form.
@@ -183,11 +183,11 @@ impl Task {
     pub(super) fn next_deadline(&self, registered: bool) -> Option<Timestamp> {
         let phase = match self.phase {
             Phase::Running { .. } | Phase::Launching { cancelled: None } => self.completion_deadline(),
-            Phase::Ending(ending) => ending.force_at,
+            Phase::Terminating(termination) => termination.kill_at,
             Phase::Recovering { .. }
             | Phase::Launching { cancelled: Some(_) }
             | Phase::Delegated { .. }
-            | Phase::Ended => None,
+            | Phase::Terminated => None,
         };
         let retry = self.delivery.retry_at.filter(|_| registered);
         phase.into_iter().chain(retry).min()

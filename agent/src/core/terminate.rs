@@ -8,9 +8,9 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
-use super::task::Ending;
+use super::task::Termination;
 use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send};
-use crate::storage::checkpoint::record::{self, Cause, Fact};
+use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
 /// Handles a kill from the framework, an operator or a drain.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {
@@ -29,7 +29,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     let membership = Membership::find(core, &name);
     let policy = kill.kill_policy.or(task.info.kill_policy);
     let (mut grace, mut grace_max) = (grace(policy, core.settings.kill_grace), Duration::MAX);
-    let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupEnded);
+    let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupFailed);
     if let Some(drain) = kill.drain {
         (cause, group_cause) = (Cause::Drained, Cause::Drained);
         let max = drain
@@ -38,7 +38,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
         grace_max = max.map_or(Duration::MAX, Duration::from_nanos);
         grace = grace.min(grace_max);
     }
-terminate(core, now, &name, cause, grace, effects);
+    terminate(core, now, &name, cause, grace, effects);
     if let Some(membership) = membership {
         executors::terminate_group(core, now, &membership, group_cause, grace_max, effects);
     }
@@ -64,9 +64,9 @@ pub(super) fn agent_marked_gone(core: &mut Core, now: Timestamp, effects: &mut V
     effects.push(core.checkpoint_identity());
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
     for name in names {
-        mute(core, now, &name, Cause::AgentLeaves, effects);
+        mute(core, now, &name, Cause::AgentLeaving, effects);
     }
-    executors::shut_down_all(core, now, None, Cause::AgentLeaves, effects);
+    executors::shut_down_all(core, now, None, Cause::AgentLeaving, effects);
 }
 
 /// Kills all tasks, then leaves the cluster.
@@ -76,9 +76,9 @@ pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) 
     for name in names {
         let policy = core.tasks.get(&name).and_then(|task| task.info.kill_policy);
         let grace = grace(policy, core.settings.kill_grace);
-terminate(core, now, &name, Cause::AgentLeaves, grace, effects);
+        terminate(core, now, &name, Cause::AgentLeaving, grace, effects);
     }
-    executors::shut_down_all(core, now, None, Cause::AgentLeaves, effects);
+    executors::shut_down_all(core, now, None, Cause::AgentLeaving, effects);
     leave_if_idle(core, effects);
 }
 
@@ -98,13 +98,13 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
     let Some(task) = core.tasks.get_mut(name) else { return };
     let overdue = task.completion_deadline().is_some_and(|at| at <= now);
     match &mut task.phase {
-        Phase::Ending(ending) if ending.force_at.is_some_and(|at| at <= now) => {
-            ending.force_at = None;
+        Phase::Terminating(termination) if termination.kill_at.is_some_and(|at| at <= now) => {
+            termination.kill_at = None;
             effects.push(Effect::Destroy(task.container.clone()));
         }
         Phase::Running { .. } | Phase::Launching { cancelled: None } if overdue => {
             let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-terminate(core, now, name, Cause::CompletionTime, grace, effects);
+            terminate(core, now, name, Cause::CompletionTime, grace, effects);
         }
         _ => {}
     }
@@ -114,12 +114,12 @@ terminate(core, now, name, Cause::CompletionTime, grace, effects);
 pub(super) fn unhealthy(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let policy = core.tasks.get(name).and_then(|task| task.info.kill_policy);
     let grace = grace(policy, core.settings.kill_grace);
-terminate(core, now, name, Cause::Unhealthy, grace, effects);
+    terminate(core, now, name, Cause::Unhealthy, grace, effects);
 }
 
 /// Kills a task that exceeded its disk limit, without a grace period in which it could write more.
 pub(super) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
-terminate(core, now, name, Cause::Disk, Duration::ZERO, effects);
+    terminate(core, now, name, Cause::Disk, Duration::ZERO, effects);
 }
 
 fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
@@ -127,13 +127,13 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
     task.muted = true;
     task.updates.clear();
     task.delivery = Default::default();
-    if task.phase == Phase::Ended {
+    if task.phase == Phase::Terminated {
         status_updates::remove_muted(core, now, name, effects);
         return;
     }
-    effects.push(Effect::Checkpoint(Fact::Muted(name.clone()).into()));
+    effects.push(Effect::Checkpoint(RecordBody::Muted(name.clone()).into()));
     let grace = grace(task.info.kill_policy, core.settings.kill_grace);
-terminate(core, now, name, cause, grace, effects);
+    terminate(core, now, name, cause, grace, effects);
 }
 
 /// Terminates a task gracefully, and by force after `grace`. A second request can shorten the grace period but not
@@ -147,7 +147,7 @@ pub(super) fn terminate(
     effects: &mut Vec<Effect>,
 ) {
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let force_at = now.after(grace);
+    let kill_at = now.after(grace);
     match &mut task.phase {
         Phase::Launching { cancelled } => {
             cancelled.get_or_insert(cause);
@@ -155,12 +155,12 @@ pub(super) fn terminate(
             effects.push(Effect::CancelLaunch(task.container.clone()));
         }
         Phase::Running { pid } => {
-            task.phase = Phase::Ending(Ending {
+            task.phase = Phase::Terminating(Termination {
                 pid: *pid,
                 cause,
-                force_at: Some(force_at),
+                kill_at: Some(kill_at),
             });
-            effects.push(checkpoint(name, cause, force_at));
+            effects.push(checkpoint(name, cause, kill_at));
             if grace.is_zero() {
                 expire(core, now, name, effects);
             } else {
@@ -168,21 +168,21 @@ pub(super) fn terminate(
                 report_killing(core, now, name, cause, effects);
             }
         }
-        Phase::Ending(ending) if ending.force_at.is_some_and(|at| at > force_at) => {
-            ending.force_at = Some(force_at);
-            effects.push(checkpoint(name, ending.cause, force_at));
+        Phase::Terminating(termination) if termination.kill_at.is_some_and(|at| at > kill_at) => {
+            termination.kill_at = Some(kill_at);
+            effects.push(checkpoint(name, termination.cause, kill_at));
             expire(core, now, name, effects);
         }
-        Phase::Recovering { ending } => {
-            ending.get_or_insert(Ending {
+        Phase::Recovering { termination } => {
+            termination.get_or_insert(Termination {
                 pid: 0,
                 cause,
-                force_at: Some(force_at),
+                kill_at: Some(kill_at),
             });
-            effects.push(checkpoint(name, cause, force_at));
+            effects.push(checkpoint(name, cause, kill_at));
         }
         Phase::Delegated { .. } => executors::kill_delegated_task(core, now, name, cause, grace, effects),
-        Phase::Ending(_) | Phase::Ended => {}
+        Phase::Terminating(_) | Phase::Terminated => {}
     }
     core.set_timer(name);
 }
@@ -204,13 +204,13 @@ fn report_killing(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause
     }
 }
 
-pub(super) fn checkpoint(name: &TaskName, cause: Cause, force_at: Timestamp) -> Effect {
-    let ending = record::Ending {
+pub(super) fn checkpoint(name: &TaskName, cause: Cause, kill_at: Timestamp) -> Effect {
+    let termination = record::Termination {
         task: name.clone(),
-        force_at: force_at.0,
+        kill_at: kill_at.0,
         cause: cause.into(),
     };
-    Effect::Checkpoint(Fact::Ending(ending).into())
+    Effect::Checkpoint(RecordBody::Terminating(termination).into())
 }
 
 pub(super) fn grace(policy: Option<v1::KillPolicy>, default: Duration) -> Duration {

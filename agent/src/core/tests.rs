@@ -142,7 +142,7 @@ impl World {
 
     fn keep(&mut self, effects: &[Effect]) {
         for effect in effects {
-            if let Effect::Checkpoint(record) | Effect::Write(record) | Effect::Note(record) = effect {
+            if let Effect::Checkpoint(record) | Effect::Write(record) | Effect::WriteLazily(record) = effect {
                 self.disk.apply(record.clone());
                 self.records.push(record.clone());
             }
@@ -229,7 +229,7 @@ impl World {
         match effect {
             Effect::Checkpoint(record) => format!("checkpoint {}", show_record(record)),
             Effect::Write(record) => format!("write {}", show_record(record)),
-            Effect::Note(record) => format!("note {}", show_record(record)),
+            Effect::WriteLazily(record) => format!("note {}", show_record(record)),
             Effect::Launch(order) => format!("start {}", order.container),
             Effect::Watch(container) => format!("watch {container}"),
             Effect::Terminate(container) => format!("terminate {container}"),
@@ -482,28 +482,30 @@ fn show_status(status: &v1::TaskStatus) -> String {
 }
 
 fn show_record(record: &Record) -> String {
-    match record.fact.as_ref().unwrap() {
-        Fact::Agent(agent) => format!("agent {}", agent.id.as_ref().map_or("-", |id| &id.value)),
-        Fact::Boot(boot) => format!("boot {}", boot.id),
-        Fact::Framework(framework) => format!("framework {}", framework.id.as_ref().unwrap().value),
-        Fact::Launch(launch) => format!("launch {}", launch.task.task_id.value),
-        Fact::Update(update) => format!("update {}", state(update.status.state)),
-        Fact::Acknowledged(name) => format!("acknowledged {}", name.task),
-        Fact::Ending(ending) => format!("ending {} {}ms", ending.task.task, ending.force_at / 1_000_000),
-        Fact::Muted(name) => format!("muted {}", name.task),
-        Fact::Checked(checked) => format!(
+    match record.body.as_ref().unwrap() {
+        RecordBody::Agent(agent) => format!("agent {}", agent.id.as_ref().map_or("-", |id| &id.value)),
+        RecordBody::Boot(boot) => format!("boot {}", boot.id),
+        RecordBody::Framework(framework) => format!("framework {}", framework.id.as_ref().unwrap().value),
+        RecordBody::Launch(launch) => format!("launch {}", launch.task.task_id.value),
+        RecordBody::Update(update) => format!("update {}", state(update.status.state)),
+        RecordBody::Acknowledged(name) => format!("acknowledged {}", name.task),
+        RecordBody::Terminating(termination) => {
+            format!("ending {} {}ms", termination.task.task, termination.kill_at / 1_000_000)
+        }
+        RecordBody::Muted(name) => format!("muted {}", name.task),
+        RecordBody::Checked(checked) => format!(
             "checked {}{}",
             checked.task.task,
             show_verdict(checked.healthy, checked.status.as_ref())
         ),
-        Fact::Forgotten(name) => format!("forgotten {}", name.task),
-        Fact::Executor(launch) => format!("executor {}", launch.info.executor_id),
-        Fact::ExecutorEnding(ending) => {
-            let (name, at) = (&ending.executor.executor, ending.force_at / 1_000_000);
+        RecordBody::TaskRemoved(name) => format!("forgotten {}", name.task),
+        RecordBody::Executor(launch) => format!("executor {}", launch.info.executor_id),
+        RecordBody::ExecutorTerminating(termination) => {
+            let (name, at) = (&termination.executor.executor, termination.kill_at / 1_000_000);
             format!("ending executor {name} {at}ms")
         }
-        Fact::ExecutorForgotten(name) => format!("forgotten executor {}", name.executor),
-        Fact::Volumes(volumes) => format!("volumes {}", volumes.version),
+        RecordBody::ExecutorRemoved(name) => format!("forgotten executor {}", name.executor),
+        RecordBody::Volumes(volumes) => format!("volumes {}", volumes.version),
     }
 }
 

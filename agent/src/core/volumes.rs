@@ -8,7 +8,7 @@ use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, Session, send};
-use crate::storage::checkpoint::record::{Fact, Volume, VolumeFailure, Volumes};
+use crate::storage::checkpoint::record::{RecordBody, Volume, VolumeFailure, Volumes};
 
 /// The number of failures to keep.
 const FAILURES_MAX: usize = 64;
@@ -16,10 +16,10 @@ const FAILURES_MAX: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumesApplied {
     /// The requested layout.
-    pub wanted: Volumes,
+    pub desired: Volumes,
     pub failures: Vec<VolumeFailure>,
-    /// The volumes from `going` whose data was removed.
-    pub gone: Vec<Volume>,
+    /// The volumes from `destroyed` whose data was removed.
+    pub removed: Vec<Volume>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -31,15 +31,15 @@ pub struct VolumeMount {
 }
 
 pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
-    let same_lineage = core.volumes.as_ref().filter(|known| known.lineage == layout.lineage);
-    if same_lineage.is_some_and(|known| known.version > layout.version) {
+    let same_admission = core.volumes.as_ref().filter(|known| known.admission == layout.lineage);
+    if same_admission.is_some_and(|known| known.version > layout.version) {
         tracing::error!(
             version = layout.version,
             "ignored an outdated volume layout from the master"
         );
         return;
     }
-    let known = same_lineage.cloned();
+    let known = same_admission.cloned();
     if let Some(other) = core.volumes.as_ref().filter(|_| known.is_none()) {
         for volume in &other.volumes {
             tracing::warn!(
@@ -51,7 +51,7 @@ pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut
     }
     let next = merge_layout(known.clone().unwrap_or_default(), &layout);
     if known.as_ref() != Some(&next) {
-        effects.push(Effect::Checkpoint(Fact::Volumes(next.clone()).into()));
+        effects.push(Effect::Checkpoint(RecordBody::Volumes(next.clone()).into()));
     }
     core.volumes = Some(next.clone());
     effects.push(Effect::ApplyVolumes(next));
@@ -61,7 +61,7 @@ pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut
 fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
     let has_name = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
     let mut next = Volumes {
-        lineage: layout.lineage,
+        admission: layout.lineage,
         version: layout.version,
         volumes: Vec::new(),
         ..known.clone()
@@ -69,11 +69,11 @@ fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
     for volume in &known.volumes {
         let destroyed = layout.destroyed.iter().filter_map(|destroyed| {
             let (name, _) = parse_volume(&destroyed.volume)?;
-            (has_name(volume, &name) && volume.since < destroyed.version).then_some(destroyed.version)
+            (has_name(volume, &name) && volume.created_version < destroyed.version).then_some(destroyed.version)
         });
-        if let Some(wanted) = destroyed.max() {
-            next.going.push(Volume {
-                wanted,
+        if let Some(changed_version) = destroyed.max() {
+            next.destroyed.push(Volume {
+                changed_version,
                 ..volume.clone()
             });
         }
@@ -82,24 +82,24 @@ fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
         let existing = known.volumes.iter().find(|volume| has_name(volume, &name));
         let existing = existing.filter(|existing| {
             !next
-                .going
+                .destroyed
                 .iter()
-                .any(|going| has_name(going, &name) && going.since == existing.since)
+                .any(|destroyed| has_name(destroyed, &name) && destroyed.created_version == existing.created_version)
         });
         next.volumes.push(match existing {
             Some(existing) if existing.bytes == bytes => existing.clone(),
             Some(existing) => Volume {
                 bytes,
-                wanted: layout.version,
+                changed_version: layout.version,
                 ..existing.clone()
             },
             None => Volume {
                 role: name.0,
                 id: name.1,
                 bytes,
-                lineage: layout.lineage,
-                since: layout.version,
-                wanted: layout.version,
+                admission: layout.lineage,
+                created_version: layout.version,
+                changed_version: layout.version,
             },
         });
     }
@@ -109,7 +109,10 @@ fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
 /// Returns the role, the ID and the size of a persistent volume.
 fn parse_volume(resource: &v1::Resource) -> Option<((String, String), u64)> {
     let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
-    let role = resource.reservations.last().and_then(|reservation| reservation.role.clone());
+    let role = resource
+        .reservations
+        .last()
+        .and_then(|reservation| reservation.role.clone());
     let mebibytes = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
     let bytes = ((mebibytes * 1000.0).round() as u64).saturating_mul(1 << 20) / 1000;
     Some(((role.unwrap_or_default(), id.clone()), bytes))
@@ -117,14 +120,21 @@ fn parse_volume(resource: &v1::Resource) -> Option<((String, String), u64)> {
 
 /// Journals the result of a layout and reports it to the master.
 pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &mut Vec<Effect>) {
-    let Some(volumes) = core.volumes.as_mut().filter(|stored| stored.lineage == result.wanted.lineage) else {
+    let Some(volumes) = core
+        .volumes
+        .as_mut()
+        .filter(|stored| stored.admission == result.desired.admission)
+    else {
         return;
     };
     let previous = volumes.clone();
-    volumes.going.retain(|going| !result.gone.contains(going));
+    volumes
+        .destroyed
+        .retain(|destroyed| !result.removed.contains(destroyed));
     for failure in result.failures {
-        let known =
-            |stored: &VolumeFailure| (&stored.role, &stored.id, stored.version) == (&failure.role, &failure.id, failure.version);
+        let known = |stored: &VolumeFailure| {
+            (&stored.role, &stored.id, stored.version) == (&failure.role, &failure.id, failure.version)
+        };
         if !volumes.failures.iter().any(known) {
             volumes.failures.push(failure);
         }
@@ -132,7 +142,7 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
     let excess = volumes.failures.len().saturating_sub(FAILURES_MAX);
     volumes.failures.drain(..excess);
     if *volumes != previous {
-        effects.push(Effect::Checkpoint(Fact::Volumes(volumes.clone()).into()));
+        effects.push(Effect::Checkpoint(RecordBody::Volumes(volumes.clone()).into()));
     }
     let failures = volumes.failures.iter().map(|failure| link::VolumeFailure {
         role: failure.role.clone(),
@@ -141,8 +151,8 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
         message: failure.message.clone(),
     });
     let applied = LayoutApplied {
-        lineage: result.wanted.lineage,
-        version: result.wanted.version,
+        lineage: result.desired.admission,
+        version: result.desired.version,
         failures: failures.collect(),
     };
     if let Session::Registered(session) = core.session {
@@ -152,7 +162,7 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
 
 /// Returns the persistent volume mounts of a task, or a validation error.
 pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount>, String> {
-mounts_for_resources(core, &task.resources)
+    mounts_for_resources(core, &task.resources)
 }
 
 /// Returns the persistent volume mounts among `resources`, or a validation error.
@@ -175,7 +185,10 @@ pub(super) fn mounts_for_resources(core: &Core, resources: &[v1::Resource]) -> R
                 "resources[{index}].disk.volume: must be set, with the path at which to mount the volume"
             ));
         };
-        if mounts.iter().any(|other| other.container_path == mount_info.container_path) {
+        if mounts
+            .iter()
+            .any(|other| other.container_path == mount_info.container_path)
+        {
             return Err(format!(
                 "resources[{index}].disk.volume.container_path: another volume is mounted there"
             ));
@@ -243,7 +256,7 @@ mod tests {
 
     /// `v1@3:1048576`: the version that made each volume, and its size.
     fn shown(volumes: &[Volume]) -> Vec<String> {
-        let one = |volume: &Volume| format!("{}@{}:{}", volume.id, volume.since, volume.bytes >> 20);
+        let one = |volume: &Volume| format!("{}@{}:{}", volume.id, volume.created_version, volume.bytes >> 20);
         volumes.iter().map(one).collect()
     }
 
@@ -255,15 +268,15 @@ mod tests {
         assert_eq!(again, first, "the same layout changes nothing");
         let silent = merge_layout(first.clone(), &layout(2, &[("a", 1.0)], &[]));
         assert_eq!(shown(&silent.volumes), ["a@1:1"]);
-        assert!(silent.going.is_empty(), "nobody said that b is destroyed");
+        assert!(silent.destroyed.is_empty(), "nobody said that b is destroyed");
         let grown = merge_layout(first.clone(), &layout(2, &[("a", 3.0)], &[("b", 2)]));
         assert_eq!(
-            (shown(&grown.volumes), shown(&grown.going)),
+            (shown(&grown.volumes), shown(&grown.destroyed)),
             (vec!["a@1:3".into()], vec!["b@1:2".into()])
         );
         let remade = merge_layout(first.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(shown(&remade.volumes), ["a@1:1", "b@3:5"], "b is another one now");
-        assert_eq!(shown(&remade.going), ["b@1:2"]);
+        assert_eq!(shown(&remade.destroyed), ["b@1:2"]);
         let told_again = merge_layout(remade.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(told_again, remade, "the new b is not the one that is destroyed");
     }

@@ -38,7 +38,9 @@ impl PersistentVolumes {
     /// Chooses the quota back end, and logs unknown volumes.
     pub(crate) fn open(layout: &Layout, choice: Choice, known: Option<&Volumes>) -> io::Result<Self> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
-        let known = known.iter().flat_map(|known| known.volumes.iter().chain(&known.going));
+        let known = known
+            .iter()
+            .flat_map(|known| known.volumes.iter().chain(&known.destroyed));
         let known: BTreeSet<PathBuf> = known.filter_map(|volume| volume_path(layout, volume).ok()).collect();
         for path in list_volumes(&layout.volumes())? {
             if !known.contains(&path) {
@@ -138,8 +140,8 @@ impl PersistentVolumes {
     }
 
     /// Creates and resizes the volumes of a layout.
-    pub(crate) fn create_all(&self, layout: &Layout, wanted: &Volumes) -> Vec<VolumeFailure> {
-        let created = wanted.volumes.iter().filter_map(|volume| {
+    pub(crate) fn create_all(&self, layout: &Layout, desired: &Volumes) -> Vec<VolumeFailure> {
+        let created = desired.volumes.iter().filter_map(|volume| {
             let created = volume_path(layout, volume).and_then(|path| {
                 self.ensure(&path, volume.bytes)
                     .map_err(|error| creation_error(&path, &error))
@@ -160,13 +162,13 @@ impl PersistentVolumes {
     pub(crate) fn remove_all(
         &self,
         layout: &Layout,
-        wanted: &Volumes,
+        desired: &Volumes,
         failures: &mut Vec<VolumeFailure>,
     ) -> Vec<Volume> {
-        let mut gone = Vec::new();
-        for volume in &wanted.going {
+        let mut removed = Vec::new();
+        for volume in &desired.destroyed {
             match self.remove(layout, volume) {
-                Ok(()) => gone.push(volume.clone()),
+                Ok(()) => removed.push(volume.clone()),
                 Err(message) => {
                     tracing::error!(
                         role = volume.role,
@@ -178,7 +180,7 @@ impl PersistentVolumes {
                 }
             }
         }
-        gone
+        removed
     }
 }
 
@@ -190,13 +192,13 @@ fn failure(volume: &Volume, message: String) -> VolumeFailure {
     VolumeFailure {
         role: volume.role.clone(),
         id: volume.id.clone(),
-        version: volume.wanted,
+        version: volume.changed_version,
         message,
     }
 }
 
 fn volume_path(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
-    let path = layout.volume(&volume.role, &volume.id, volume.lineage, volume.since);
+    let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
     path.map_err(|error| with_causes(&error))
 }
 

@@ -144,7 +144,11 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
                     continue;
                 };
                 // An executor whose limit shrank when a task finished may keep the data that it had.
-                if used > limited.bytes.max(previous_usage.get(&limited.directory).copied().unwrap_or(0)) {
+                if used
+                    > limited
+                        .bytes
+                        .max(previous_usage.get(&limited.directory).copied().unwrap_or(0))
+                {
                     exceeded.push((limited.container, used));
                 } else {
                     last_usage.insert(limited.directory, used);
@@ -186,7 +190,7 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let bytes = task_spec::disk_bytes(&task.info.resources).ok().flatten();
         let sandbox = sandbox.zip(bytes).map(|(path, bytes)| limited(false, path, bytes));
         let volumes = core.volumes_of(&task.info).into_iter().filter_map(move |volume| {
-            let path = layout.volume(&volume.role, &volume.id, volume.lineage, volume.since);
+            let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
             Some(limited(true, path.ok()?, volume.bytes))
         });
         sandbox.into_iter().chain(volumes).collect::<Vec<_>>()
@@ -197,7 +201,10 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let sandbox = sandbox.ok()?;
         let (directory, bytes) = match executor.is_pod() {
             true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
-            false => (sandbox, task_spec::executor_disk_bytes(&core.executor_resources(name)?.parts)),
+            false => (
+                sandbox,
+                task_spec::executor_disk_bytes(&core.executor_resources(name)?.parts),
+            ),
         };
         Some(LimitedDirectory {
             container,

@@ -41,7 +41,7 @@ pub(super) struct CoreMetrics {
     /// Non-terminal tasks, by state.
     pub(super) tasks: BTreeMap<TaskState, usize>,
     /// Tasks terminated since the agent started, by state.
-    pub(super) ended: BTreeMap<TaskState, u64>,
+    pub(super) terminated: BTreeMap<TaskState, u64>,
     /// All tasks, including terminal ones with unacknowledged updates.
     pub(super) task_count: usize,
     /// Unacknowledged status updates.
@@ -66,7 +66,7 @@ impl CoreMetrics {
             if task.executor.is_none() {
                 let phase_index = match task.phase {
                     crate::core::Phase::Running { .. } => 1,
-                    crate::core::Phase::Ending(_) => 2,
+                    crate::core::Phase::Terminating(_) => 2,
                     _ => 0,
                 };
                 executors[phase_index] += 1;
@@ -79,7 +79,7 @@ impl CoreMetrics {
             });
             let phase_index = match executor.phase {
                 Phase::Pod => 1,
-                Phase::Ending(_) => 2,
+                Phase::Terminating(_) => 2,
                 _ if executor.is_subscribed() => 1,
                 _ => 0,
             };
@@ -94,7 +94,7 @@ impl CoreMetrics {
             is_registered: core.is_registered(),
             frameworks: core.frameworks().count(),
             tasks,
-            ended: core.terminated_counts().clone(),
+            terminated: core.terminated_counts().clone(),
             task_count: core.tasks().count(),
             unacknowledged_updates: core.tasks().map(|(_, task)| task.updates.len()).sum(),
             executors,
@@ -169,7 +169,7 @@ fn core_metrics(stats: &CoreMetrics) -> Vec<v1::Metric> {
         ("error", TaskState::TaskError),
         ("gone", TaskState::TaskGone),
     ] {
-        metrics.push(tasks(name, stats.ended.get(&state).copied().unwrap_or(0) as f64));
+        metrics.push(tasks(name, stats.terminated.get(&state).copied().unwrap_or(0) as f64));
     }
     for (name, count) in ["registering", "running", "terminating"].iter().zip(stats.executors) {
         metrics.push(metric(&format!("slave/executors_{name}"), count as f64));

@@ -82,7 +82,7 @@ impl Api {
                 return Some((true, framework(&name.framework)?.clone(), task_info, Some(parts)));
             }
             let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
-            let is_running = matches!(task.phase, Phase::Running { .. } | Phase::Ending(_));
+            let is_running = matches!(task.phase, Phase::Running { .. } | Phase::Terminating(_));
             Some((is_running, framework(&name.framework)?.clone(), task.info.clone(), None))
         });
         let (is_running, framework, task, parts) = found

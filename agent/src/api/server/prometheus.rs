@@ -89,7 +89,7 @@ impl MetricsSnapshot {
             tasks.by([("state", &label(state))], core.tasks.get(&state).copied().unwrap_or(0));
         }
         let help = "Number of tasks that have ended since the agent was started, by state";
-        let mut ended = page.counter("proffer_agent_tasks_ended_total", help);
+        let mut terminated = page.counter("proffer_agent_tasks_ended_total", help);
         for state in [
             TaskState::TaskFinished,
             TaskState::TaskFailed,
@@ -99,7 +99,10 @@ impl MetricsSnapshot {
             TaskState::TaskDropped,
             TaskState::TaskGone,
         ] {
-            ended.by([("state", &label(state))], core.terminated_counts.get(&state).copied().unwrap_or(0));
+            terminated.by(
+                [("state", &label(state))],
+                core.terminated_counts.get(&state).copied().unwrap_or(0),
+            );
         }
         let help = "Number of status updates that no framework has acknowledged yet";
         page.gauge("proffer_agent_status_updates_waiting", help)

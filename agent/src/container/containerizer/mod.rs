@@ -150,7 +150,8 @@ impl Containerizer {
             mounted.v2 = found.ok();
         }
         let mut controllers: Vec<&'static str> = ["cpu", "memory", "pids"].into_iter().filter(is_enabled).collect();
-        controllers.extend(Some("io").filter(|io| is_enabled(io) && (config.policy.named || mounted.has(io))));
+        controllers
+            .extend(Some("io").filter(|io| is_enabled(io) && (config.policy.explicit_isolators || mounted.has(io))));
         let cgroups = Cgroups::open(&mounted, &config.cgroup_root, &controllers).map_err(cgroup_error)?;
         let cgroups = Arc::new(cgroups);
         let isolators::OpenedIsolators { isolators, missing } =

@@ -190,11 +190,13 @@ const OPTIONAL: &[&str] = &["network", "io", "landlock", "seccomp"];
 /// Opens the configured isolators, in the order of [`ISOLATORS`].
 pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsolators, Error> {
     let mut opened = OpenedIsolators::default();
-    let wanted = |name: &&&str| config.isolation.iter().any(|wanted| wanted == **name);
-    for name in ISOLATORS.iter().filter(wanted) {
+    let enabled = |name: &&&str| config.isolation.iter().any(|enabled| enabled == **name);
+    for name in ISOLATORS.iter().filter(enabled) {
         match open_one(name, config, cgroups) {
             Ok(isolator) => opened.isolators.push(isolator),
-            Err(Error::Unenforceable { isolator, reason }) if !config.policy.named && OPTIONAL.contains(&isolator) => {
+            Err(Error::Unenforceable { isolator, reason })
+                if !config.policy.explicit_isolators && OPTIONAL.contains(&isolator) =>
+            {
                 opened.missing.push(EnforcementNote {
                     isolator,
                     text: reason,

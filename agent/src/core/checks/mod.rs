@@ -21,7 +21,7 @@ use proffer_proto::v1::task_status::Reason;
 use super::status_updates::{self, StatusDraft};
 use super::{Core, Effect, Phase, TaskName, Timestamp, terminate};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::checkpoint::{Checked, Fact, Launch};
+use crate::storage::checkpoint::checkpoint::{Checked, Launch, RecordBody};
 
 use definition::CheckDefinition;
 pub use definition::Probe;
@@ -411,5 +411,5 @@ fn checkpoint(name: &TaskName, task: &TaskChecks) -> Effect {
         healthy: task.reported.healthy,
         status: task.reported.status,
     };
-    Effect::Write(Fact::Checked(checked).into())
+    Effect::Write(RecordBody::Checked(checked).into())
 }

@@ -206,7 +206,7 @@ fn handle_subscribe(
     core.set_executor_timer(name);
     deliver_tasks(core, name, effects);
     resend_kills(core, name, stream, effects);
-    if let Some(Phase::Ending(_)) = core.executors.get(name).map(|executor| executor.phase) {
+    if let Some(Phase::Terminating(_)) = core.executors.get(name).map(|executor| executor.phase) {
         effects.push(send_event(stream, new_event(event::Type::Shutdown)));
     }
 }
@@ -350,7 +350,7 @@ fn handle_update(
     let task_id = status.task_id.clone();
     let stream = core.executors.get(name).and_then(|executor| executor.stream);
     let is_pending = task.updates.iter().any(|update| update.uuid.as_ref() == Some(&uuid));
-    if is_pending || task.seen.contains(&uuid) {
+    if is_pending || task.acknowledged_uuids.contains(&uuid) {
         // A duplicate: the executor missed the acknowledgement.
         effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
         return Ok(());
@@ -369,7 +369,7 @@ fn handle_update(
     if state.is_terminal()
         && let Some(task) = core.tasks.get_mut(&task_name)
     {
-        task.phase = TaskPhase::Ended;
+        task.phase = TaskPhase::Terminated;
     }
     if !status_updates::record_state(core, now, &task_name, state, effects) {
         status_updates::push_status(core, now, &task_name, status, effects);

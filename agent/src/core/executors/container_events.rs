@@ -4,7 +4,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
 use super::super::status_updates::StatusDraft;
-use super::super::task::Ending;
+use super::super::task::Termination;
 use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, container_events, recover};
 use super::{Phase, task_name, terminate};
 use crate::spec::{Exit, Recovered};
@@ -29,10 +29,10 @@ pub(in crate::core) fn launched(
             effects.push(Effect::Watch(container));
         }
         (Ok(pid), Some(cause)) => {
-            executor.phase = Phase::Ending(Ending {
+            executor.phase = Phase::Terminating(Termination {
                 pid,
                 cause,
-                force_at: None,
+                kill_at: None,
             });
             effects.push(Effect::Watch(container.clone()));
             effects.push(Effect::Destroy(container));
@@ -65,7 +65,7 @@ pub(in crate::core) fn found(
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    let Phase::Recovering { ending } = executor.phase else {
+    let Phase::Recovering { termination } = executor.phase else {
         return;
     };
     match found {
@@ -73,8 +73,8 @@ pub(in crate::core) fn found(
             effects.push(Effect::Watch(executor.container.clone()));
             executor.subscribe_deadline = Some(now.after(resubscribe_timeout));
             executor.phase = Phase::Running { pid };
-            if let Some(ending) = ending {
-                executor.phase = Phase::Ending(Ending { pid, ..ending });
+            if let Some(termination) = termination {
+                executor.phase = Phase::Terminating(Termination { pid, ..termination });
                 effects.push(Effect::Terminate(executor.container.clone()));
             }
             // The previous agent process may have stopped before it applied a resize.
@@ -82,8 +82,8 @@ pub(in crate::core) fn found(
             core.set_executor_timer(name);
         }
         Recovered::Exited(exit) => {
-            if let Some(ending) = ending {
-                executor.phase = Phase::Ending(ending);
+            if let Some(termination) = termination {
+                executor.phase = Phase::Terminating(termination);
             }
             exited(core, now, name, &exit, effects);
         }
@@ -92,7 +92,7 @@ pub(in crate::core) fn found(
             now,
             name,
             -1,
-            |core, task| recover::lost_status(core, task, ending),
+            |core, task| recover::lost_status(core, task, termination),
             effects,
         ),
     }
@@ -109,7 +109,7 @@ pub(in crate::core) fn exited(
         return;
     };
     let cause = match executor.phase {
-        Phase::Ending(ending) => Some(ending.cause),
+        Phase::Terminating(termination) => Some(termination.cause),
         _ => None,
     };
     let status = exit.code.unwrap_or_else(|| -exit.signal.unwrap_or(1));

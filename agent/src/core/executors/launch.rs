@@ -12,7 +12,7 @@ use super::super::{Core, Effect, ExecutorLaunchInfo, ExecutorName, LaunchRequest
 use super::{Executor, Phase, call, task_name, terminate};
 use crate::container::networks;
 use crate::storage::checkpoint::layout;
-use crate::storage::checkpoint::record::{ExecutorLaunch, Fact, Launch};
+use crate::storage::checkpoint::record::{ExecutorLaunch, Launch, RecordBody};
 
 pub(in crate::core) fn launch(
     core: &mut Core,
@@ -70,7 +70,7 @@ pub(in crate::core) fn launch(
     match (accepted.is_empty(), exists) {
         (true, true) => {}
         (true, false) if start => terminate::report_exit(core, &name, 0, effects),
-        (true, false) => core.forget_framework(framework_id),
+        (true, false) => core.remove_framework_if_unused(framework_id),
         (false, _) => start_or_resize(core, &name, &accepted, exists, effects),
     }
     core.set_executor_timer(&name);
@@ -179,7 +179,7 @@ fn add_executor(
     core.containers
         .insert(executor.container.clone(), Owner::Executor(name.clone()));
     core.executors.insert(name.clone(), executor);
-    effects.push(Effect::Checkpoint(Fact::Executor(record).into()));
+    effects.push(Effect::Checkpoint(RecordBody::Executor(record).into()));
 }
 
 /// Adds a task and returns its name. A rejected task is added as terminal, and `None` is returned.
@@ -193,9 +193,9 @@ fn add_task(
 ) -> Option<TaskName> {
     let name = task_name(executor, &record.task.task_id.value);
     let mut task = Task::new(&record);
-    effects.push(Effect::Checkpoint(Fact::Launch(record).into()));
+    effects.push(Effect::Checkpoint(RecordBody::Launch(record).into()));
     if let Some(draft) = rejection {
-        task.phase = super::super::Phase::Ended;
+        task.phase = super::super::Phase::Terminated;
         core.tasks.insert(name.clone(), task);
         status_updates::push(core, now, &name, draft, effects);
         return None;
@@ -218,7 +218,13 @@ fn add_task(
 }
 
 /// Emits the launch or resize effects for the accepted tasks.
-fn start_or_resize(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bool, effects: &mut Vec<Effect>) {
+fn start_or_resize(
+    core: &mut Core,
+    name: &ExecutorName,
+    accepted: &[TaskName],
+    exists: bool,
+    effects: &mut Vec<Effect>,
+) {
     let (Some(executor), Some(size)) = (core.executors.get(name), core.executor_resources(name)) else {
         return;
     };

@@ -6,9 +6,9 @@
 //! task fails or is killed, the rest of its group is killed.
 //!
 //! ```text
-//! custom:   Launching --started--> Running --SHUTDOWN, deadline--> Ending --container ended--> (forgotten)
+//! custom:   Launching --started--> Running --SHUTDOWN, deadline--> Terminating --container exited--> (removed)
 //!           Recovering (of a previous agent process) --found--> Running, which has to subscribe again
-//! default:  Pod --last task ended--> (forgotten)
+//! default:  Pod --last task terminated--> (removed)
 //! ```
 //!
 //! Subscriptions are independent of these phases: a stream may close and reopen at any time.
@@ -24,7 +24,7 @@ use std::time::Duration;
 use proffer_proto::v1;
 use proffer_proto::v1::executor_info::Type;
 
-use super::task::Ending;
+use super::task::Termination;
 use super::{Core, ExecutorName, Owner, ResizeRequest, ResourceShare, TaskName, Timestamp};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
@@ -35,7 +35,9 @@ pub use call::{ExecutorCall, Rejection, RejectionKind};
 pub(super) use call::{call, detached, message};
 pub(super) use container_events::{exited, found, launched};
 pub(super) use launch::launch;
-pub(super) use terminate::{disk_exceeded, terminate_group, kill_delegated_task, expire, shut_down_all, shutdown, task_terminated};
+pub(super) use terminate::{
+    disk_exceeded, expire, kill_delegated_task, shut_down_all, shutdown, task_terminated, terminate_group,
+};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
@@ -88,7 +90,7 @@ pub enum Phase {
     /// Restored from the journal; its container has not been recovered yet.
     Recovering {
         /// Set if it was being terminated.
-        ending: Option<Ending>,
+        termination: Option<Termination>,
     },
     /// Its container is being started.
     Launching {
@@ -98,7 +100,7 @@ pub enum Phase {
     /// Its program runs.
     Running { pid: u32 },
     /// It is being terminated.
-    Ending(Ending),
+    Terminating(Termination),
 }
 
 impl Executor {
@@ -125,12 +127,12 @@ impl Executor {
         let mut executor = Self::new(saved.launch.info, saved.launch.container, saved.launch.token);
         executor.subscribed = true;
         if !executor.is_pod() {
-            let ending = saved.ending.map(|(at, cause)| Ending {
+            let termination = saved.termination.map(|(at, cause)| Termination {
                 pid: 0,
                 cause,
-                force_at: Some(Timestamp(at)),
+                kill_at: Some(Timestamp(at)),
             });
-            executor.phase = Phase::Recovering { ending };
+            executor.phase = Phase::Recovering { termination };
         }
         executor
     }
@@ -146,7 +148,7 @@ impl Executor {
     /// Returns the pid of the main process, if it runs.
     pub fn pid(&self) -> Option<u32> {
         match self.phase {
-            Phase::Running { pid } | Phase::Ending(Ending { pid, .. }) => Some(pid),
+            Phase::Running { pid } | Phase::Terminating(Termination { pid, .. }) => Some(pid),
             _ => None,
         }
     }
@@ -155,13 +157,15 @@ impl Executor {
     fn is_terminating(&self) -> bool {
         matches!(
             self.phase,
-            Phase::Ending(_) | Phase::Launching { cancelled: Some(_) } | Phase::Recovering { ending: Some(_) }
+            Phase::Terminating(_)
+                | Phase::Launching { cancelled: Some(_) }
+                | Phase::Recovering { termination: Some(_) }
         )
     }
 
     fn next_deadline(&self) -> Option<Timestamp> {
         match self.phase {
-            Phase::Ending(ending) => ending.force_at,
+            Phase::Terminating(termination) => termination.kill_at,
             Phase::Running { .. } if self.stream.is_none() => self.subscribe_deadline,
             _ => None,
         }
@@ -238,7 +242,11 @@ impl Core {
         };
         let (name, executor) = self.executors.get_key_value(name)?;
         executor.pid()?;
-        Some((name, self.synthetic_task(name, executor), self.executor_resources(name)?.parts))
+        Some((
+            name,
+            self.synthetic_task(name, executor),
+            self.executor_resources(name)?.parts,
+        ))
     }
 
     /// Describes an executor's program as a `TaskInfo`, so that it can be launched like a task.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use proffer_proto::link::{ExecutorExited, ShutdownExecutor, agent_message};
 
 use super::super::status_updates::{self, StatusDraft};
-use super::super::task::{Ending, Kill, SentToExecutor, Task};
+use super::super::task::{Kill, SentToExecutor, Task, Termination};
 use super::super::{
     Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
     terminate as tasks,
 };
 use super::{Membership, Phase, call, task_name};
-use crate::storage::checkpoint::record::{Cause, ExecutorEnding, Fact};
+use crate::storage::checkpoint::record::{Cause, ExecutorTermination, RecordBody};
 
 /// Handles a shutdown request from the framework. For a command task, it kills the task.
 pub(in crate::core) fn shutdown(
@@ -58,7 +58,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
     let grace = requested.map_or(core.settings.executors.shutdown_grace, |grace| {
         Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
     });
-    let force_at = now.after(grace);
+    let kill_at = now.after(grace);
     match &mut executor.phase {
         Phase::Pod => {
             let names: Vec<TaskName> = executor.tasks.iter().map(|task| task_name(name, task)).collect();
@@ -74,27 +74,27 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
             effects.push(checkpoint(name, cause, now));
             effects.push(Effect::CancelLaunch(executor.container.clone()));
         }
-        Phase::Recovering { ending } => {
-            ending.get_or_insert(Ending {
+        Phase::Recovering { termination } => {
+            termination.get_or_insert(Termination {
                 pid: 0,
                 cause,
-                force_at: Some(force_at),
+                kill_at: Some(kill_at),
             });
-            effects.push(checkpoint(name, cause, force_at));
+            effects.push(checkpoint(name, cause, kill_at));
         }
         Phase::Running { pid } => {
-            executor.phase = Phase::Ending(Ending {
+            executor.phase = Phase::Terminating(Termination {
                 pid: *pid,
                 cause,
-                force_at: Some(force_at),
+                kill_at: Some(kill_at),
             });
-            effects.push(checkpoint(name, cause, force_at));
+            effects.push(checkpoint(name, cause, kill_at));
             effects.push(match executor.stream {
                 Some(stream) => call::shut_down(stream),
                 None => Effect::Terminate(executor.container.clone()),
             });
         }
-        Phase::Ending(_) => {}
+        Phase::Terminating(_) => {}
     }
     core.set_executor_timer(name);
 }
@@ -112,7 +112,7 @@ pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &Exe
             }
         }
         Phase::Running { pid } => destroy(core, now, name, pid, Cause::Disk, effects),
-        Phase::Launching { .. } | Phase::Recovering { .. } | Phase::Ending(_) => {}
+        Phase::Launching { .. } | Phase::Recovering { .. } | Phase::Terminating(_) => {}
     }
 }
 
@@ -121,10 +121,10 @@ fn destroy(core: &mut Core, now: Timestamp, name: &ExecutorName, pid: u32, cause
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    executor.phase = Phase::Ending(Ending {
+    executor.phase = Phase::Terminating(Termination {
         pid,
         cause,
-        force_at: None,
+        kill_at: None,
     });
     let container = executor.container.clone();
     effects.push(checkpoint(name, cause, now));
@@ -140,19 +140,19 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
     executor.timer = None;
     let subscription_overdue = executor.stream.is_none() && executor.subscribe_deadline.is_some_and(|at| at <= now);
     let cause = match executor.subscribed {
-        true => Cause::NotSubscribedAgain,
+        true => Cause::NotResubscribed,
         false => Cause::NotSubscribed,
     };
     match executor.phase {
-        Phase::Ending(Ending {
+        Phase::Terminating(Termination {
             pid,
             cause,
-            force_at: Some(at),
+            kill_at: Some(at),
         }) if at <= now => {
-            executor.phase = Phase::Ending(Ending {
+            executor.phase = Phase::Terminating(Termination {
                 pid,
                 cause,
-                force_at: None,
+                kill_at: None,
             });
             effects.push(Effect::Destroy(executor.container.clone()));
         }
@@ -195,7 +195,7 @@ pub(in crate::core) fn task_terminated(
         return;
     }
     if !succeeded {
-        terminate_group(core, now, membership, Cause::GroupEnded, Duration::MAX, effects);
+        terminate_group(core, now, membership, Cause::GroupFailed, Duration::MAX, effects);
     }
     if idle {
         effects.push(Effect::ReleasePod(container));
@@ -242,7 +242,9 @@ pub(in crate::core) fn kill_delegated_task(
     grace: Duration,
     effects: &mut Vec<Effect>,
 ) {
-    let Some(membership) = Membership::find(core, name) else { return };
+    let Some(membership) = Membership::find(core, name) else {
+        return;
+    };
     let stream = core
         .executors
         .get(&membership.executor)
@@ -282,7 +284,7 @@ pub(super) fn finish_delegated_task(
 ) {
     let membership = Membership::find(core, name);
     if let Some(task) = core.tasks.get_mut(name) {
-        task.phase = TaskPhase::Ended;
+        task.phase = TaskPhase::Terminated;
     }
     status_updates::push(core, now, name, draft, effects);
     core.set_timer(name);
@@ -299,7 +301,10 @@ pub(super) fn finish_delegated_task(
 
 /// Shrinks a custom executor's container to its remaining tasks.
 pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
-    let is_active = core.executors.get(name).is_some_and(|executor| !executor.is_terminating());
+    let is_active = core
+        .executors
+        .get(name)
+        .is_some_and(|executor| !executor.is_terminating());
     if let Some(size) = core.executor_resources(name).filter(|_| is_active) {
         effects.push(Effect::Resize(Box::new(size)));
     }
@@ -315,8 +320,8 @@ pub(super) fn forget(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Eff
     core.containers.remove(&executor.container);
     core.networks.remove(&executor.container);
     effects.extend(executor.stream.map(Effect::CloseExecutor));
-    effects.push(Effect::Note(Fact::ExecutorForgotten(name.clone()).into()));
-    core.forget_framework(&name.framework);
+    effects.push(Effect::WriteLazily(RecordBody::ExecutorRemoved(name.clone()).into()));
+    core.remove_framework_if_unused(&name.framework);
 }
 
 /// Reports an executor's exit to the master. During registration, the report is deferred.
@@ -333,11 +338,11 @@ pub(super) fn report_exit(core: &mut Core, name: &ExecutorName, status: i32, eff
     }
 }
 
-fn checkpoint(name: &ExecutorName, cause: Cause, force_at: Timestamp) -> Effect {
-    let ending = ExecutorEnding {
+fn checkpoint(name: &ExecutorName, cause: Cause, kill_at: Timestamp) -> Effect {
+    let termination = ExecutorTermination {
         executor: name.clone(),
-        force_at: force_at.0,
+        kill_at: kill_at.0,
         cause: cause.into(),
     };
-    Effect::Checkpoint(Fact::ExecutorEnding(ending).into())
+    Effect::Checkpoint(RecordBody::ExecutorTerminating(termination).into())
 }

@@ -130,17 +130,23 @@ impl VolumeQueue {
         let (created_sender, to_remove) = sync_mpsc::channel::<(Volumes, Vec<VolumeFailure>)>();
         let creator = Arc::clone(&launcher);
         tokio::task::spawn_blocking(move || {
-            for wanted in incoming {
-                let failures = creator.persistent.create_all(&creator.layout, &wanted);
-                if created_sender.send((wanted, failures)).is_err() {
+            for desired in incoming {
+                let failures = creator.persistent.create_all(&creator.layout, &desired);
+                if created_sender.send((desired, failures)).is_err() {
                     return;
                 }
             }
         });
         tokio::task::spawn_blocking(move || {
-            for (wanted, mut failures) in to_remove {
-                let gone = launcher.persistent.remove_all(&launcher.layout, &wanted, &mut failures);
-                let done = VolumesApplied { wanted, failures, gone };
+            for (desired, mut failures) in to_remove {
+                let removed = launcher
+                    .persistent
+                    .remove_all(&launcher.layout, &desired, &mut failures);
+                let done = VolumesApplied {
+                    desired,
+                    failures,
+                    removed,
+                };
                 if events.blocking_send(Event::Input(Input::VolumesApplied(done))).is_err() {
                     return;
                 }
@@ -149,7 +155,7 @@ impl VolumeQueue {
         Self(sender)
     }
 
-    pub(crate) fn push(&self, wanted: Volumes) {
-        let _ = self.0.send(wanted);
+    pub(crate) fn push(&self, desired: Volumes) {
+        let _ = self.0.send(desired);
     }
 }

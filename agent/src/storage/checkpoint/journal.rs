@@ -255,7 +255,8 @@ fn write_and_rename(saved: &SavedState, path: &Path, temporary_path: &Path) -> R
         .open(temporary_path)
         .map_err(io_error("create", temporary_path))?;
     let allocated = allocate(&file, bytes.len() as u64).map_err(io_error("extend", temporary_path))?;
-    file.write_all_at(&bytes, 0).map_err(io_error("write", temporary_path))?;
+    file.write_all_at(&bytes, 0)
+        .map_err(io_error("write", temporary_path))?;
     file.sync_all().map_err(io_error("sync", temporary_path))?;
     let failpoint = faults::JOURNAL_BEFORE_RENAME.reach();
     failpoint.map_err(io_error("rename", temporary_path))?;
@@ -383,10 +384,10 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Erro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::checkpoint::record::{Boot, Fact};
+    use crate::storage::checkpoint::record::{Boot, RecordBody};
 
     fn boot(id: usize) -> Record {
-        Fact::Boot(Boot {
+        RecordBody::Boot(Boot {
             id: format!("boot-{id}-{}", "x".repeat(id)),
         })
         .into()

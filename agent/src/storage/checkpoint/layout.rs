@@ -147,12 +147,12 @@ impl Layout {
         ]
     }
 
-    /// The data directory of a volume that was created by layout `version` during the agent's admission `lineage`.
-    pub fn volume(&self, role: &str, id: &str, lineage: i64, version: u64) -> Result<PathBuf, InvalidId> {
+    /// The data directory of a volume that was created by layout `version` during this `admission` of the agent.
+    pub fn volume(&self, role: &str, id: &str, admission: i64, version: u64) -> Result<PathBuf, InvalidId> {
         let role = role.replace('%', "%25").replace('/', "%2F");
         let role = self.volumes().join(component("role", &role)?);
         let volume = role.join(component("disk.persistence.id", id)?);
-        Ok(volume.join(format!("{lineage}-{version}")))
+        Ok(volume.join(format!("{admission}-{version}")))
     }
 
     pub fn sandboxes(&self) -> PathBuf {

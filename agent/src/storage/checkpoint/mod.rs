@@ -322,10 +322,10 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::storage::checkpoint::record::{Boot, Fact};
+    use crate::storage::checkpoint::record::{Boot, RecordBody};
 
     fn boot(id: &str) -> Vec<Record> {
-        vec![Fact::Boot(Boot { id: id.to_owned() }).into()]
+        vec![RecordBody::Boot(Boot { id: id.to_owned() }).into()]
     }
 
     #[test]

@@ -7,13 +7,13 @@ use proffer_proto::v1;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// Unset if a newer version wrote a kind that this one does not know.
-    #[prost(oneof = "Fact", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 60")]
-    pub fact: Option<Fact>,
+    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 60")]
+    pub body: Option<RecordBody>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[allow(clippy::large_enum_variant, reason = "records are only encoded and dropped")]
-pub enum Fact {
+pub enum RecordBody {
     /// The agent ID from the master; empty after the agent was marked gone.
     #[prost(message, tag = "1")]
     Agent(Agent),
@@ -34,13 +34,13 @@ pub enum Fact {
     Acknowledged(TaskName),
     /// The task is being terminated.
     #[prost(message, tag = "7")]
-    Ending(Ending),
+    Terminating(Termination),
     /// The task's updates are dropped from now on.
     #[prost(message, tag = "8")]
     Muted(TaskName),
     /// The task was removed.
     #[prost(message, tag = "9")]
-    Forgotten(TaskName),
+    TaskRemoved(TaskName),
     /// The check results of a running task.
     #[prost(message, tag = "20")]
     Checked(Checked),
@@ -49,10 +49,10 @@ pub enum Fact {
     Executor(ExecutorLaunch),
     /// The executor is being terminated.
     #[prost(message, tag = "11")]
-    ExecutorEnding(ExecutorEnding),
+    ExecutorTerminating(ExecutorTermination),
     /// The executor was removed.
     #[prost(message, tag = "12")]
-    ExecutorForgotten(ExecutorName),
+    ExecutorRemoved(ExecutorName),
     /// All persistent volumes. Replaces the previous record.
     #[prost(message, tag = "60")]
     Volumes(Volumes),
@@ -71,16 +71,16 @@ pub struct Agent {
 /// The persistent volumes of a layout.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volumes {
-    /// The admission of the agent that the layout belongs to.
+    /// Identifies the master's admission of this agent (`lineage` on the wire). Versions are comparable only within one.
     #[prost(int64, required, tag = "1")]
-    pub lineage: i64,
+    pub admission: i64,
     #[prost(uint64, required, tag = "2")]
     pub version: u64,
     #[prost(message, repeated, tag = "3")]
     pub volumes: Vec<Volume>,
     /// Destroyed volumes whose data may still exist.
     #[prost(message, repeated, tag = "4")]
-    pub going: Vec<Volume>,
+    pub destroyed: Vec<Volume>,
     /// The latest failures.
     #[prost(message, repeated, tag = "5")]
     pub failures: Vec<VolumeFailure>,
@@ -99,13 +99,13 @@ pub struct Volume {
     pub bytes: u64,
     /// The admission during which it was created.
     #[prost(int64, required, tag = "4")]
-    pub lineage: i64,
+    pub admission: i64,
     /// The version of the layout that created it.
     #[prost(uint64, required, tag = "5")]
-    pub since: u64,
+    pub created_version: u64,
     /// The version of the layout that last changed it.
     #[prost(uint64, required, tag = "6")]
-    pub wanted: u64,
+    pub changed_version: u64,
 }
 
 /// A failed operation on a volume.
@@ -161,7 +161,7 @@ pub struct Launch {
     pub group: Option<String>,
     /// The UUIDs of its executor's recently acknowledged updates, which the executor may resend.
     #[prost(bytes = "vec", repeated, tag = "8")]
-    pub seen: Vec<Vec<u8>>,
+    pub acknowledged_uuids: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
@@ -187,12 +187,12 @@ pub struct ExecutorLaunch {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ExecutorEnding {
+pub struct ExecutorTermination {
     #[prost(message, required, tag = "1")]
     pub executor: ExecutorName,
     /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
-    pub force_at: u64,
+    pub kill_at: u64,
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
@@ -208,12 +208,12 @@ pub struct Update {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Ending {
+pub struct Termination {
     #[prost(message, required, tag = "1")]
     pub task: TaskName,
     /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
-    pub force_at: u64,
+    pub kill_at: u64,
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
@@ -244,25 +244,25 @@ pub enum Cause {
     /// Its framework was removed.
     FrameworkRemoved = 2,
     /// The agent was marked gone, or is leaving the cluster.
-    AgentLeaves = 3,
+    AgentLeaving = 3,
     /// The agent is being drained.
     Drained = 4,
     /// Its health check failed too many times in a row.
     Unhealthy = 20,
     /// Another task of its group failed or was killed.
-    GroupEnded = 8,
+    GroupFailed = 8,
     /// The framework shut its executor down.
     ExecutorShutDown = 5,
     /// Its executor did not subscribe after it was started.
     NotSubscribed = 6,
     /// Its executor did not subscribe again.
-    NotSubscribedAgain = 7,
+    NotResubscribed = 7,
     /// It exceeded its disk limit.
     Disk = 40,
 }
 
-impl From<Fact> for Record {
-    fn from(fact: Fact) -> Self {
-        Self { fact: Some(fact) }
+impl From<RecordBody> for Record {
+    fn from(body: RecordBody) -> Self {
+        Self { body: Some(body) }
     }
 }

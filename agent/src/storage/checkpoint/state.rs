@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use proffer_proto::v1;
 
 use super::record::{
-    Agent, Boot, Cause, Checked, Ending, ExecutorEnding, ExecutorLaunch, ExecutorName, Fact, Launch, Record, TaskName,
-    Update, Volumes,
+    Agent, Boot, Cause, Checked, ExecutorLaunch, ExecutorName, ExecutorTermination, Launch, Record, RecordBody,
+    TaskName, Termination, Update, Volumes,
 };
 
 /// The number of acknowledged update UUIDs kept per executor task, for deduplication.
-pub const SEEN_MAX: usize = 64;
+pub const ACKNOWLEDGED_UUIDS_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SavedState {
@@ -30,7 +30,7 @@ pub struct SavedState {
 pub struct SavedExecutor {
     pub launch: ExecutorLaunch,
     /// The kill deadline and the cause, if it is being terminated.
-    pub ending: Option<(u64, Cause)>,
+    pub termination: Option<(u64, Cause)>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -39,7 +39,7 @@ pub struct SavedTask {
     /// The updates that are not acknowledged, oldest first.
     pub updates: VecDeque<v1::TaskStatus>,
     /// The kill deadline and the cause, if it is being terminated.
-    pub ending: Option<(u64, Cause)>,
+    pub termination: Option<(u64, Cause)>,
     /// True if its updates are dropped.
     pub muted: bool,
     /// Its latest check results; `None` before it runs, or without checks.
@@ -62,24 +62,24 @@ impl SavedTask {
 impl SavedState {
     /// Applies one record. A record about a removed task is ignored.
     pub fn apply(&mut self, record: Record) {
-        match record.fact {
-            Some(Fact::Agent(agent)) => self.agent = agent,
-            Some(Fact::Boot(boot)) => self.boot = Some(boot.id),
-            Some(Fact::Framework(framework)) => {
+        match record.body {
+            Some(RecordBody::Agent(agent)) => self.agent = agent,
+            Some(RecordBody::Boot(boot)) => self.boot = Some(boot.id),
+            Some(RecordBody::Framework(framework)) => {
                 let id = framework.id.clone().unwrap_or_default().value;
                 self.frameworks.insert(id, framework);
             }
-            Some(Fact::Launch(launch)) => {
+            Some(RecordBody::Launch(launch)) => {
                 let task = SavedTask {
                     launch,
                     updates: VecDeque::new(),
-                    ending: None,
+                    termination: None,
                     muted: false,
                     checked: None,
                 };
                 self.tasks.insert(task.name(), task);
             }
-            Some(Fact::Update(update)) => {
+            Some(RecordBody::Update(update)) => {
                 let task = update.status.task_id.value.clone();
                 if let Some(task) = self.tasks.get_mut(&TaskName {
                     framework: update.framework,
@@ -88,54 +88,60 @@ impl SavedState {
                     task.updates.push_back(update.status);
                 }
             }
-            Some(Fact::Acknowledged(name)) => {
+            Some(RecordBody::Acknowledged(name)) => {
                 if let Some(task) = self.tasks.get_mut(&name)
                     && let Some(status) = task.updates.pop_front()
                 {
                     task.launch.acknowledged = Some(status.state);
                     if let (Some(_), Some(uuid)) = (&task.launch.executor, status.uuid) {
-                        remember_uuid(&mut task.launch.seen, uuid);
+                        remember_uuid(&mut task.launch.acknowledged_uuids, uuid);
                     }
                 }
             }
-            Some(Fact::Ending(ending)) => {
-                let cause = ending.cause();
-                if let Some(task) = self.tasks.get_mut(&ending.task) {
-                    task.ending = Some((ending.force_at, cause));
+            Some(RecordBody::Terminating(termination)) => {
+                let cause = termination.cause();
+                if let Some(task) = self.tasks.get_mut(&termination.task) {
+                    task.termination = Some((termination.kill_at, cause));
                 }
             }
-            Some(Fact::Muted(name)) => {
+            Some(RecordBody::Muted(name)) => {
                 if let Some(task) = self.tasks.get_mut(&name) {
                     task.muted = true;
                     task.updates.clear();
                 }
             }
-            Some(Fact::Checked(checked)) => {
+            Some(RecordBody::Checked(checked)) => {
                 if let Some(task) = self.tasks.get_mut(&checked.task) {
                     task.checked = Some(checked);
                 }
             }
-            Some(Fact::Forgotten(name)) => {
+            Some(RecordBody::TaskRemoved(name)) => {
                 self.tasks.remove(&name);
-                self.forget_framework(&name.framework);
+                self.remove_framework_if_unused(&name.framework);
             }
-            Some(Fact::Executor(launch)) => {
+            Some(RecordBody::Executor(launch)) => {
                 let name = ExecutorName {
                     framework: launch.framework.clone(),
                     executor: launch.info.executor_id.value.clone(),
                 };
-                self.executors.insert(name, SavedExecutor { launch, ending: None });
+                self.executors.insert(
+                    name,
+                    SavedExecutor {
+                        launch,
+                        termination: None,
+                    },
+                );
             }
-            Some(Fact::ExecutorEnding(ending)) => {
-                let cause = ending.cause();
-                if let Some(executor) = self.executors.get_mut(&ending.executor) {
-                    executor.ending = Some((ending.force_at, cause));
+            Some(RecordBody::ExecutorTerminating(termination)) => {
+                let cause = termination.cause();
+                if let Some(executor) = self.executors.get_mut(&termination.executor) {
+                    executor.termination = Some((termination.kill_at, cause));
                 }
             }
-            Some(Fact::Volumes(volumes)) => self.volumes = Some(volumes),
-            Some(Fact::ExecutorForgotten(name)) => {
+            Some(RecordBody::Volumes(volumes)) => self.volumes = Some(volumes),
+            Some(RecordBody::ExecutorRemoved(name)) => {
                 self.executors.remove(&name);
-                self.forget_framework(&name.framework);
+                self.remove_framework_if_unused(&name.framework);
             }
             None => {}
         }
@@ -143,53 +149,53 @@ impl SavedState {
 
     /// Returns the fewest records that reproduce this state.
     pub fn records(&self) -> Vec<Record> {
-        let mut facts = vec![Fact::Agent(self.agent.clone())];
-        facts.extend(self.boot.clone().map(|id| Fact::Boot(Boot { id })));
-        facts.extend(self.volumes.clone().map(Fact::Volumes));
-        facts.extend(self.frameworks.values().cloned().map(Fact::Framework));
+        let mut bodies = vec![RecordBody::Agent(self.agent.clone())];
+        bodies.extend(self.boot.clone().map(|id| RecordBody::Boot(Boot { id })));
+        bodies.extend(self.volumes.clone().map(RecordBody::Volumes));
+        bodies.extend(self.frameworks.values().cloned().map(RecordBody::Framework));
         for (name, executor) in &self.executors {
-            facts.push(Fact::Executor(executor.launch.clone()));
-            facts.extend(executor.ending.map(|(force_at, cause)| {
-                Fact::ExecutorEnding(ExecutorEnding {
+            bodies.push(RecordBody::Executor(executor.launch.clone()));
+            bodies.extend(executor.termination.map(|(kill_at, cause)| {
+                RecordBody::ExecutorTerminating(ExecutorTermination {
                     executor: name.clone(),
-                    force_at,
+                    kill_at,
                     cause: cause.into(),
                 })
             }));
         }
         for (name, task) in &self.tasks {
-            facts.push(Fact::Launch(task.launch.clone()));
+            bodies.push(RecordBody::Launch(task.launch.clone()));
             for status in &task.updates {
-                facts.push(Fact::Update(Update {
+                bodies.push(RecordBody::Update(Update {
                     framework: name.framework.clone(),
                     status: status.clone(),
                 }));
             }
-            if let Some((force_at, cause)) = task.ending {
-                facts.push(Fact::Ending(Ending {
+            if let Some((kill_at, cause)) = task.termination {
+                bodies.push(RecordBody::Terminating(Termination {
                     task: name.clone(),
-                    force_at,
+                    kill_at,
                     cause: cause.into(),
                 }));
             }
-            facts.extend(task.checked.clone().map(Fact::Checked));
+            bodies.extend(task.checked.clone().map(RecordBody::Checked));
             if task.muted {
-                facts.push(Fact::Muted(name.clone()));
+                bodies.push(RecordBody::Muted(name.clone()));
             }
         }
-        facts.into_iter().map(Record::from).collect()
+        bodies.into_iter().map(Record::from).collect()
     }
 
     /// Removes a framework that has no tasks or executors left.
-    fn forget_framework(&mut self, framework: &str) {
-        if !has_any(framework, &self.tasks, &self.executors) {
+    fn remove_framework_if_unused(&mut self, framework: &str) {
+        if !has_tasks_or_executors(framework, &self.tasks, &self.executors) {
             self.frameworks.remove(framework);
         }
     }
 }
 
 /// Returns true if the framework has a task or an executor.
-pub(crate) fn has_any<T, E>(
+pub(crate) fn has_tasks_or_executors<T, E>(
     framework: &str,
     tasks: &BTreeMap<TaskName, T>,
     executors: &BTreeMap<ExecutorName, E>,
@@ -209,12 +215,12 @@ pub(crate) fn has_any<T, E>(
         || executor.is_some_and(|(name, _)| name.framework == framework)
 }
 
-/// Adds a UUID, and drops the oldest beyond [`SEEN_MAX`].
-pub(crate) fn remember_uuid(seen: &mut Vec<Vec<u8>>, uuid: Vec<u8>) {
-    if seen.len() >= SEEN_MAX {
-        seen.remove(0);
+/// Adds a UUID, and drops the oldest beyond [`ACKNOWLEDGED_UUIDS_MAX`].
+pub(crate) fn remember_uuid(acknowledged_uuids: &mut Vec<Vec<u8>>, uuid: Vec<u8>) {
+    if acknowledged_uuids.len() >= ACKNOWLEDGED_UUIDS_MAX {
+        acknowledged_uuids.remove(0);
     }
-    seen.push(uuid);
+    acknowledged_uuids.push(uuid);
 }
 
 impl SavedTask {
@@ -242,17 +248,17 @@ mod tests {
             state: v1::TaskState::TaskRunning.into(),
             ..Default::default()
         };
-        let facts = [
-            Fact::Agent(Agent {
+        let bodies = [
+            RecordBody::Agent(Agent {
                 id: Some(v1::AgentId { value: "a".into() }),
                 cluster: Some("c".into()),
             }),
-            Fact::Boot(Boot { id: "b".into() }),
-            Fact::Framework(v1::FrameworkInfo {
+            RecordBody::Boot(Boot { id: "b".into() }),
+            RecordBody::Framework(v1::FrameworkInfo {
                 id: Some(v1::FrameworkId { value: "f".into() }),
                 ..Default::default()
             }),
-            Fact::Launch(Launch {
+            RecordBody::Launch(Launch {
                 framework: "f".into(),
                 task: v1::TaskInfo {
                     task_id: v1::TaskId { value: "t".into() },
@@ -261,26 +267,26 @@ mod tests {
                 container: "c".into(),
                 ..Default::default()
             }),
-            Fact::Update(Update {
+            RecordBody::Update(Update {
                 framework: "f".into(),
                 status: status.clone(),
             }),
-            Fact::Acknowledged(name.clone()),
-            Fact::Update(Update {
+            RecordBody::Acknowledged(name.clone()),
+            RecordBody::Update(Update {
                 framework: "f".into(),
                 status: v1::TaskStatus {
                     state: v1::TaskState::TaskKilling.into(),
                     ..status
                 },
             }),
-            Fact::Ending(Ending {
+            RecordBody::Terminating(Termination {
                 task: name.clone(),
-                force_at: 7,
+                kill_at: 7,
                 cause: Cause::CompletionTime.into(),
             }),
         ];
-        for fact in facts {
-            saved.apply(fact.into());
+        for body in bodies {
+            saved.apply(body.into());
             let mut again = SavedState::default();
             saved.records().into_iter().for_each(|record| again.apply(record));
             assert_eq!(saved, again);
@@ -293,8 +299,8 @@ mod tests {
             framework: "f".into(),
             executor: "e".into(),
         };
-        let facts = [
-            Fact::Executor(ExecutorLaunch {
+        let bodies = [
+            RecordBody::Executor(ExecutorLaunch {
                 framework: "f".into(),
                 info: v1::ExecutorInfo {
                     executor_id: "e".into(),
@@ -303,21 +309,21 @@ mod tests {
                 container: "c".into(),
                 token: "secret".into(),
             }),
-            Fact::ExecutorEnding(ExecutorEnding {
+            RecordBody::ExecutorTerminating(ExecutorTermination {
                 executor: executor.clone(),
-                force_at: 8,
+                kill_at: 8,
                 cause: Cause::NotSubscribed.into(),
             }),
         ];
-        for fact in facts {
-            saved.apply(fact.into());
+        for body in bodies {
+            saved.apply(body.into());
             let mut again = SavedState::default();
             saved.records().into_iter().for_each(|record| again.apply(record));
             assert_eq!(saved, again);
         }
-        saved.apply(Fact::Forgotten(name).into());
+        saved.apply(RecordBody::TaskRemoved(name).into());
         assert!(saved.tasks.is_empty() && !saved.frameworks.is_empty());
-        saved.apply(Fact::ExecutorForgotten(executor).into());
+        saved.apply(RecordBody::ExecutorRemoved(executor).into());
         assert!(saved.tasks.is_empty() && saved.frameworks.is_empty());
     }
 }

@@ -13,7 +13,7 @@ use proffer_agent::core::{
 };
 use proffer_agent::spec::{ContainerId, Exit};
 use proffer_agent::storage::checkpoint::Durability;
-use proffer_agent::storage::checkpoint::record::{Fact, Record, Volume, Volumes};
+use proffer_agent::storage::checkpoint::record::{Record, RecordBody, Volume, Volumes};
 use proffer_master_core::ConnectionId;
 use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1::{AgentId, AgentInfo, TaskId, TaskStatus};
@@ -348,23 +348,23 @@ impl Agent {
                 Some(exit) => AgentInput::Exited(container, exit),
                 None => return,
             },
-            ProcessEvent::ApplyVolumes(wanted) => AgentInput::VolumesApplied(self.lay_out(wanted, actions)),
+            ProcessEvent::ApplyVolumes(desired) => AgentInput::VolumesApplied(self.lay_out(desired, actions)),
         };
         self.step(now, input, rng, actions);
     }
 
     /// Creates and removes volume data.
-    fn lay_out(&mut self, wanted: Volumes, actions: &mut Vec<AgentAction>) -> VolumesApplied {
-        self.volumes.extend(wanted.volumes.iter().map(place));
-        for going in &wanted.going {
-            if self.volumes.remove(&place(going)) {
-                actions.push(AgentAction::Removed(going.id.clone()));
+    fn lay_out(&mut self, desired: Volumes, actions: &mut Vec<AgentAction>) -> VolumesApplied {
+        self.volumes.extend(desired.volumes.iter().map(place));
+        for destroyed in &desired.destroyed {
+            if self.volumes.remove(&place(destroyed)) {
+                actions.push(AgentAction::Removed(destroyed.id.clone()));
             }
         }
         VolumesApplied {
-            gone: wanted.going.clone(),
+            removed: desired.destroyed.clone(),
             failures: Vec::new(),
-            wanted,
+            desired,
         }
     }
 
@@ -388,7 +388,7 @@ impl Agent {
                     need = need.max(Durability::Written);
                     records.push(record);
                 }
-                Effect::Note(record) => records.push(record),
+                Effect::WriteLazily(record) => records.push(record),
                 Effect::Launch(order) => launches.push(order),
                 Effect::Send(session, message) if is_stateless(&message) => {
                     actions.push(AgentAction::Send(session, message));
@@ -498,13 +498,13 @@ impl Agent {
                     }
                 }
                 Effect::Release(container) => self.containers.release(&container),
-                Effect::ApplyVolumes(wanted) => {
+                Effect::ApplyVolumes(desired) => {
                     let Some(process) = &mut self.process else { return };
                     process.laid_out_at = process.laid_out_at.max(now) + rng.range(0, 10);
                     let delay = process.laid_out_at - now;
-                    self.soon(delay, ProcessEvent::ApplyVolumes(wanted), actions);
+                    self.soon(delay, ProcessEvent::ApplyVolumes(desired), actions);
                 }
-                Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {
+                Effect::Checkpoint(_) | Effect::Write(_) | Effect::WriteLazily(_) | Effect::Launch(_) => {
                     unreachable!("taken out of the step before")
                 }
                 Effect::Check(_) => unreachable!("no task has checks"),
@@ -627,7 +627,12 @@ fn clock(now: u64) -> Timestamp {
 }
 
 fn place(volume: &Volume) -> VolumeLocation {
-    (volume.role.clone(), volume.id.clone(), volume.lineage, volume.since)
+    (
+        volume.role.clone(),
+        volume.id.clone(),
+        volume.admission,
+        volume.created_version,
+    )
 }
 
 fn key(framework: &str, task: &str) -> TaskKey {
@@ -635,8 +640,8 @@ fn key(framework: &str, task: &str) -> TaskKey {
 }
 
 fn update_in(record: &Record) -> Option<(TaskKey, TaskStatus)> {
-    match &record.fact {
-        Some(Fact::Update(update)) => {
+    match &record.body {
+        Some(RecordBody::Update(update)) => {
             let key = key(&update.framework, update.status.task_id.value.as_str());
             Some((key, update.status.clone()))
         }

@@ -20,10 +20,12 @@ const IN_ROOT: u64 = 0x10;
 
 /// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
-    image.create_writable_layer(&container.sandbox).map_err(|source| Error::System {
-        action: "create the writable layer of the image".into(),
-        source,
-    })?;
+    image
+        .create_writable_layer(&container.sandbox)
+        .map_err(|source| Error::System {
+            action: "create the writable layer of the image".into(),
+            source,
+        })?;
     let mut attached = vec![("sys", "sys", true)];
     let names = HOST_NAME_FILES
         .into_iter()
@@ -33,7 +35,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
     // The overlay is mounted over its own work directory, which saves creating a mount point.
-    let root = container.sandbox.join(ImageRoot::OWN);
+    let root = container.sandbox.join(ImageRoot::LAYER_DIRECTORY);
     let root = c_string("sandbox", root.as_os_str().as_encoded_bytes())?;
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
         plan.mount_sources.push(&Step::HoldBeneath {
@@ -60,7 +62,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
 
 /// Adds the steps that mount the overlay.
 fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut LaunchPlan) -> Result<(), Error> {
-    let layer_directory = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
+    let layer_directory = |name: &str| escaped(&container.sandbox.join(ImageRoot::LAYER_DIRECTORY).join(name));
     // `volatile` skips the sync at unmount; the overlay is never mounted again.
     let options = format!(
         "lowerdir={},upperdir={},workdir={},volatile",
