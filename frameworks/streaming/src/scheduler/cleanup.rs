@@ -97,7 +97,7 @@ impl Streaming {
         for mut cleanup in std::mem::take(&mut self.cleanups) {
             if now.saturating_sub(cleanup.since) >= TIMEOUT_MS {
                 if let Some(task) = &cleanup.task {
-                    context.kill_with(task, Some(worker::grace(Duration::ZERO)));
+                    context.kill_with(task, Some(worker::kill_policy(Duration::ZERO)));
                 }
                 report_failure(context, &cleanup, "timed out");
                 continue;

@@ -24,7 +24,7 @@ use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
-use super::worker::{Contact, grace};
+use super::worker::{Contact, kill_policy};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
@@ -204,7 +204,7 @@ impl Streaming {
                 Effect::Keep => needs_save = true,
                 Effect::Kill(task_ids) => {
                     for task_id in task_ids {
-                        context.kill_with(&task_id.as_str().into(), Some(grace(Duration::ZERO)));
+                        context.kill_with(&task_id.as_str().into(), Some(kill_policy(Duration::ZERO)));
                     }
                 }
                 Effect::Silent(agents) => {
@@ -388,7 +388,7 @@ impl Scheduler for Streaming {
                 && let Some(attempt) = &job.record().attempt
             {
                 for worker in &attempt.workers {
-                    context.kill_with(&worker.task_id.as_str().into(), Some(grace(Duration::ZERO)));
+                    context.kill_with(&worker.task_id.as_str().into(), Some(kill_policy(Duration::ZERO)));
                 }
             }
             self.update_monitors(context, &name);
@@ -470,7 +470,7 @@ impl Scheduler for Streaming {
         let is_current_task = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
         if !is_current_task {
             if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
-                context.kill_with(&status.task_id, Some(grace(Duration::ZERO)));
+                context.kill_with(&status.task_id, Some(kill_policy(Duration::ZERO)));
             }
             return;
         }
@@ -513,7 +513,7 @@ impl Scheduler for Streaming {
                 if version <= cached_version {
                     return;
                 }
-                self.store.seen(&name, &current, version);
+                self.store.cache_commit_entry(&name, &current, version);
                 self.commit_entries.insert(name.clone(), (current.clone(), version));
                 self.step(context, &name, |job, now, effects| job.on_commit(now, current, effects))
                     .await;

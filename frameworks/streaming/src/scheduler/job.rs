@@ -238,9 +238,7 @@ impl Job {
     /// shared.
     pub fn snapshot_of_one_host(&self) -> Option<&str> {
         let places = &self.active()?.places;
-        let is_one_host = places
-            .windows(2)
-            .worker_count(|pair| pair[0].hostname == pair[1].hostname);
+        let is_one_host = places.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
         let directory = format!("/attempt-{}/", self.attempt()?.number);
         let manifest = self.current.manifest.as_deref();
         manifest.filter(|manifest| is_one_host && manifest.contains(&directory))

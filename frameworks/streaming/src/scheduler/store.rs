@@ -116,14 +116,19 @@ impl Store {
     /// Opens and loads the store as the active scheduler.
     pub(super) async fn open(state: State, fence: Fence, cache: WriteCache) -> Result<(Self, Recovered), StoreError> {
         repair(&state, &cache).await?;
-        let jobs = leadership::claim(&state, JOB).await.map_err(failed("claim", JOB))?;
-        let id = state.get(FRAMEWORK_ID).await.map_err(failed("get", FRAMEWORK_ID))?;
+        let jobs = leadership::claim(&state, JOB)
+            .await
+            .map_err(state_error("claim", JOB))?;
+        let id = state
+            .get(FRAMEWORK_ID)
+            .await
+            .map_err(state_error("get", FRAMEWORK_ID))?;
         let (mut records, mut ids) = (Vec::new(), HashMap::new());
         for entry in &jobs {
             let StoredJob::<Record> { record, mut id } = parse(entry)?;
             if id.is_none() {
                 let key = snapshot_key(record.name());
-                let guard = state.get(&key).await.map_err(failed("get", &key))?;
+                let guard = state.get(&key).await.map_err(state_error("get", &key))?;
                 id = guard.as_ref().and_then(guarded_id);
             }
             ids.extend(id.map(|id| (record.name().to_owned(), id)));
@@ -157,7 +162,7 @@ impl Store {
         self.fence.check().await?;
         let restored = repair(&self.state, &self.cache).await?;
         let put = self.state.put(FRAMEWORK_ID, id.to_owned()).await;
-        let version = put.map_err(failed("put", FRAMEWORK_ID))?;
+        let version = put.map_err(state_error("put", FRAMEWORK_ID))?;
         self.fence.check().await?;
         self.cache.record_write(FRAMEWORK_ID, id.to_owned(), version);
         if restored {
@@ -178,14 +183,18 @@ impl Store {
         let id = job_id::new(record.name(), halves.map(|(high, low)| high ^ low));
         let (key, guard) = (snapshot_key(record.name()), encode(&format!("{GUARD}{id}")));
         self.fence.check().await?;
-        let version = self.state.put(&key, guard.clone()).await.map_err(failed("put", &key))?;
+        let version = self
+            .state
+            .put(&key, guard.clone())
+            .await
+            .map_err(state_error("put", &key))?;
         self.cache.record_write(&key, guard, version);
         self.ids.insert(record.name().to_owned(), id);
         self.save(record).await
     }
 
     /// Caches a commit entry that a worker wrote.
-    pub(super) fn seen(&self, name: &str, current: &CommitEntry, version: u64) {
+    pub(super) fn cache_commit_entry(&self, name: &str, current: &CommitEntry, version: u64) {
         self.cache
             .record_write(&snapshot_key(self.id(name)), encode(current), version);
     }
@@ -196,7 +205,7 @@ impl Store {
         let (key, value) = (format!("{JOB}{}", record.name()), encode(&StoredJob { record, id }));
         let expected = self.written.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_set(&key, expected, value.clone()).await;
-        let Outcome::Done { version } = outcome.map_err(failed("set", &key))?.settle(&value) else {
+        let Outcome::Done { version } = outcome.map_err(state_error("set", &key))?.settle(&value) else {
             return Err(StoreError::Overtaken);
         };
         self.cache.record_write(&key, value, version);
@@ -219,13 +228,13 @@ impl Store {
             Ok(Outcome::Conflict { present: Some(_) } | Outcome::Unknown { present: Some(_) }) => {
                 return Err(StoreError::Overtaken);
             }
-            deleted => drop(deleted.map_err(failed("delete", &key))?),
+            deleted => drop(deleted.map_err(state_error("delete", &key))?),
         }
         self.written.remove(&key);
         self.cache.record_delete(&key, expected);
         let id = self.ids.remove(name).unwrap_or_else(|| name.to_owned());
         for key in [snapshot_key(&id), worker_error_key(&id), snapshot_key(name)] {
-            self.state.delete(&key).await.map_err(failed("delete", &key))?;
+            self.state.delete(&key).await.map_err(state_error("delete", &key))?;
             self.cache.record_delete(&key, expected);
         }
         Ok(())
@@ -234,33 +243,33 @@ impl Store {
     /// Deletes the id of a removed framework.
     pub(super) async fn forget_framework(&self) -> Result<(), StoreError> {
         let deleted = self.state.delete(FRAMEWORK_ID).await;
-        deleted.map_err(failed("delete", FRAMEWORK_ID))?;
+        deleted.map_err(state_error("delete", FRAMEWORK_ID))?;
         self.cache.forget(FRAMEWORK_ID);
         Ok(())
     }
 
     /// Replaces a job's commit entry by `next` of it, which fences out older attempts. Returns the new entry and its
-    /// version. `known` is the last seen entry.
+    /// version. `cached` is the last seen entry.
     ///
     /// If `next` returns `None`, nothing is written and the inner error has the current entry.
     pub(super) async fn begin(
         &self,
         name: &str,
-        known: Option<(CommitEntry, u64)>,
+        cached: Option<(CommitEntry, u64)>,
         next: impl Fn(&CommitEntry) -> Option<CommitEntry>,
     ) -> Result<Result<(CommitEntry, u64), CommitEntry>, StoreError> {
         let key = snapshot_key(self.id(name));
-        let (mut current, mut version) = known.unwrap_or_default();
+        let (mut current, mut version) = cached.unwrap_or_default();
         loop {
-            let Some(wanted) = next(&current) else {
+            let Some(updated) = next(&current) else {
                 return Ok(Err(current));
             };
-            let value = encode(&wanted);
+            let value = encode(&updated);
             let outcome = self.state.compare_and_set(&key, version, value.clone()).await;
-            match outcome.map_err(failed("set", &key))?.settle(&value) {
+            match outcome.map_err(state_error("set", &key))?.settle(&value) {
                 Outcome::Done { version } => {
                     self.cache.record_write(&key, value, version);
-                    return Ok(Ok((wanted, version)));
+                    return Ok(Ok((updated, version)));
                 }
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
@@ -287,7 +296,7 @@ async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
         false => stored != cached,
     };
     let repaired = cache.repair(state, &[FRAMEWORK_ID, JOB], is_stale).await;
-    Ok(repaired.map_err(failed("restore", JOB))?.is_some())
+    Ok(repaired.map_err(state_error("restore", JOB))?.is_some())
 }
 
 /// The id in an entry, if the entry is a guard.
@@ -308,7 +317,7 @@ pub(super) fn parse<T: DeserializeOwned>(entry: &Entry) -> Result<T, StoreError>
     })
 }
 
-fn failed(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreError + use<> {
+fn state_error(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreError + use<> {
     let key = key.to_owned();
     move |source| StoreError::State { action, key, source }
 }
@@ -372,7 +381,7 @@ mod tests {
             ..CommitEntry::default()
         };
         store.begin("new", None, |_| Some(next(5))).await.unwrap().unwrap();
-        store.seen("new", &next(70), 1_000);
+        store.cache_commit_entry("new", &next(70), 1_000);
         store.forget("old").await.unwrap();
 
         let (mut store, jobs) = open(&backup, &cache).await;

@@ -10,7 +10,7 @@ use super::record::{Millis, Worker};
 use super::worker::Contact;
 
 /// A task that outlives its kill by this long indicates an unresponsive agent.
-const KILL_MS: Millis = 1_000;
+const KILL_TIMEOUT_MS: Millis = 1_000;
 
 /// The background monitors of one attempt.
 #[derive(Debug)]
@@ -31,8 +31,8 @@ impl Streaming {
             return self.schedule_placement(context);
         };
         let (number, sender) = (attempt.number, context.sender());
-        let known = self.monitors.remove(name).filter(|known| known.attempt == number);
-        let mut monitors = known.unwrap_or_else(|| AttemptMonitors {
+        let existing = self.monitors.remove(name).filter(|existing| existing.attempt == number);
+        let mut monitors = existing.unwrap_or_else(|| AttemptMonitors {
             attempt: number,
             _status: monitors::poll_status(name.to_owned(), contact, sender.clone()),
             hosts: None,
@@ -79,16 +79,16 @@ impl Streaming {
         let Some(attempt) = self.jobs.get(name).and_then(Job::attempt) else {
             return;
         };
-        if now.saturating_sub(attempt.at_ms) < KILL_MS {
+        if now.saturating_sub(attempt.at_ms) < KILL_TIMEOUT_MS {
             return;
         }
-        let present = |task_id: &str| attempt.workers.iter().any(|worker| worker.task_id == task_id);
-        let of_job = |task_id: &str| task_id.split('.').next() == Some(name);
+        let is_current = |task_id: &str| attempt.workers.iter().any(|worker| worker.task_id == task_id);
+        let belongs_to_job = |task_id: &str| task_id.split('.').next() == Some(name);
         let tasks = context.tasks().iter();
         // An unknown task has nothing left to terminate.
-        let left = tasks.filter(|task| task.state != TaskState::TaskUnknown);
-        let left = left.filter(|task| of_job(&task.task_id.value) && !present(&task.task_id.value));
-        for agent_id in left.filter_map(|task| task.agent_id.as_ref()) {
+        let stuck = tasks.filter(|task| task.state != TaskState::TaskUnknown);
+        let stuck = stuck.filter(|task| belongs_to_job(&task.task_id.value) && !is_current(&task.task_id.value));
+        for agent_id in stuck.filter_map(|task| task.agent_id.as_ref()) {
             let agent_id = &agent_id.value;
             tracing::warn!(
                 job = name,

@@ -28,29 +28,30 @@ const KIND: &str = "job";
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A job with a smaller watermark lag is keeping up.
-const BEHIND_MS: i64 = 60_000;
+const LAG_MAX_MS: i64 = 60_000;
 /// A job is unhealthy after this many epochs without a commit.
-const EPOCHS: u64 = 10;
+const UNCOMMITTED_EPOCHS_MAX: u64 = 10;
 /// The minimum of that time, for short epochs.
-const COMMITTED_MS: u64 = 10_000;
+const COMMIT_AGE_MIN_MS: u64 = 10_000;
 /// The number of recent restarts that counts as frequent.
-const RESTARTS: u64 = 3;
+const FREQUENT_RESTARTS: u64 = 3;
 /// A vertex with this fraction of the workers' time is a bottleneck.
-const BUSY: f64 = 0.8;
+const BOTTLENECK_SHARE: f64 = 0.8;
 /// The reason for a lag without a bottleneck.
-const NOT_BUSY: &str = "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
+const NO_BOTTLENECK_REASON: &str =
+    "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
 /// Publishes each change until the catalogue's sender is dropped.
 pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publisher: Publisher, role: String) {
-    let mut known: BTreeMap<String, JobHistory> = BTreeMap::new();
+    let mut histories: BTreeMap<String, JobHistory> = BTreeMap::new();
     loop {
-        let present = Arc::clone(&catalogue.borrow_and_update());
-        known.retain(|name, _| present.jobs.contains_key(name));
+        let current = Arc::clone(&catalogue.borrow_and_update());
+        histories.retain(|name, _| current.jobs.contains_key(name));
         let (now, at_s) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        let jobs = present.jobs.iter().map(|(name, job)| {
-            let past = known.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
-            past.record(now, &sample(at_s, job));
-            subject(job, past, &role)
+        let jobs = current.jobs.iter().map(|(name, job)| {
+            let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
+            history.record(now, &sample(at_s, job));
+            to_workload(job, history, &role)
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
@@ -93,37 +94,37 @@ struct HealthSummary {
     reason: Option<String>,
 }
 
-fn subject(job: &JobStatus, past: &JobHistory, role: &str) -> Subject {
+fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
     // The masters show `details` only to callers with `read`, and the rest with `list`.
     let (last_failure, job) = (&job.last_failure, &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
-    let health = summarize(job, past);
+    let health = summarize(job, history);
     let vertices: &[Vertex] = report.map_or(&[], |report| &report.vertices);
     let read: BTreeSet<&String> = vertices.iter().flat_map(|vertex| &vertex.inputs).collect();
     let sinks = vertices.iter().filter(|vertex| !read.contains(&vertex.name));
     let rate = |rate: f64| rate.round();
-    let is_over = job.phase == JobPhase::Ended;
-    let figure = |name: &str, value: f64, unit: &str| Figure {
+    let has_ended = job.phase == JobPhase::Ended;
+    let metric = |name: &str, value: f64, unit: &str| Figure {
         name: name.to_owned(),
         value,
         unit: (!unit.is_empty()).then(|| unit.to_owned()),
     };
     let mut figures = vec![
-        figure("workers", job.workers() as f64, ""),
-        figure("wanted", job.workers_wanted as f64, ""),
-        figure("restarts", job.restarts as f64, ""),
+        metric("workers", job.workers() as f64, ""),
+        metric("wanted", job.workers_wanted as f64, ""),
+        metric("restarts", job.restarts as f64, ""),
     ];
-    if let Some(report) = report.filter(|_| !is_over) {
+    if let Some(report) = report.filter(|_| !has_ended) {
         figures.extend([
-            figure("behind", (lag_ms(Some(report)).max(0) / 1_000) as f64, "s"),
-            figure("read", rows_read(vertices), "rows/s"),
-            figure("written", sinks.map(|sink| rate(sink.rows_in_per_s)).sum(), "rows/s"),
-            figure("snapshot-age", (report.committed_age_ms / 1_000) as f64, "s"),
-            figure("memory", (report.memory_bytes >> 20 << 20) as f64, "bytes"),
+            metric("behind", (lag_ms(Some(report)).max(0) / 1_000) as f64, "s"),
+            metric("read", rows_read(vertices), "rows/s"),
+            metric("written", sinks.map(|sink| rate(sink.rows_in_per_s)).sum(), "rows/s"),
+            metric("snapshot-age", (report.committed_age_ms / 1_000) as f64, "s"),
+            metric("memory", (report.memory_bytes >> 20 << 20) as f64, "bytes"),
         ]);
         if let Some(snapshot) = &report.snapshot {
-            figures.push(figure("snapshot-took", snapshot.took_ms as f64, "ms"));
-            figures.push(figure("snapshot-size", snapshot.bytes as f64, "bytes"));
+            figures.push(metric("snapshot-took", snapshot.took_ms as f64, "ms"));
+            figures.push(metric("snapshot-size", snapshot.bytes as f64, "bytes"));
         }
     }
     let share = |share: f64| (share * 100.0).round();
@@ -149,16 +150,23 @@ fn subject(job: &JobStatus, past: &JobHistory, role: &str) -> Subject {
         "steps": steps.collect::<Vec<_>>(),
         "savepoints": savepoints.map(|savepoint| json!({ "epoch": savepoint.epoch, "at_ms": savepoint.at_ms })).collect::<Vec<_>>(),
         "last_failure": last_failure,
-        "history": past.history(),
+        "history": history.history(),
     });
     let workers = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = workers.flat_map(|attempt| attempt.workers.iter().enumerate());
-    let runs = matches!(job.phase, JobPhase::Running | JobPhase::Draining | JobPhase::Stopping);
+    let is_running = matches!(job.phase, JobPhase::Running | JobPhase::Draining | JobPhase::Stopping);
     let parts = workers.map(|(index, worker)| Part {
         name: index.to_string(),
         task_id: Some(worker.task_id.as_str().into()),
-        condition: Some(if runs { Condition::Good } else { Condition::Changing }.into()),
-        state: Some(if runs { "running" } else { "starting" }.to_owned()),
+        condition: Some(
+            if is_running {
+                Condition::Good
+            } else {
+                Condition::Changing
+            }
+            .into(),
+        ),
+        state: Some(if is_running { "running" } else { "starting" }.to_owned()),
         text: trouble_of(report, index),
     });
     Subject {
@@ -180,11 +188,11 @@ fn subject(job: &JobStatus, past: &JobHistory, role: &str) -> Subject {
 
 fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {
     let mut troubles = report?.troubles.iter();
-    let own = troubles.find(|trouble| trouble.worker == worker)?;
-    Some(format!("{}: {}", own.place, own.text))
+    let trouble = troubles.find(|trouble| trouble.worker == worker)?;
+    Some(format!("{}: {}", trouble.place, trouble.text))
 }
 
-fn summarize(job: &JobStatus, past: &JobHistory) -> HealthSummary {
+fn summarize(job: &JobStatus, history: &JobHistory) -> HealthSummary {
     let name = job.name();
     let summary = |condition, state, text: String| HealthSummary {
         condition,
@@ -196,17 +204,17 @@ fn summarize(job: &JobStatus, past: &JobHistory) -> HealthSummary {
         (Some(Outcome::Finished), _) => summary(Condition::Away, "finished", format!("{name} has read all its input.")),
         (Some(Outcome::Stopped), _) => summary(Condition::Away, "stopped", format!("{name} was stopped.")),
         (Some(Outcome::Cancelled), _) => summary(Condition::Away, "cancelled", format!("{name} was cancelled.")),
-        (Some(Outcome::Failed(why)), _) => HealthSummary {
+        (Some(Outcome::Failed(reason)), _) => HealthSummary {
             finding: Some("job-failed"),
-            reason: Some(why.clone()),
+            reason: Some(reason.clone()),
             ..summary(Condition::Bad, "failed", format!("{name} has failed."))
         },
         (None, JobPhase::Waiting) => {
             let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
-            let why = job.shortfall.as_ref().or(job.last_failure.as_ref());
+            let reason = job.shortfall.as_ref().or(job.last_failure.as_ref());
             HealthSummary {
                 finding: Some("job-behind"),
-                reason: why.cloned(),
+                reason: reason.cloned(),
                 ..summary(
                     Condition::Troubled,
                     // The masters' findings compare this state.
@@ -237,12 +245,12 @@ fn summarize(job: &JobStatus, past: &JobHistory) -> HealthSummary {
             "stopping",
             format!("{name} is taking a savepoint."),
         ),
-        (None, JobPhase::Running | JobPhase::Ended) => running(job, past),
+        (None, JobPhase::Running | JobPhase::Ended) => summarize_running(job, history),
     }
 }
 
 /// Summarizes a running job by its most serious problem.
-fn running(job: &JobStatus, past: &JobHistory) -> HealthSummary {
+fn summarize_running(job: &JobStatus, history: &JobHistory) -> HealthSummary {
     let name = job.name();
     let Some(report) = &job.report else {
         return HealthSummary {
@@ -252,17 +260,17 @@ fn running(job: &JobStatus, past: &JobHistory) -> HealthSummary {
             ..HealthSummary::default()
         };
     };
-    let troubled = |text: String, reason: Option<String>| HealthSummary {
+    let degraded = |text: String, reason: Option<String>| HealthSummary {
         condition: Condition::Troubled,
         state: "degraded",
         text,
         finding: Some("job-restarts"),
         reason,
     };
-    let restarts = past.restarts();
-    if restarts >= RESTARTS {
+    let restarts = history.restarts();
+    if restarts >= FREQUENT_RESTARTS {
         let text = format!("{name} restarted {restarts} times within 10 min.");
-        return troubled(text, job.last_failure.clone());
+        return degraded(text, job.last_failure.clone());
     }
     let behind = |text: String, reason: Option<String>| HealthSummary {
         condition: Condition::Bad,
@@ -274,7 +282,9 @@ fn running(job: &JobStatus, past: &JobHistory) -> HealthSummary {
     let trouble = report.troubles.first();
     let trouble = trouble.map(|trouble| format!("{}: {}", trouble.place, trouble.text));
     let trouble = job.trouble.clone().or(trouble);
-    if report.committed_age_ms > COMMITTED_MS.max(job.versions.spec.epoch_ms.saturating_mul(EPOCHS)) {
+    if report.committed_age_ms
+        > COMMIT_AGE_MIN_MS.max(job.versions.spec.epoch_ms.saturating_mul(UNCOMMITTED_EPOCHS_MAX))
+    {
         let text = format!(
             "{name} has not committed a snapshot for {}.",
             format_duration(Duration::from_secs(report.committed_age_ms / 1_000))
@@ -282,24 +292,27 @@ fn running(job: &JobStatus, past: &JobHistory) -> HealthSummary {
         return behind(text, trouble);
     }
     if let Some(trouble) = trouble {
-        return troubled(format!("{name} has a problem."), Some(trouble));
+        return degraded(format!("{name} has a problem."), Some(trouble));
     }
     if let Some((waits_for, shortfall)) = job.waits_for.as_ref().zip(job.shortfall.as_ref()) {
         let text = format!("{name} is running, and waiting for {waits_for}.");
-        return troubled(text, Some(shortfall.clone()));
+        return degraded(text, Some(shortfall.clone()));
     }
     let lag = lag_ms(Some(report));
-    let far = format_duration(Duration::from_secs(u64::try_from(lag / 1_000).unwrap_or_default()));
-    if lag > BEHIND_MS && past.lag_is_growing() {
-        let text = format!("{name} is {far} behind, and the lag is growing.");
-        return behind(text, Some(bottleneck(report).unwrap_or_else(|| NOT_BUSY.to_owned())));
+    let lag_text = format_duration(Duration::from_secs(u64::try_from(lag / 1_000).unwrap_or_default()));
+    if lag > LAG_MAX_MS && history.lag_is_growing() {
+        let text = format!("{name} is {lag_text} behind, and the lag is growing.");
+        return behind(
+            text,
+            Some(bottleneck(report).unwrap_or_else(|| NO_BOTTLENECK_REASON.to_owned())),
+        );
     }
     HealthSummary {
         condition: Condition::Good,
         state: "running",
         text: match lag {
-            ..=BEHIND_MS => format!("{name} is keeping up."),
-            _ => format!("{name} is {far} behind, and catching up."),
+            ..=LAG_MAX_MS => format!("{name} is keeping up."),
+            _ => format!("{name} is {lag_text} behind, and catching up."),
         },
         reason: bottleneck(report),
         ..HealthSummary::default()
@@ -311,8 +324,8 @@ fn bottleneck(report: &Status) -> Option<String> {
     let busiest = report
         .vertices
         .iter()
-        .max_by(|one, other| one.busy.total_cmp(&other.busy));
-    let vertex = busiest.filter(|vertex| vertex.busy >= BUSY)?;
+        .max_by(|first, other| first.busy.total_cmp(&other.busy));
+    let vertex = busiest.filter(|vertex| vertex.busy >= BOTTLENECK_SHARE)?;
     let (name, percent) = (&vertex.name, vertex.busy * 100.0);
     Some(match vertex.inputs.is_empty() {
         true => format!("The source {name} takes {percent:.0} % of the workers' time; add workers."),

@@ -23,7 +23,7 @@ use crate::report::{Status, Stop, StopRequest};
 /// The grace period when someone else kills a worker's task.
 const KILL_GRACE: Duration = Duration::from_secs(5);
 /// The timeout of status and stop requests.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The command line of a worker. The standalone worker program needs no subcommand.
@@ -54,13 +54,13 @@ pub(super) fn task(
     place: &Placement,
 ) -> TaskInfo {
     // Empty for an image's own command.
-    let words = match spec.sql.is_some() {
+    let argv = match spec.sql.is_some() {
         true => &config.worker,
         false => &spec.program,
     };
     let text = serde_json::to_string(assignment).expect("an assignment is serializable");
-    let own = spec.env.clone().into_iter();
-    let variables = own
+    let specified = spec.env.clone().into_iter();
+    let variables = specified
         .filter(|(name, _)| name != ASSIGNMENT_VARIABLE)
         .map(|(name, value)| environment::Variable {
             name,
@@ -78,8 +78,8 @@ pub(super) fn task(
     });
     let command = CommandInfo {
         shell: Some(false),
-        value: words.first().cloned(),
-        arguments: words.clone(),
+        value: argv.first().cloned(),
+        arguments: argv.clone(),
         environment: Some(Environment {
             variables: variables.chain([secret_variable(ASSIGNMENT_VARIABLE, &text)]).collect(),
         }),
@@ -90,7 +90,7 @@ pub(super) fn task(
         name: format!("{}.{}", spec.name, assignment.index),
         task_id: task_id.into(),
         command: Some(command),
-        kill_policy: Some(grace(KILL_GRACE)),
+        kill_policy: Some(kill_policy(KILL_GRACE)),
         ..TaskInfo::default()
     };
     let mut task = Task::from(info);
@@ -134,7 +134,10 @@ pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) ->
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut())
         && let Some(credential) = credential
-        && environment.variables.iter().all(|own| own.name != CREDENTIAL_VARIABLE)
+        && environment
+            .variables
+            .iter()
+            .all(|specified| specified.name != CREDENTIAL_VARIABLE)
     {
         environment
             .variables
@@ -157,13 +160,13 @@ fn secret_variable(name: &str, value: &str) -> environment::Variable {
     environment::Variable {
         name: name.to_owned(),
         r#type: Some(environment::variable::Type::Secret.into()),
-        secret: Some(secrets::of(value.as_bytes())),
+        secret: Some(secrets::resource_of(value.as_bytes())),
         value: None,
     }
 }
 
 /// A kill policy with this grace period.
-pub(super) fn grace(time: Duration) -> KillPolicy {
+pub(super) fn kill_policy(time: Duration) -> KillPolicy {
     let nanoseconds = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     KillPolicy {
         grace_period: Some(DurationInfo { nanoseconds }),
@@ -173,7 +176,7 @@ pub(super) fn grace(time: Duration) -> KillPolicy {
 /// Reconstructs the placement of a worker that a previous scheduler launched.
 pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
     let role = spec.role_or(role).to_owned();
-    let of = |name: &str, kind: value::Type| Resource {
+    let resource_of = |name: &str, kind: value::Type| Resource {
         name: name.to_owned(),
         r#type: kind.into(),
         allocation_info: Some(resource::AllocationInfo {
@@ -183,14 +186,14 @@ pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
     };
     let scalar = |name: &str, value: f64| Resource {
         scalar: Some(value::Scalar { value }),
-        ..of(name, value::Type::Scalar)
+        ..resource_of(name, value::Type::Scalar)
     };
     let (begin, end) = (worker.port.into(), worker.port.into());
     let ports = Resource {
         ranges: Some(value::Ranges {
             range: vec![value::Range { begin, end }],
         }),
-        ..of("ports", value::Type::Ranges)
+        ..resource_of("ports", value::Type::Ranges)
     };
     Placement {
         offer_ids: Vec::new(),
@@ -240,8 +243,8 @@ impl Contact {
     /// # Errors
     /// There is no response within a second.
     pub async fn status(&self) -> Result<Status, AskError> {
-        let request = self.request("GET", "/v1/status").within(ANSWER_TIMEOUT);
-        self.read(&self.ask(request).await?)
+        let request = self.request("GET", "/v1/status").within(REQUEST_TIMEOUT);
+        self.parse(&self.send(request).await?)
     }
 
     /// Requests a stop. The job's commit entry shows when it is complete.
@@ -250,7 +253,7 @@ impl Contact {
     /// There is no response within a second, or the request is rejected.
     pub async fn stop(&self, mode: Stop) -> Result<(), AskError> {
         let request = self.request("POST", "/v1/stop").json(&StopRequest { mode });
-        self.ask(request.within(ANSWER_TIMEOUT)).await.map(drop)
+        self.send(request.within(REQUEST_TIMEOUT)).await.map(drop)
     }
 
     /// Takes a savepoint, and waits for its commit.
@@ -259,26 +262,26 @@ impl Contact {
     /// There is no response within a minute, or the request is rejected.
     pub async fn savepoint(&self) -> Result<Savepoint, AskError> {
         let request = self.request("POST", "/v1/savepoint").within(SAVEPOINT_TIMEOUT);
-        self.read(&self.ask(request).await?)
+        self.parse(&self.send(request).await?)
     }
 
     fn request(&self, method: &str, path: &str) -> Request {
         Request::new(method, &self.address, path).token(&self.token)
     }
 
-    async fn ask(&self, request: Request) -> Result<Answer, AskError> {
-        let answer = request.send().await.map_err(|error| self.silent(error))?;
-        match answer.status.is_success() {
-            true => Ok(answer),
-            false => Err(refused(&answer)),
+    async fn send(&self, request: Request) -> Result<Answer, AskError> {
+        let response = request.send().await.map_err(|error| self.no_response(error))?;
+        match response.status.is_success() {
+            true => Ok(response),
+            false => Err(rejection_error(&response)),
         }
     }
 
-    fn read<T: DeserializeOwned>(&self, answer: &Answer) -> Result<T, AskError> {
-        answer.json().map_err(|error| self.silent(error))
+    fn parse<T: DeserializeOwned>(&self, response: &Answer) -> Result<T, AskError> {
+        response.json().map_err(|error| self.no_response(error))
     }
 
-    fn silent(&self, error: ClientError) -> AskError {
+    fn no_response(&self, error: ClientError) -> AskError {
         AskError::Silent {
             address: self.address.clone(),
             source: error.into(),
@@ -286,10 +289,10 @@ impl Contact {
     }
 }
 
-fn refused(answer: &Answer) -> AskError {
-    let value: serde_json::Value = answer.json().unwrap_or_default();
+fn rejection_error(response: &Answer) -> AskError {
+    let value: serde_json::Value = response.json().unwrap_or_default();
     let text = value["error"].as_str().map(str::to_owned);
-    AskError::Refused(text.unwrap_or_else(|| format!("status {}", answer.status.as_u16())))
+    AskError::Refused(text.unwrap_or_else(|| format!("status {}", response.status.as_u16())))
 }
 
 #[cfg(test)]

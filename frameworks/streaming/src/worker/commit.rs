@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::event_loop::Input;
 use super::lead::CommittedSnapshot;
 use super::rates::now_ms;
-use super::recovery::{Ahead, Recorder};
+use super::recovery::{LostProgress, Recorder};
 use super::snapshots::StoreTask;
 use crate::assignment::{Assignment, CommitEntry, Ended, Savepoint, VertexTotals, snapshot_key};
 
@@ -33,7 +33,7 @@ pub(super) enum CommitRequest {
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
     /// Restore progress that the masters have lost. The attempt then ends.
-    CatchUp(Ahead),
+    CatchUp(LostProgress),
 }
 
 /// The only writer of the commit entry in an attempt.
@@ -45,8 +45,8 @@ pub(super) struct Committer {
     current: CommitEntry,
     version: u64,
     recorder: Option<Recorder>,
-    chores: blocking::Sender<StoreTask>,
-    tell: mpsc::UnboundedSender<Input>,
+    store_tasks: blocking::Sender<StoreTask>,
+    input_tx: mpsc::UnboundedSender<Input>,
 }
 
 /// This attempt no longer owns the job.
@@ -56,12 +56,12 @@ struct Fenced(String);
 enum CommitError {
     Fenced(String),
     /// The snapshot store is not shared between hosts.
-    Unshared(String),
+    StoreNotShared(String),
 }
 
 impl From<Fenced> for CommitError {
-    fn from(Fenced(why): Fenced) -> CommitError {
-        CommitError::Fenced(why)
+    fn from(Fenced(reason): Fenced) -> CommitError {
+        CommitError::Fenced(reason)
     }
 }
 
@@ -69,8 +69,8 @@ impl Committer {
     pub(super) fn new(
         assignment: &Assignment,
         state: State,
-        chores: blocking::Sender<StoreTask>,
-        tell: mpsc::UnboundedSender<Input>,
+        store_tasks: blocking::Sender<StoreTask>,
+        input_tx: mpsc::UnboundedSender<Input>,
     ) -> Committer {
         Committer {
             state,
@@ -79,15 +79,15 @@ impl Committer {
             current: assignment.begin.clone(),
             version: assignment.version,
             recorder: Recorder::of(assignment),
-            chores,
-            tell,
+            store_tasks,
+            input_tx,
         }
     }
 
     /// Handles requests in order, until the attempt is fenced.
     pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<CommitRequest>) {
         while let Some(request) = requests.recv().await {
-            let done = match request {
+            let result = match request {
                 CommitRequest::Snapshot {
                     manifest,
                     planner,
@@ -100,23 +100,23 @@ impl Committer {
                     };
                     self.commit(end)
                         .await
-                        .map(|()| Input::EndKnown)
+                        .map(|()| Input::CompletionCommitted)
                         .map_err(CommitError::from)
                 }
-                CommitRequest::CatchUp(ahead) => {
-                    let written = self.write(|current| ahead.apply(current)).await;
+                CommitRequest::CatchUp(lost_progress) => {
+                    let written = self.write(|current| lost_progress.apply(current)).await;
                     written.map(|()| Input::CaughtUp).map_err(CommitError::from)
                 }
             };
-            let input = match done {
+            let input = match result {
                 Ok(input) => {
-                    let _ = self.tell.send(input);
+                    let _ = self.input_tx.send(input);
                     continue;
                 }
-                Err(CommitError::Fenced(why)) => Input::Fenced(why),
-                Err(CommitError::Unshared(why)) => Input::Unshared(why),
+                Err(CommitError::Fenced(reason)) => Input::Fenced(reason),
+                Err(CommitError::StoreNotShared(reason)) => Input::StoreNotShared(reason),
             };
-            let _ = self.tell.send(input);
+            let _ = self.input_tx.send(input);
             return;
         }
     }
@@ -127,10 +127,12 @@ impl Committer {
         planner: PlannerVersion,
         is_savepoint: bool,
     ) -> Result<Input, CommitError> {
-        let (tell, kept) = oneshot::channel();
-        let _ = self.chores.send(StoreTask::Keep(manifest.clone(), planner, tell));
+        let (reply, kept) = oneshot::channel();
+        let _ = self
+            .store_tasks
+            .send(StoreTask::WriteManifest(manifest.clone(), planner, reply));
         let path = match kept.await {
-            Ok(path) => path.map_err(CommitError::Unshared)?,
+            Ok(path) => path.map_err(CommitError::StoreNotShared)?,
             Err(_) => {
                 return Err(CommitError::Fenced(
                     "the thread that writes manifests has stopped".to_owned(),
@@ -157,24 +159,24 @@ impl Committer {
         let savepoints = self.current.savepoints.clone();
         let kept = savepoints.iter().map(|savepoint| savepoint.manifest.clone());
         let new = manifest.parts.iter().filter(|part| part.epoch > before);
-        let counted = CommittedSnapshot {
+        let committed = CommittedSnapshot {
             epoch: manifest.epoch,
             bytes: manifest.bytes(),
             new_bytes: new.map(|part| part.length).sum(),
             savepoints: savepoints.clone(),
         };
-        let _ = self.chores.send(StoreTask::Sweep(manifest, kept.collect()));
-        Ok(Input::CommittedSnapshot(counted))
+        let _ = self.store_tasks.send(StoreTask::Sweep(manifest, kept.collect()));
+        Ok(Input::CommittedSnapshot(committed))
     }
 
     /// Updates the entry, and then the [commit record](super::recovery) in the store.
     async fn commit(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
         self.write(change).await?;
         let Some(recorder) = self.recorder else { return Ok(()) };
-        let (tell, written) = oneshot::channel();
+        let (reply, written) = oneshot::channel();
         let _ = self
-            .chores
-            .send(StoreTask::Record(recorder.record(&self.current), tell));
+            .store_tasks
+            .send(StoreTask::Record(recorder.record(&self.current), reply));
         written
             .await
             .map_err(|_| Fenced("the thread that writes manifests has stopped".to_owned()))
@@ -182,7 +184,7 @@ impl Committer {
 
     /// Updates the entry. After a conflict, `change` is applied again to the new value.
     async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
-        let mut troubled = false;
+        let mut has_reported_trouble = false;
         loop {
             let mut next = self.current.clone();
             change(&mut next);
@@ -193,8 +195,8 @@ impl Committer {
                 .await;
             let present = match written {
                 Ok(outcome) => {
-                    if std::mem::take(&mut troubled) {
-                        self.trouble(None);
+                    if std::mem::take(&mut has_reported_trouble) {
+                        self.report_masters_trouble(None);
                     }
                     match outcome {
                         Outcome::Done { version } => {
@@ -209,8 +211,8 @@ impl Committer {
                     return Err(Fenced("the cluster's key was rotated".to_owned()));
                 }
                 Err(error) => {
-                    troubled = true;
-                    self.trouble(Some(error.to_string()));
+                    has_reported_trouble = true;
+                    self.report_masters_trouble(Some(error.to_string()));
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -240,8 +242,8 @@ impl Committer {
         Ok(())
     }
 
-    fn trouble(&self, text: Option<String>) {
-        let _ = self.tell.send(Input::Trouble {
+    fn report_masters_trouble(&self, text: Option<String>) {
+        let _ = self.input_tx.send(Input::Trouble {
             place: "masters".to_owned(),
             text,
         });

@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::data_stream::DataStream;
 use super::encryption::{Connection, Duplex, Side, is_same_host};
-use super::handshake::{ANSWER_BYTES, Answer, Channel, Hello, Member, Verdict};
+use super::handshake::{Channel, Hello, HelloResponse, Member, RESPONSE_BYTES, Verdict};
 
-const RETRY_EVERY: Duration = Duration::from_millis(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval between host name lookups, and the timeout of a lookup or connect.
-const RESOLVE_EVERY: Duration = Duration::from_secs(1);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A failure to connect the mesh.
 #[derive(Debug, thiserror::Error)]
@@ -73,38 +73,38 @@ pub(super) struct Mesh {
 }
 
 /// Connects to all workers with lower indices, and waits for those with higher ones. From then on, a peer that
-/// acknowledges nothing for `silence` is lost.
+/// acknowledges nothing for `peer_timeout` is lost.
 pub(super) async fn connect(
-    me: &LocalWorker,
+    identity: &LocalWorker,
     addresses: &[String],
     arrivals: &mut mpsc::UnboundedReceiver<PeerConnection>,
     deadline: Instant,
-    silence: Duration,
+    peer_timeout: Duration,
 ) -> Result<Mesh, MeshError> {
-    let own = me.member.index as usize;
+    let own_index = identity.member.index as usize;
     let mut dials = JoinSet::new();
-    for (index, address) in addresses[..own].iter().enumerate() {
-        let lines = if index == 0 {
+    for (index, address) in addresses[..own_index].iter().enumerate() {
+        let channels = if index == 0 {
             &[Channel::Data, Channel::Control][..]
         } else {
             &[Channel::Data]
         };
-        for &channel in lines {
-            dials.spawn(dial(me.clone(), channel, index, address.clone(), deadline));
+        for &channel in channels {
+            dials.spawn(dial(identity.clone(), channel, index, address.clone(), deadline));
         }
     }
     let mut expected = BTreeSet::new();
-    for index in own + 1..addresses.len() {
+    for index in own_index + 1..addresses.len() {
         expected.insert((index, Channel::Data));
-        if own == 0 {
+        if own_index == 0 {
             expected.insert((index, Channel::Control));
         }
     }
     let mut connections = BTreeMap::new();
     while !(dials.is_empty() && expected.is_empty()) {
         tokio::select! {
-            Some(called) = dials.join_next() => {
-                let arrival = called.expect("a dial task does not panic")?;
+            Some(dialed) = dials.join_next() => {
+                let arrival = dialed.expect("a dial task does not panic")?;
                 connections.insert((arrival.index, arrival.channel), arrival.connection);
             }
             Some(arrival) = arrivals.recv() => {
@@ -123,7 +123,7 @@ pub(super) async fn connect(
     };
     for ((index, channel), connection) in connections {
         let socket = |source| MeshError::Socket { index, source };
-        prepare(connection.socket(), silence).map_err(socket)?;
+        configure_socket(connection.socket(), peer_timeout).map_err(socket)?;
         match channel {
             Channel::Control => mesh.control.push((index, connection.into_control())),
             Channel::Data => mesh.data[index] = Some(connection.into_data().map_err(socket)?),
@@ -133,7 +133,7 @@ pub(super) async fn connect(
 }
 
 async fn dial(
-    me: LocalWorker,
+    identity: LocalWorker,
     channel: Channel,
     index: usize,
     address: String,
@@ -145,13 +145,13 @@ async fn dial(
     loop {
         let now = Instant::now();
         if now >= resolve_at {
-            let found = timeout(RESOLVE_EVERY, tokio::net::lookup_host(&address)).await;
+            let found = timeout(RESOLVE_INTERVAL, tokio::net::lookup_host(&address)).await;
             let found = found.ok().and_then(Result::ok);
             resolved = found.map(Iterator::collect).unwrap_or_default();
-            resolve_at = now + RESOLVE_EVERY;
+            resolve_at = now + RESOLVE_INTERVAL;
         }
         for socket_address in &resolved {
-            match greet(&me, channel, *socket_address, deadline).await {
+            match connect_and_handshake(&identity, channel, *socket_address, deadline).await {
                 Ok(Ok(connection)) => {
                     return Ok(PeerConnection {
                         index,
@@ -159,7 +159,7 @@ async fn dial(
                         connection,
                     });
                 }
-                Ok(Err((verdict, attempt))) => last = Ok((verdict, attempt > me.member.attempt)),
+                Ok(Err((verdict, attempt))) => last = Ok((verdict, attempt > identity.member.attempt)),
                 // An earlier rejection is more informative.
                 Err(_) if last.is_ok() => {}
                 Err(error) => last = Err(error),
@@ -178,67 +178,69 @@ async fn dial(
                 Err(source) => MeshError::Missing { index, address, source },
             });
         }
-        sleep(RETRY_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// A failed handshake: the verdict, and the peer's attempt.
-type Refusal = (Verdict, u64);
+type Rejection = (Verdict, u64);
 
-async fn greet(
-    me: &LocalWorker,
+async fn connect_and_handshake(
+    identity: &LocalWorker,
     channel: Channel,
     address: SocketAddr,
     deadline: Instant,
-) -> io::Result<Result<Connection, Refusal>> {
-    let stream = timeout(RESOLVE_EVERY, TcpStream::connect(address)).await??;
-    let greeted = timeout_at(deadline, introduce(me, channel, stream)).await;
-    greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+) -> io::Result<Result<Connection, Rejection>> {
+    let stream = timeout(RESOLVE_INTERVAL, TcpStream::connect(address)).await??;
+    let result = timeout_at(deadline, handshake(identity, channel, stream)).await;
+    result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-async fn introduce(
-    me: &LocalWorker,
+async fn handshake(
+    identity: &LocalWorker,
     channel: Channel,
     mut stream: TcpStream,
-) -> io::Result<Result<Connection, Refusal>> {
+) -> io::Result<Result<Connection, Rejection>> {
     let hello = Hello {
-        member: me.member.clone(),
+        member: identity.member.clone(),
         channel,
-        near: is_same_host(&stream),
+        is_same_host: is_same_host(&stream),
         nonce: random(),
     };
     let transcript = hello.encode();
     stream.write_all(&transcript).await?;
-    let mut answered = [0; ANSWER_BYTES];
-    stream.read_exact(&mut answered).await?;
-    let answer = Answer::decode(&answered).ok_or(io::ErrorKind::InvalidData)?;
-    if answer.verdict != Verdict::Accepted {
-        return Ok(Err((answer.verdict, answer.attempt)));
+    let mut response_bytes = [0; RESPONSE_BYTES];
+    stream.read_exact(&mut response_bytes).await?;
+    let response = HelloResponse::decode(&response_bytes).ok_or(io::ErrorKind::InvalidData)?;
+    if response.verdict != Verdict::Accepted {
+        return Ok(Err((response.verdict, response.attempt)));
     }
     // An attacker could have changed the response, so traffic that leaves this host is always encrypted.
-    let encrypted = answer.encrypted || !hello.near;
-    let transcript = [&transcript[..], &answered].concat();
-    let proved = async {
-        let mut connection = Connection::begin(stream, encrypted, Side::Connects, &me.key).await?;
-        connection.prove(Side::Connects, &transcript, &me.key).await?;
-        connection.check(Side::Accepts, &transcript, &me.key).await?;
+    let encrypted = response.encrypted || !hello.is_same_host;
+    let transcript = [&transcript[..], &response_bytes].concat();
+    let authenticated = async {
+        let mut connection = Connection::begin(stream, encrypted, Side::Client, &identity.key).await?;
+        connection.send_proof(Side::Client, &transcript, &identity.key).await?;
+        connection
+            .verify_proof(Side::Server, &transcript, &identity.key)
+            .await?;
         Ok::<_, io::Error>(connection)
     };
-    match proved.await {
+    match authenticated.await {
         Ok(connection) => Ok(Ok(connection)),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Err((Verdict::OtherSecret, answer.attempt))),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Err((Verdict::OtherSecret, response.attempt))),
         Err(error) => Err(error),
     }
 }
 
 /// Disables Nagle's algorithm, and sets timeouts that detect a dead host.
-fn prepare(socket: &TcpStream, silence: Duration) -> io::Result<()> {
-    let probe_every = Duration::from_secs(1);
+fn configure_socket(socket: &TcpStream, peer_timeout: Duration) -> io::Result<()> {
+    let keepalive_interval = Duration::from_secs(1);
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;
-    sockopt::set_tcp_keepidle(socket, probe_every)?;
-    sockopt::set_tcp_keepintvl(socket, probe_every)?;
+    sockopt::set_tcp_keepidle(socket, keepalive_interval)?;
+    sockopt::set_tcp_keepintvl(socket, keepalive_interval)?;
     sockopt::set_tcp_keepcnt(socket, 2)?;
-    sockopt::set_tcp_user_timeout(socket, u32::try_from(silence.as_millis()).unwrap_or(u32::MAX))?;
+    sockopt::set_tcp_user_timeout(socket, u32::try_from(peer_timeout.as_millis()).unwrap_or(u32::MAX))?;
     Ok(())
 }

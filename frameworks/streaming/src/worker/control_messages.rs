@@ -19,8 +19,10 @@ const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum ToCoordinator {
     /// A heartbeat.
-    Beat,
-    Tally(WorkerMetrics),
+    #[serde(rename = "Beat")]
+    Heartbeat,
+    #[serde(rename = "Tally")]
+    Metrics(WorkerMetrics),
     /// Its part of an epoch's snapshot is durable.
     Written(Report),
     /// Its dataflow has ended, and all its staged output is visible.
@@ -31,7 +33,8 @@ pub(super) enum ToCoordinator {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum FromCoordinator {
     /// A heartbeat.
-    Beat,
+    #[serde(rename = "Beat")]
+    Heartbeat,
     /// The snapshot of this epoch is committed.
     Committed(u64),
     /// End all epochs up to and including this one now.
@@ -43,7 +46,8 @@ pub(super) enum FromCoordinator {
     /// Stop immediately.
     Stop,
     /// The job is complete: exit.
-    Home,
+    #[serde(rename = "Home")]
+    Exit,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -56,10 +60,10 @@ pub(super) struct WorkerMetrics {
     pub(super) memory_bytes: u64,
 }
 
-/// Spawns the reader and writer of a connection. `hear` gets each message, and `None` when the connection is lost.
+/// Spawns the reader and writer of a connection. `on_message` gets each message, and `None` when the connection is lost.
 pub(super) fn attach<In, Out>(
     stream: Box<dyn Duplex>,
-    mut hear: impl FnMut(Option<In>) + Send + 'static,
+    mut on_message: impl FnMut(Option<In>) + Send + 'static,
 ) -> mpsc::UnboundedSender<Out>
 where
     In: DeserializeOwned + Send + 'static,
@@ -71,10 +75,10 @@ where
         let mut reader = BufReader::new(reader);
         loop {
             match read(&mut reader).await {
-                Ok(message) => hear(Some(message)),
+                Ok(message) => on_message(Some(message)),
                 Err(error) => {
                     tracing::debug!(%error, "control connection closed");
-                    return hear(None);
+                    return on_message(None);
                 }
             }
         }

@@ -16,7 +16,7 @@ use crate::report::Stop;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Effect {
     /// Send this to all workers, including this one.
-    Tell(FromCoordinator),
+    Broadcast(FromCoordinator),
     /// Commit this snapshot and report back. Only one commit runs at a time.
     Commit {
         manifest: Manifest,
@@ -30,11 +30,11 @@ pub(super) enum Effect {
 /// The coordinator's state.
 #[derive(Debug)]
 pub(super) struct Coordinator {
-    gathering: SnapshotCollector,
+    collector: SnapshotCollector,
     epochs_in_flight_max: u64,
     committed: u64,
     /// The latest epoch that all workers were told to end.
-    ordered: u64,
+    last_ended_epoch: u64,
     /// The latest complete snapshot that is waiting for its commit.
     complete: Option<Manifest>,
     committing: bool,
@@ -47,13 +47,13 @@ pub(super) struct Coordinator {
 impl Coordinator {
     pub(super) fn new(assignment: &Assignment) -> Coordinator {
         let workers = assignment.peers.len();
-        let begun = assignment.begin.epoch;
+        let start_epoch = assignment.begin.epoch;
         Coordinator {
-            gathering: SnapshotCollector::new(&*assignment.job, assignment.attempt, workers, begun),
+            collector: SnapshotCollector::new(&*assignment.job, assignment.attempt, workers, start_epoch),
             epochs_in_flight_max: assignment.tuning.epochs_in_flight_max,
             // A finished job that restarts only has to publish the output that its sinks had staged.
-            committed: if begun == LAST { 0 } else { begun },
-            ordered: 0,
+            committed: if start_epoch == LAST { 0 } else { start_epoch },
+            last_ended_epoch: 0,
             complete: None,
             committing: false,
             savepoints: Vec::new(),
@@ -73,8 +73,8 @@ impl Coordinator {
     }
 
     /// Records that a worker's part of a snapshot is durable.
-    pub(super) fn written(&mut self, report: Report) -> Vec<Effect> {
-        if let Some(manifest) = self.gathering.report(report) {
+    pub(super) fn on_part_written(&mut self, report: Report) -> Vec<Effect> {
+        if let Some(manifest) = self.collector.report(report) {
             self.complete = Some(manifest);
         }
         self.commit()
@@ -93,11 +93,11 @@ impl Coordinator {
     }
 
     /// Records that the pending commit has succeeded.
-    pub(super) fn committed_now(&mut self, epoch: u64) -> Vec<Effect> {
+    pub(super) fn on_committed(&mut self, epoch: u64) -> Vec<Effect> {
         self.committing = false;
         self.committed = epoch;
         self.savepoints.retain(|wanted| *wanted > epoch);
-        let mut effects = vec![Effect::Tell(FromCoordinator::Committed(epoch))];
+        let mut effects = vec![Effect::Broadcast(FromCoordinator::Committed(epoch))];
         effects.extend(self.commit());
         effects
     }
@@ -105,14 +105,14 @@ impl Coordinator {
     /// Ends the epoch for a savepoint. Returns the lowest epoch that the savepoint can have.
     pub(super) fn savepoint(&mut self) -> (u64, Vec<Effect>) {
         let epoch = self.end_epochs();
-        (epoch, vec![Effect::Tell(FromCoordinator::EndThrough(epoch))])
+        (epoch, vec![Effect::Broadcast(FromCoordinator::EndThrough(epoch))])
     }
 
     fn end_epochs(&mut self) -> u64 {
-        let ahead = self.committed.saturating_add(self.epochs_in_flight_max);
-        self.ordered = ahead.max(self.ordered).saturating_add(1);
-        self.savepoints.push(self.ordered);
-        self.ordered
+        let furthest = self.committed.saturating_add(self.epochs_in_flight_max);
+        self.last_ended_epoch = furthest.max(self.last_ended_epoch).saturating_add(1);
+        self.savepoints.push(self.last_ended_epoch);
+        self.last_ended_epoch
     }
 
     /// Stops the job. Returns `None` if it is already stopping in another mode.
@@ -124,22 +124,22 @@ impl Coordinator {
             return None;
         }
         self.stopping = Some(stop);
-        let order = match stop {
+        let command = match stop {
             Stop::Savepoint => FromCoordinator::StopBehind(self.end_epochs()),
             Stop::Drain => FromCoordinator::Drain,
             Stop::Now => FromCoordinator::Stop,
         };
-        Some(vec![Effect::Tell(order)])
+        Some(vec![Effect::Broadcast(command)])
     }
 
     /// Records that a worker has finished.
-    pub(super) fn ended(&mut self, worker: usize, ended: Ended) -> Vec<Effect> {
-        if let Some(place) = self.ended.get_mut(worker) {
-            *place = Some(ended);
+    pub(super) fn on_worker_finished(&mut self, worker: usize, ended: Ended) -> Vec<Effect> {
+        if let Some(slot) = self.ended.get_mut(worker) {
+            *slot = Some(ended);
         }
         match self.ended.iter().all(Option::is_some) {
             false => Vec::new(),
-            true if self.stopping == Some(Stop::Now) => vec![Effect::Tell(FromCoordinator::Home)],
+            true if self.stopping == Some(Stop::Now) => vec![Effect::Broadcast(FromCoordinator::Exit)],
             // All workers see the same commits, and so the same completion.
             true => vec![Effect::End(ended)],
         }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     fn written(coordinator: &mut Coordinator, worker: usize, epoch: u64) -> Vec<Effect> {
-        coordinator.written(Report {
+        coordinator.on_part_written(Report {
             worker,
             epoch,
             parts: Vec::new(),
@@ -202,8 +202,8 @@ mod tests {
             assert_eq!(written(&mut coordinator, 0, epoch), []);
             assert_eq!(written(&mut coordinator, 1, epoch), []);
         }
-        let effects = coordinator.committed_now(6);
-        assert_eq!(effects[0], Effect::Tell(FromCoordinator::Committed(6)));
+        let effects = coordinator.on_committed(6);
+        assert_eq!(effects[0], Effect::Broadcast(FromCoordinator::Committed(6)));
         assert_eq!(commits(&effects), [(9, false)]);
     }
 
@@ -214,15 +214,15 @@ mod tests {
         let (first, effects) = coordinator.savepoint();
         assert_eq!(
             (first, &effects[..]),
-            (10, &[Effect::Tell(FromCoordinator::EndThrough(10))][..])
+            (10, &[Effect::Broadcast(FromCoordinator::EndThrough(10))][..])
         );
         // Now they are in epoch 11.
         let (second, _) = coordinator.savepoint();
         assert_eq!(second, 11);
         assert_eq!(commits(&written(&mut coordinator, 0, 10)), [(10, true)]);
-        assert_eq!(commits(&coordinator.committed_now(10)), []);
+        assert_eq!(commits(&coordinator.on_committed(10)), []);
         assert_eq!(commits(&written(&mut coordinator, 0, 11)), [(11, true)]);
-        coordinator.committed_now(11);
+        coordinator.on_committed(11);
         assert_eq!(commits(&written(&mut coordinator, 0, 12)), [(12, false)]);
     }
 
@@ -231,20 +231,23 @@ mod tests {
         let mut coordinator = coordinator(2, 0);
         assert_eq!(
             coordinator.stop(Stop::Drain),
-            Some(vec![Effect::Tell(FromCoordinator::Drain)])
+            Some(vec![Effect::Broadcast(FromCoordinator::Drain)])
         );
         assert_eq!(coordinator.stop(Stop::Drain), Some(vec![]));
         assert_eq!(coordinator.stop(Stop::Savepoint), None);
-        assert_eq!(coordinator.ended(1, Ended::Finished), []);
+        assert_eq!(coordinator.on_worker_finished(1, Ended::Finished), []);
         assert!(coordinator.has_ended(1) && !coordinator.has_ended(0));
-        assert_eq!(coordinator.ended(0, Ended::Finished), [Effect::End(Ended::Finished)]);
         assert_eq!(
-            coordinator.stop(Stop::Now),
-            Some(vec![Effect::Tell(FromCoordinator::Stop)])
+            coordinator.on_worker_finished(0, Ended::Finished),
+            [Effect::End(Ended::Finished)]
         );
         assert_eq!(
-            coordinator.ended(0, Ended::Savepoint),
-            [Effect::Tell(FromCoordinator::Home)]
+            coordinator.stop(Stop::Now),
+            Some(vec![Effect::Broadcast(FromCoordinator::Stop)])
+        );
+        assert_eq!(
+            coordinator.on_worker_finished(0, Ended::Savepoint),
+            [Effect::Broadcast(FromCoordinator::Exit)]
         );
     }
 

@@ -24,11 +24,11 @@ pub(super) enum DataStream {
 pub(super) struct Encrypted {
     socket: Arc<TcpStream>,
     session: Arc<Mutex<rustls::Connection>>,
-    /// Ciphertext from the socket. The session has consumed the first `taken` bytes.
+    /// Ciphertext from the socket. The session has consumed the first `consumed` bytes.
     received: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     /// Ciphertext to send.
-    sealed: Vec<u8>,
+    ciphertext: Vec<u8>,
 }
 
 impl DataStream {
@@ -44,8 +44,8 @@ impl Encrypted {
             socket,
             session,
             received: Vec::new(),
-            taken: 0,
-            sealed: Vec::new(),
+            consumed: 0,
+            ciphertext: Vec::new(),
         }
     }
 
@@ -54,7 +54,7 @@ impl Encrypted {
             let mut last = Vec::new();
             let mut session = self.session.lock();
             session.send_close_notify();
-            seal(&mut session, &mut last)?;
+            drain_ciphertext(&mut session, &mut last)?;
             drop(session);
             (&*self.socket).write_all(&last)?;
         }
@@ -63,9 +63,9 @@ impl Encrypted {
 }
 
 /// Moves pending ciphertext out of the session.
-fn seal(session: &mut rustls::Connection, sealed: &mut Vec<u8>) -> io::Result<()> {
+fn drain_ciphertext(session: &mut rustls::Connection, ciphertext: &mut Vec<u8>) -> io::Result<()> {
     while session.wants_write() {
-        session.write_tls(sealed)?;
+        session.write_tls(ciphertext)?;
     }
     Ok(())
 }
@@ -79,18 +79,18 @@ impl Read for Encrypted {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     read => return read,
                 }
-                let mut rest = &self.received[self.taken..];
+                let mut rest = &self.received[self.consumed..];
                 if rest.is_empty() {
                     break;
                 }
-                self.taken += session.read_tls(&mut rest)?;
+                self.consumed += session.read_tls(&mut rest)?;
                 session.process_new_packets().map_err(io::Error::other)?;
             }
             drop(session);
             self.received.resize(READ_BYTES, 0);
             let count = (&*self.socket).read(&mut self.received)?;
             self.received.truncate(count);
-            self.taken = 0;
+            self.consumed = 0;
             if count == 0 {
                 // The session distinguishes a clean close from a truncation.
                 let mut session = self.session.lock();
@@ -105,10 +105,10 @@ impl Write for Encrypted {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut session = self.session.lock();
         let count = session.writer().write(bytes)?;
-        self.sealed.clear();
-        seal(&mut session, &mut self.sealed)?;
+        self.ciphertext.clear();
+        drain_ciphertext(&mut session, &mut self.ciphertext)?;
         drop(session);
-        (&*self.socket).write_all(&self.sealed)?;
+        (&*self.socket).write_all(&self.ciphertext)?;
         Ok(count)
     }
 
@@ -180,7 +180,7 @@ mod tests {
     fn pair() -> [DataStream; 2] {
         let key = SharedKey::of(b"secret");
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut is_same_host = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let mut server = rustls::Connection::from(ServerConnection::new(key.server()).unwrap());
         let accepting = thread::spawn(move || {
@@ -192,9 +192,9 @@ mod tests {
         let name = ServerName::try_from("any").unwrap();
         let mut client = rustls::Connection::from(ClientConnection::new(key.client(), name).unwrap());
         while client.is_handshaking() {
-            client.complete_io(&mut near).unwrap();
+            client.complete_io(&mut is_same_host).unwrap();
         }
-        [DataStream::encrypted(near, client), accepting.join().unwrap()]
+        [DataStream::encrypted(is_same_host, client), accepting.join().unwrap()]
     }
 
     #[test]
@@ -222,11 +222,11 @@ mod tests {
 
     #[test]
     fn a_broken_connection_is_not_end_of_file() {
-        let [near, mut far] = pair();
-        let DataStream::Encrypted(near) = near else {
+        let [is_same_host, mut far] = pair();
+        let DataStream::Encrypted(is_same_host) = is_same_host else {
             unreachable!()
         };
-        near.socket.shutdown(Shutdown::Both).unwrap();
+        is_same_host.socket.shutdown(Shutdown::Both).unwrap();
         let error = far.read(&mut [0; 8]).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }

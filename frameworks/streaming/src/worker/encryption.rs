@@ -16,8 +16,8 @@ use super::data_stream::DataStream;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
-    Connects,
-    Accepts,
+    Client,
+    Server,
 }
 
 /// An asynchronous byte stream.
@@ -35,7 +35,7 @@ pub(super) enum Connection {
 /// Returns true if both ends appear to be on the same host.
 pub(super) fn is_same_host(stream: &TcpStream) -> bool {
     match (stream.local_addr(), stream.peer_addr()) {
-        (Ok(own), Ok(other)) => own.ip().to_canonical() == other.ip().to_canonical(),
+        (Ok(local), Ok(other)) => local.ip().to_canonical() == other.ip().to_canonical(),
         _ => false,
     }
 }
@@ -50,23 +50,23 @@ impl Connection {
             return Ok(Self::Plain(stream));
         }
         let stream = match side {
-            Side::Connects => {
+            Side::Client => {
                 // The name is not sent. The key identifies the peer.
                 let name = ServerName::try_from("worker").expect("the name is a valid DNS name");
                 TlsConnector::from(key.client()).connect(name, stream).await?.into()
             }
-            Side::Accepts => TlsAcceptor::from(key.server()).accept(stream).await?.into(),
+            Side::Server => TlsAcceptor::from(key.server()).accept(stream).await?.into(),
         };
         Ok(Self::Encrypted(Box::new(stream)))
     }
 
     /// Sends a proof of the secret over the handshake transcript.
-    pub(super) async fn prove(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
-        self.send(&key.proof(&of_side(side, transcript))).await
+    pub(super) async fn send_proof(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
+        self.send(&key.proof(&message_to_prove(side, transcript))).await
     }
 
     /// Sends an invalid proof, to reject the peer.
-    pub(super) async fn refuse(&mut self) -> io::Result<()> {
+    pub(super) async fn send_invalid_proof(&mut self) -> io::Result<()> {
         self.send(&[0; 32]).await
     }
 
@@ -74,10 +74,10 @@ impl Connection {
     ///
     /// # Errors
     /// The connection fails, or the peer has another secret (`InvalidData`).
-    pub(super) async fn check(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
+    pub(super) async fn verify_proof(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
         let mut proof = [0; 32];
         self.stream().read_exact(&mut proof).await?;
-        match key.proves(&of_side(side, transcript), &proof) {
+        match key.proves(&message_to_prove(side, transcript), &proof) {
             true => Ok(()),
             false => Err(io::ErrorKind::InvalidData.into()),
         }
@@ -137,10 +137,10 @@ impl Connection {
 }
 
 /// Each side proves a different message, to prevent reflection.
-fn of_side(side: Side, transcript: &[u8]) -> Vec<u8> {
+fn message_to_prove(side: Side, transcript: &[u8]) -> Vec<u8> {
     let side: &[u8] = match side {
-        Side::Connects => b"connects",
-        Side::Accepts => b"accepts.",
+        Side::Client => b"connects",
+        Side::Server => b"accepts.",
     };
     [side, transcript].concat()
 }

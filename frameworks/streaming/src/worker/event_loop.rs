@@ -29,11 +29,11 @@ use super::exit;
 use super::http_api::{ControlRequest, HttpError};
 use super::lead::{CommittedSnapshot, Lead};
 use super::rates::{self, RateMeter, now_ms};
-use super::recovery::Ahead;
+use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
 use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, worker_error_key};
 
-const BEAT_EVERY: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeouts for reporting a fatal error, and for the peers to exit.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) enum Input {
     /// The dataflow has started on this thread.
-    Began(Thread),
+    Started(Thread),
     /// A dataflow event other than a snapshot, which goes to the writer.
     Dataflow(Event),
     /// An epoch is complete on this worker, and is being written.
@@ -61,17 +61,17 @@ pub(super) enum Input {
     FromCoordinator(Option<FromCoordinator>),
     CommittedSnapshot(CommittedSnapshot),
     /// The job's completion was committed.
-    EndKnown,
+    CompletionCommitted,
     /// The progress that a restore had lost is back in the masters' state.
     CaughtUp,
     /// This attempt no longer owns the job.
     Fenced(String),
     /// The snapshot store is not shared.
-    Unshared(String),
+    StoreNotShared(String),
     /// A thread panicked.
     Defect(String),
     /// An HTTP request.
-    Asked(ControlRequest),
+    HttpRequest(ControlRequest),
 }
 
 /// The reason for the worker to exit.
@@ -107,29 +107,29 @@ pub(super) struct EventLoop {
     assignment: Assignment,
     state: State,
     inputs: mpsc::UnboundedReceiver<Input>,
-    tell: mpsc::UnboundedSender<Input>,
+    input_tx: mpsc::UnboundedSender<Input>,
     phase: Phase,
     /// Commands for the dataflow. They queue until it starts, because worker 0 may send them while others are still
     /// restoring.
-    orders: blocking::Sender<Order>,
+    dataflow_commands: blocking::Sender<Order>,
     /// True once a stop was requested.
-    is_ending: bool,
+    is_stopping: bool,
     dataflow: Option<Thread>,
     /// The time of the dataflow's last event; `None` before the first and after its end.
-    dataflow_at: Option<Instant>,
+    last_dataflow_event: Option<Instant>,
     /// Set on worker 0.
     lead: Option<Lead>,
-    /// On worker 0, the connections to the others. Elsewhere, `up` is the one to worker 0.
-    down: BTreeMap<usize, mpsc::UnboundedSender<FromCoordinator>>,
-    up: Option<mpsc::UnboundedSender<ToCoordinator>>,
+    /// On worker 0, the connections to the others. Elsewhere, `to_coordinator` is the one to worker 0.
+    to_workers: BTreeMap<usize, mpsc::UnboundedSender<FromCoordinator>>,
+    to_coordinator: Option<mpsc::UnboundedSender<ToCoordinator>>,
     /// The time of the last message from each peer.
-    heard: BTreeMap<usize, Instant>,
-    looked: Instant,
-    gauge: RateMeter,
+    last_heard: BTreeMap<usize, Instant>,
+    last_liveness_check: Instant,
+    rate_meter: RateMeter,
     /// The inputs of each vertex of the graph, by name.
     edges: BTreeMap<String, Vec<String>>,
     planner: PlannerVersion,
-    tally: WorkerMetrics,
+    metrics: WorkerMetrics,
     troubles: BTreeMap<String, Trouble>,
     committed: u64,
     committed_at: Instant,
@@ -140,28 +140,28 @@ impl EventLoop {
         assignment: Assignment,
         state: State,
         inputs: mpsc::UnboundedReceiver<Input>,
-        tell: mpsc::UnboundedSender<Input>,
-        orders: blocking::Sender<Order>,
+        input_tx: mpsc::UnboundedSender<Input>,
+        dataflow_commands: blocking::Sender<Order>,
     ) -> EventLoop {
         let now = Instant::now();
         EventLoop {
-            lead: (assignment.index == 0).then(|| Lead::new(&assignment, &state, &tell)),
+            lead: (assignment.index == 0).then(|| Lead::new(&assignment, &state, &input_tx)),
             state,
             inputs,
-            tell,
+            input_tx,
             phase: Phase::Starting,
-            orders,
-            is_ending: false,
+            dataflow_commands,
+            is_stopping: false,
             dataflow: None,
-            dataflow_at: None,
-            down: BTreeMap::new(),
-            up: None,
-            heard: BTreeMap::new(),
-            looked: now,
-            gauge: RateMeter::new(now),
+            last_dataflow_event: None,
+            to_workers: BTreeMap::new(),
+            to_coordinator: None,
+            last_heard: BTreeMap::new(),
+            last_liveness_check: now,
+            rate_meter: RateMeter::new(now),
             edges: BTreeMap::new(),
             planner: PlannerVersion::CURRENT,
-            tally: WorkerMetrics::default(),
+            metrics: WorkerMetrics::default(),
             troubles: BTreeMap::new(),
             committed: assignment.begin.epoch,
             committed_at: now,
@@ -170,20 +170,20 @@ impl EventLoop {
     }
 
     /// Records the job's graph and planner version.
-    pub(super) fn computes(&mut self, graph: &Graph, planner: PlannerVersion) {
+    pub(super) fn set_graph(&mut self, graph: &Graph, planner: PlannerVersion) {
         self.edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
         self.planner = planner;
     }
 
     /// Runs the loop until `starting` completes.
-    pub(super) async fn during<T>(&mut self, starting: impl Future<Output = T>) -> Result<T, Shutdown> {
+    pub(super) async fn run_until<T>(&mut self, starting: impl Future<Output = T>) -> Result<T, Shutdown> {
         tokio::pin!(starting);
-        let mut beat = beat();
+        let mut heartbeat = heartbeat_interval();
         loop {
             tokio::select! {
                 done = &mut starting => return Ok(done),
-                Some(input) = self.inputs.recv() => self.hear(input)?,
-                _ = beat.tick() => self.check_liveness()?,
+                Some(input) = self.inputs.recv() => self.handle(input)?,
+                _ = heartbeat.tick() => self.check_liveness()?,
             }
         }
     }
@@ -191,17 +191,18 @@ impl EventLoop {
     /// Attaches the control connections.
     pub(super) fn connect(&mut self, control: Vec<(usize, Box<dyn Duplex>)>) {
         let now = Instant::now();
-        self.looked = now;
+        self.last_liveness_check = now;
         for (index, stream) in control {
-            self.heard.insert(index, now);
-            let tell = self.tell.clone();
+            self.last_heard.insert(index, now);
+            let input_tx = self.input_tx.clone();
             if self.lead.is_some() {
-                let sender =
-                    control_messages::attach(stream, move |up| drop(tell.send(Input::ToCoordinator(index, up))));
-                self.down.insert(index, sender);
+                let sender = control_messages::attach(stream, move |message| {
+                    drop(input_tx.send(Input::ToCoordinator(index, message)))
+                });
+                self.to_workers.insert(index, sender);
             } else {
-                self.up = Some(control_messages::attach(stream, move |down| {
-                    drop(tell.send(Input::FromCoordinator(down)))
+                self.to_coordinator = Some(control_messages::attach(stream, move |command| {
+                    drop(input_tx.send(Input::FromCoordinator(command)))
                 }));
             }
         }
@@ -209,83 +210,83 @@ impl EventLoop {
 
     /// Runs the loop from the start of the dataflow until the worker must exit.
     pub(super) async fn run(&mut self) -> Shutdown {
-        self.phase = if self.is_ending {
+        self.phase = if self.is_stopping {
             Phase::Draining
         } else {
             Phase::Running
         };
         self.committed_at = Instant::now();
-        self.until_over().await
+        self.run_until_shutdown().await
     }
 
     /// Writes the lost progress back to the masters, and ends the attempt.
-    pub(super) async fn catch_up(&mut self, ahead: Ahead) -> Shutdown {
-        self.request_commit(CommitRequest::CatchUp(ahead));
-        self.until_over().await
+    pub(super) async fn catch_up(&mut self, lost_progress: LostProgress) -> Shutdown {
+        self.request_commit(CommitRequest::CatchUp(lost_progress));
+        self.run_until_shutdown().await
     }
 
-    async fn until_over(&mut self) -> Shutdown {
-        let Err(over) = self.during(pending::<Infallible>()).await;
-        over
+    async fn run_until_shutdown(&mut self) -> Shutdown {
+        let Err(shutdown) = self.run_until(pending::<Infallible>()).await;
+        shutdown
     }
 
     /// Waits for the other workers to exit first, or they would take worker 0 for lost.
     pub(super) async fn wait_for_peers_to_exit(&mut self) {
         self.phase = Phase::Finished;
-        let all_gone = async {
-            while !self.down.is_empty() {
+        let all_exited = async {
+            while !self.to_workers.is_empty() {
                 match self.inputs.recv().await {
-                    Some(Input::ToCoordinator(worker, None)) => drop(self.down.remove(&worker)),
-                    Some(Input::Asked(question)) => drop(self.answer(question)),
+                    Some(Input::ToCoordinator(worker, None)) => drop(self.to_workers.remove(&worker)),
+                    Some(Input::HttpRequest(request)) => drop(self.on_control_request(request)),
                     _ => {}
                 }
             }
         };
-        if timeout(PEER_EXIT_TIMEOUT, all_gone).await.is_err() {
+        if timeout(PEER_EXIT_TIMEOUT, all_exited).await.is_err() {
             tracing::warn!("some workers did not exit in time");
         }
     }
 
     /// Reports the fatal error to the masters, with a short timeout.
-    pub(super) async fn fatal_error(&self, exit: Exit, text: String) {
-        let words = WorkerError {
+    pub(super) async fn report_fatal_error(&self, exit: Exit, text: String) {
+        let error = WorkerError {
             attempt: self.assignment.attempt,
             worker: self.assignment.index,
             code: exit.code(),
             text,
             at_ms: now_ms(),
         };
-        let words = serde_json::to_vec(&words).expect("a worker error is serializable");
-        let written = self.state.put(worker_error_key(&self.assignment.job), words);
+        let error = serde_json::to_vec(&error).expect("a worker error is serializable");
+        let written = self.state.put(worker_error_key(&self.assignment.job), error);
         if !matches!(timeout(REPORT_TIMEOUT, written).await, Ok(Ok(_))) {
             tracing::warn!("failed to report the worker's error to the masters");
         }
     }
 
-    fn hear(&mut self, input: Input) -> Result<(), Shutdown> {
+    fn handle(&mut self, input: Input) -> Result<(), Shutdown> {
         match input {
-            Input::Began(thread) => self.dataflow = Some(thread),
-            Input::Dataflow(event) => return self.learn(event),
-            Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.complete(epoch)),
-            Input::Written(report) => return self.tell_lead(ToCoordinator::Written(report)),
-            Input::DataflowEnded(end) => return self.dataflow_ended(end),
+            Input::Started(thread) => self.dataflow = Some(thread),
+            Input::Dataflow(event) => return self.on_dataflow_event(event),
+            Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.on_epoch_complete(epoch)),
+            Input::Written(report) => return self.send_to_coordinator(ToCoordinator::Written(report)),
+            Input::DataflowEnded(end) => return self.on_dataflow_end(end),
             Input::Trouble { place, text } => {
-                self.trouble(place, text);
+                self.set_trouble(place, text);
                 // The dataflow may be blocked by the same disk, and then sends no metrics.
-                self.tally.troubles = self.troubles.values().cloned().collect();
-                return self.tell_lead(ToCoordinator::Tally(self.tally.clone()));
+                self.metrics.troubles = self.troubles.values().cloned().collect();
+                return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
             }
-            Input::ToCoordinator(worker, up) => return self.hear_worker(worker, up),
-            Input::FromCoordinator(None) => return Err(lost(0, "connection closed")),
-            Input::FromCoordinator(Some(down)) => {
-                self.heard.insert(0, Instant::now());
-                return self.apply_command(down);
+            Input::ToCoordinator(worker, message) => return self.on_worker_message(worker, message),
+            Input::FromCoordinator(None) => return Err(peer_lost(0, "connection closed")),
+            Input::FromCoordinator(Some(command)) => {
+                self.last_heard.insert(0, Instant::now());
+                return self.apply_command(command);
             }
-            Input::CommittedSnapshot(counted) => {
-                let effects = self.lead.as_mut().map(|lead| lead.counted(counted));
+            Input::CommittedSnapshot(snapshot) => {
+                let effects = self.lead.as_mut().map(|lead| lead.on_committed(snapshot));
                 return self.apply_effects(effects.unwrap_or_default());
             }
-            Input::EndKnown => return self.apply_effects(vec![Effect::Tell(FromCoordinator::Home)]),
+            Input::CompletionCommitted => return self.apply_effects(vec![Effect::Broadcast(FromCoordinator::Exit)]),
             Input::CaughtUp => {
                 let why = "the masters were restored from a backup; the next attempt continues from the newest snapshot in the store";
                 return Err(Shutdown::because(Exit::Fenced, why));
@@ -294,33 +295,33 @@ impl EventLoop {
                 tracing::warn!(why, "fenced; exiting");
                 return Err(Exit::Fenced.into());
             }
-            Input::Unshared(why) => return Err(Shutdown::because(Exit::Usage, why)),
+            Input::StoreNotShared(why) => return Err(Shutdown::because(Exit::Usage, why)),
             Input::Defect(text) => return Err(Shutdown::because(Exit::Defect, text)),
-            Input::Asked(question) => return self.answer(question),
+            Input::HttpRequest(request) => return self.on_control_request(request),
         }
         Ok(())
     }
 
-    fn learn(&mut self, event: Event) -> Result<(), Shutdown> {
-        self.dataflow_at = Some(Instant::now());
+    fn on_dataflow_event(&mut self, event: Event) -> Result<(), Shutdown> {
+        self.last_dataflow_event = Some(Instant::now());
         match event {
             Event::Snapshot(_) | Event::Losses(_) => {}
-            Event::Trouble { vertex, trouble, .. } => self.trouble(vertex, trouble),
+            Event::Trouble { vertex, trouble, .. } => self.set_trouble(vertex, trouble),
             Event::Measures { epoch, measures } => {
-                self.tally = WorkerMetrics {
+                self.metrics = WorkerMetrics {
                     epoch,
-                    vertices: self.gauge.take(Instant::now(), measures),
+                    vertices: self.rate_meter.sample(Instant::now(), measures),
                     troubles: self.troubles.values().cloned().collect(),
                     memory_bytes: rates::memory_bytes(),
                 };
-                return self.tell_lead(ToCoordinator::Tally(self.tally.clone()));
+                return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
             }
         }
         Ok(())
     }
 
-    fn dataflow_ended(&mut self, end: End) -> Result<(), Shutdown> {
-        self.dataflow_at = None;
+    fn on_dataflow_end(&mut self, end: End) -> Result<(), Shutdown> {
+        self.last_dataflow_event = None;
         let ended = match end {
             End::Fault(fault) => return Err(Shutdown::because(Exit::Fault, fault)),
             End::Finished => Ended::Finished,
@@ -328,10 +329,10 @@ impl EventLoop {
         };
         self.phase = Phase::Finished;
         exit::expect_peer_exits();
-        self.tell_lead(ToCoordinator::Ended(ended))
+        self.send_to_coordinator(ToCoordinator::Ended(ended))
     }
 
-    fn trouble(&mut self, place: String, text: Option<String>) {
+    fn set_trouble(&mut self, place: String, text: Option<String>) {
         let Some(text) = text else {
             if self.troubles.remove(&place).is_some() {
                 tracing::info!(place, "problem resolved");
@@ -351,45 +352,47 @@ impl EventLoop {
         trouble.text = text;
     }
 
-    fn tell_lead(&mut self, up: ToCoordinator) -> Result<(), Shutdown> {
+    fn send_to_coordinator(&mut self, message: ToCoordinator) -> Result<(), Shutdown> {
         if self.lead.is_some() {
-            return self.hear_worker(0, Some(up));
+            return self.on_worker_message(0, Some(message));
         }
         // The connection's reader reports a loss.
-        self.up.iter().for_each(|lead| drop(lead.send(up.clone())));
+        self.to_coordinator
+            .iter()
+            .for_each(|lead| drop(lead.send(message.clone())));
         Ok(())
     }
 
-    fn tell_workers(&self, down: FromCoordinator) {
-        for worker in self.down.values() {
+    fn broadcast(&self, command: FromCoordinator) {
+        for worker in self.to_workers.values() {
             // The connection's reader reports a loss.
-            let _ = worker.send(down);
+            let _ = worker.send(command);
         }
     }
 
-    fn hear_worker(&mut self, worker: usize, up: Option<ToCoordinator>) -> Result<(), Shutdown> {
+    fn on_worker_message(&mut self, worker: usize, message: Option<ToCoordinator>) -> Result<(), Shutdown> {
         let Some(lead) = &mut self.lead else { return Ok(()) };
-        let Some(up) = up else {
-            self.down.remove(&worker);
-            self.heard.remove(&worker);
+        let Some(message) = message else {
+            self.to_workers.remove(&worker);
+            self.last_heard.remove(&worker);
             return match lead.coordinator.has_ended(worker) {
                 true => Ok(()),
-                false => Err(lost(worker, "connection closed")),
+                false => Err(peer_lost(worker, "connection closed")),
             };
         };
         if worker > 0 {
-            self.heard.insert(worker, Instant::now());
+            self.last_heard.insert(worker, Instant::now());
         }
-        let effects = lead.hear(worker, up);
+        let effects = lead.on_message(worker, message);
         self.apply_effects(effects)
     }
 
     fn apply_effects(&mut self, effects: Vec<Effect>) -> Result<(), Shutdown> {
         for effect in effects {
             match effect {
-                Effect::Tell(down) => {
-                    self.tell_workers(down);
-                    self.apply_command(down)?;
+                Effect::Broadcast(command) => {
+                    self.broadcast(command);
+                    self.apply_command(command)?;
                 }
                 Effect::Commit { manifest, savepoint } => self.request_commit(CommitRequest::Snapshot {
                     manifest,
@@ -404,8 +407,8 @@ impl EventLoop {
 
     /// The current counters of all vertices.
     fn totals(&self) -> Vec<VertexTotals> {
-        let tallies = self.lead.iter().flat_map(|lead| &lead.tallies);
-        let vertices = rates::sum(tallies.map(|tally| &*tally.vertices), 0);
+        let worker_metrics = self.lead.iter().flat_map(|lead| &lead.worker_metrics);
+        let vertices = rates::sum(worker_metrics.map(|metrics| &*metrics.vertices), 0);
         let total = |vertex: Vertex| VertexTotals {
             name: vertex.name,
             rows_in: vertex.rows_in,
@@ -423,10 +426,10 @@ impl EventLoop {
         }
     }
 
-    fn apply_command(&mut self, down: FromCoordinator) -> Result<(), Shutdown> {
-        let order = match down {
-            FromCoordinator::Beat => return Ok(()),
-            FromCoordinator::Home => return Err(Exit::Ended.into()),
+    fn apply_command(&mut self, command: FromCoordinator) -> Result<(), Shutdown> {
+        let order = match command {
+            FromCoordinator::Heartbeat => return Ok(()),
+            FromCoordinator::Exit => return Err(Exit::Ended.into()),
             FromCoordinator::Committed(epoch) => {
                 (self.committed, self.committed_at) = (epoch, Instant::now());
                 Order::Committed(epoch)
@@ -436,12 +439,12 @@ impl EventLoop {
             FromCoordinator::Drain => Order::Drain,
             FromCoordinator::Stop => Order::Stop,
         };
-        self.is_ending |= matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
-        if self.is_ending && self.phase == Phase::Running {
+        self.is_stopping |= matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
+        if self.is_stopping && self.phase == Phase::Running {
             self.phase = Phase::Draining;
         }
         // The dataflow may have ended already.
-        let _ = self.orders.send(order);
+        let _ = self.dataflow_commands.send(order);
         self.dataflow.iter().for_each(Thread::unpark);
         Ok(())
     }
@@ -451,22 +454,27 @@ impl EventLoop {
         let tuning = &self.assignment.tuning;
         let silence = Duration::from_millis(tuning.silence_ms);
         let stall = Duration::from_millis(tuning.stall_ms);
-        self.tell_workers(FromCoordinator::Beat);
-        self.up.iter().for_each(|lead| drop(lead.send(ToCoordinator::Beat)));
+        self.broadcast(FromCoordinator::Heartbeat);
+        self.to_coordinator
+            .iter()
+            .for_each(|lead| drop(lead.send(ToCoordinator::Heartbeat)));
         let now = Instant::now();
         // This process was paused, so its peers' silence means nothing.
-        if now.duration_since(self.looked) > silence / 2 {
-            self.heard.values_mut().for_each(|heard| *heard = now);
+        if now.duration_since(self.last_liveness_check) > silence / 2 {
+            self.last_heard.values_mut().for_each(|last_heard| *last_heard = now);
         }
-        self.looked = now;
+        self.last_liveness_check = now;
         if let Some((worker, _)) = self
-            .heard
+            .last_heard
             .iter()
-            .find(|(_, heard)| now.duration_since(**heard) > silence)
+            .find(|(_, last_heard)| now.duration_since(**last_heard) > silence)
         {
-            return Err(lost(*worker, "heartbeat timeout"));
+            return Err(peer_lost(*worker, "heartbeat timeout"));
         }
-        if self.dataflow_at.is_some_and(|at| now.duration_since(at) > stall) {
+        if self
+            .last_dataflow_event
+            .is_some_and(|at| now.duration_since(at) > stall)
+        {
             let why = format!(
                 "the dataflow of worker {} has been blocked for {stall:?}",
                 self.assignment.index
@@ -475,9 +483,9 @@ impl EventLoop {
         }
         // An epoch without input shows no progress until it ends.
         let epoch = Duration::from_millis(self.assignment.epoch_ms);
-        let computes = matches!(self.phase, Phase::Running | Phase::Draining);
+        let is_running = matches!(self.phase, Phase::Running | Phase::Draining);
         if let Some(lead) = &mut self.lead
-            && lead.stalled_for(computes) > stall + epoch
+            && lead.stalled_for(is_running) > stall + epoch
         {
             return Err(Shutdown::because(
                 Exit::Stalled,
@@ -487,23 +495,23 @@ impl EventLoop {
         Ok(())
     }
 
-    fn answer(&mut self, question: ControlRequest) -> Result<(), Shutdown> {
-        match question {
-            ControlRequest::Status(answer) => drop(answer.send(self.status())),
-            ControlRequest::Savepoint(answer) => match self.check() {
+    fn on_control_request(&mut self, request: ControlRequest) -> Result<(), Shutdown> {
+        match request {
+            ControlRequest::Status(reply) => drop(reply.send(self.status())),
+            ControlRequest::Savepoint(reply) => match self.require_coordinator() {
                 Ok(lead) => {
-                    let effects = lead.savepoint(answer);
+                    let effects = lead.savepoint(reply);
                     return self.apply_effects(effects);
                 }
-                Err(refusal) => drop(answer.send(Err(refusal))),
+                Err(error) => drop(reply.send(Err(error))),
             },
-            ControlRequest::Stop(stop, answer) => {
+            ControlRequest::Stop(stop, reply) => {
                 let effects = self.stop(stop);
-                let (answered, effects) = match effects {
+                let (result, effects) = match effects {
                     Ok(effects) => (Ok(()), effects),
-                    Err(refusal) => (Err(refusal), Vec::new()),
+                    Err(error) => (Err(error), Vec::new()),
                 };
-                let _ = answer.send(answered);
+                let _ = reply.send(result);
                 return self.apply_effects(effects);
             }
         }
@@ -511,14 +519,14 @@ impl EventLoop {
     }
 
     fn stop(&mut self, stop: Stop) -> Result<Vec<Effect>, HttpError> {
-        let lead = self.check()?;
+        let lead = self.require_coordinator()?;
         let stopping = lead.coordinator.stopping();
         let effects = lead.coordinator.stop(stop);
         effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping, in the mode {stopping:?}")))
     }
 
     /// Checks that this worker can accept a control request now.
-    fn check(&mut self) -> Result<&mut Lead, HttpError> {
+    fn require_coordinator(&mut self) -> Result<&mut Lead, HttpError> {
         let first = &self.assignment.peers[0];
         match (&mut self.lead, self.phase) {
             (None, _) => Err(HttpError::conflict(format!(
@@ -545,11 +553,13 @@ impl EventLoop {
     }
 
     fn status(&self) -> Status {
-        let own = std::slice::from_ref(&self.tally);
-        let tallies = self.lead.as_ref().map_or(own, |lead| &lead.tallies);
+        let local_metrics = std::slice::from_ref(&self.metrics);
+        let worker_metrics = self.lead.as_ref().map_or(local_metrics, |lead| &lead.worker_metrics);
         let clock = i64::try_from(now_ms()).unwrap_or(i64::MAX);
-        let troubles = tallies.iter().flat_map(|tally| tally.troubles.iter().cloned());
-        let mut vertices = rates::sum(tallies.iter().map(|tally| &*tally.vertices), clock);
+        let troubles = worker_metrics
+            .iter()
+            .flat_map(|metrics| metrics.troubles.iter().cloned());
+        let mut vertices = rates::sum(worker_metrics.iter().map(|metrics| &*metrics.vertices), clock);
         self.connect_vertices(&mut vertices);
         Status {
             job: job_id::name(&self.assignment.job).to_owned(),
@@ -557,26 +567,26 @@ impl EventLoop {
             index: self.assignment.index,
             phase: self.phase,
             workers: self.assignment.peers.len(),
-            alive: 1 + self.heard.len(),
-            epoch: self.tally.epoch,
+            alive: 1 + self.last_heard.len(),
+            epoch: self.metrics.epoch,
             committed: self.committed,
             committed_age_ms: u64::try_from(self.committed_at.elapsed().as_millis()).unwrap_or(u64::MAX),
             snapshot: self.lead.as_ref().and_then(|lead| lead.snapshot),
             savepoints: self.lead.as_ref().map_or_else(Vec::new, |lead| lead.savepoints.clone()),
             vertices,
             troubles: troubles.collect(),
-            memory_bytes: tallies.iter().map(|tally| tally.memory_bytes).sum(),
+            memory_bytes: worker_metrics.iter().map(|metrics| metrics.memory_bytes).sum(),
         }
     }
 }
 
-fn beat() -> Interval {
-    let mut beat = interval(BEAT_EVERY);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    beat
+fn heartbeat_interval() -> Interval {
+    let mut heartbeat = interval(HEARTBEAT_INTERVAL);
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    heartbeat
 }
 
-fn lost(worker: usize, why: &str) -> Shutdown {
+fn peer_lost(worker: usize, why: &str) -> Shutdown {
     tracing::warn!(worker, why, "lost a peer; exiting so that the job can restart");
     Exit::PeerLost.into()
 }

@@ -25,8 +25,8 @@ pub(super) fn expect_peer_exits() {
 
 /// Exits at the first panic of any thread. The panic is reported to the calling thread, unless that is the one
 /// panicking.
-pub(super) fn install_panic_hook(tell: mpsc::UnboundedSender<Input>) {
-    let shell = thread::current().id();
+pub(super) fn install_panic_hook(input_tx: mpsc::UnboundedSender<Input>) {
+    let main_thread = thread::current().id();
     std::panic::set_hook(Box::new(move |info| {
         let payload = info.payload();
         let message = payload.downcast_ref::<&str>().copied();
@@ -41,19 +41,19 @@ pub(super) fn install_panic_hook(tell: mpsc::UnboundedSender<Input>) {
                 }
             }
             tracing::warn!(cause = message, "lost a peer; exiting so that the job can restart");
-            end(Exit::PeerLost);
+            exit_process(Exit::PeerLost);
         }
         let at = info.location().map(ToString::to_string).unwrap_or_default();
         tracing::error!(cause = message, at, "worker panicked; exiting");
-        if thread::current().id() != shell {
-            let _ = tell.send(Input::Defect(format!("{message}, at {at}")));
+        if thread::current().id() != main_thread {
+            let _ = input_tx.send(Input::Defect(format!("{message}, at {at}")));
             thread::sleep(REPORT_TIMEOUT);
         }
-        end(Exit::Defect);
+        exit_process(Exit::Defect);
     }));
 }
 
 /// Exits the process immediately.
-fn end(exit: Exit) -> ! {
+fn exit_process(exit: Exit) -> ! {
     std::process::exit(i32::from(exit.code()));
 }

@@ -27,7 +27,7 @@ pub(super) const JOB_BYTES_MAX: usize = 128;
 pub(super) const HEAD_BYTES: usize = 10;
 
 /// The length of a response.
-pub(super) const ANSWER_BYTES: usize = 1 + 8 + 1 + NONCE_BYTES;
+pub(super) const RESPONSE_BYTES: usize = 1 + 8 + 1 + NONCE_BYTES;
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,14 +54,14 @@ pub(super) struct Hello {
     pub(super) member: Member,
     pub(super) channel: Channel,
     /// True if both ends appear to be on the same host.
-    pub(super) near: bool,
+    pub(super) is_same_host: bool,
     /// Prevents the replay of a proof.
     pub(super) nonce: [u8; NONCE_BYTES],
 }
 
 /// The response of the accepting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct HelloResponse {
     pub(super) verdict: Verdict,
     pub(super) attempt: u64,
     /// True if TLS starts now, because at least one side sees a remote peer.
@@ -112,7 +112,7 @@ impl Hello {
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&peers.to_be_bytes());
         bytes.push(self.channel as u8);
-        bytes.push(self.near.into());
+        bytes.push(self.is_same_host.into());
         bytes.extend_from_slice(&self.nonce);
         bytes.extend_from_slice(job.as_bytes());
         bytes
@@ -132,7 +132,7 @@ impl Hello {
         let channel = [Channel::Data, Channel::Control]
             .into_iter()
             .find(|known| *known as u8 == *channel)?;
-        let (near, rest) = rest.split_first()?;
+        let (is_same_host, rest) = rest.split_first()?;
         let (nonce, job) = rest.split_first_chunk()?;
         Some(Hello {
             member: Member {
@@ -142,7 +142,7 @@ impl Hello {
                 peers: u32::from_be_bytes(*peers),
             },
             channel,
-            near: *near == 1,
+            is_same_host: *is_same_host == 1,
             nonce: *nonce,
         })
     }
@@ -150,7 +150,7 @@ impl Hello {
 
 impl Member {
     /// Validates the hello of a connecting worker.
-    pub(super) fn judge(&self, hello: &Hello) -> Verdict {
+    pub(super) fn validate(&self, hello: &Hello) -> Verdict {
         let other = &hello.member;
         match () {
             () if self.job != other.job => Verdict::OtherJob,
@@ -164,16 +164,16 @@ impl Member {
     }
 }
 
-impl Answer {
-    pub(super) fn encode(&self) -> [u8; ANSWER_BYTES] {
-        let mut bytes = [self.verdict as u8; ANSWER_BYTES];
+impl HelloResponse {
+    pub(super) fn encode(&self) -> [u8; RESPONSE_BYTES] {
+        let mut bytes = [self.verdict as u8; RESPONSE_BYTES];
         bytes[1..9].copy_from_slice(&self.attempt.to_be_bytes());
         bytes[9] = self.encrypted.into();
         bytes[10..].copy_from_slice(&self.nonce);
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8; ANSWER_BYTES]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8; RESPONSE_BYTES]) -> Option<Self> {
         use Verdict::{Accepted, OtherAttempt, OtherIndex, OtherJob, OtherSize};
         let verdict = [Accepted, OtherJob, OtherAttempt, OtherSize, OtherIndex]
             .into_iter()
@@ -206,7 +206,7 @@ mod tests {
         Hello {
             member,
             channel: Channel::Data,
-            near: true,
+            is_same_host: true,
             nonce: [7; NONCE_BYTES],
         }
     }
@@ -219,45 +219,45 @@ mod tests {
         assert_eq!(Hello::decode(rest), Some(hello(member())));
         assert_eq!(Hello::rest_bytes(b"GET / HTTP"), None);
         assert_eq!(Hello::decode(&rest[..20]), None);
-        let answer = Answer {
+        let response = HelloResponse {
             verdict: Verdict::OtherSize,
             attempt: 3,
             encrypted: true,
             nonce: [9; NONCE_BYTES],
         };
-        assert_eq!(Answer::decode(&answer.encode()), Some(answer));
-        assert_eq!(Answer::decode(&[9; ANSWER_BYTES]), None);
+        assert_eq!(HelloResponse::decode(&response.encode()), Some(response));
+        assert_eq!(HelloResponse::decode(&[9; RESPONSE_BYTES]), None);
     }
 
     #[test]
     fn only_the_same_job_attempt_and_size_is_let_in() {
-        let (me, peer) = (member(), Member { index: 2, ..member() });
-        let judge = |me: &Member, member| me.judge(&hello(member));
-        assert_eq!(judge(&me, peer.clone()), Verdict::Accepted);
+        let (identity, peer) = (member(), Member { index: 2, ..member() });
+        let judge = |identity: &Member, member| identity.validate(&hello(member));
+        assert_eq!(judge(&identity, peer.clone()), Verdict::Accepted);
         let other = Member {
             job: "other".into(),
             ..peer.clone()
         };
-        assert_eq!(judge(&me, other), Verdict::OtherJob);
+        assert_eq!(judge(&identity, other), Verdict::OtherJob);
         let other = Member {
             attempt: 2,
             ..peer.clone()
         };
-        assert_eq!(judge(&me, other), Verdict::OtherAttempt);
+        assert_eq!(judge(&identity, other), Verdict::OtherAttempt);
         let other = Member {
             peers: 5,
             ..peer.clone()
         };
-        assert_eq!(judge(&me, other), Verdict::OtherSize);
+        assert_eq!(judge(&identity, other), Verdict::OtherSize);
         for index in [1, 4] {
             let other = Member { index, ..peer.clone() };
-            assert_eq!(judge(&me, other), Verdict::OtherIndex);
+            assert_eq!(judge(&identity, other), Verdict::OtherIndex);
         }
         let control = Hello {
             channel: Channel::Control,
             ..hello(peer)
         };
-        assert_eq!(me.judge(&control), Verdict::OtherIndex);
-        assert_eq!(Member { index: 0, ..me }.judge(&control), Verdict::Accepted);
+        assert_eq!(identity.validate(&control), Verdict::OtherIndex);
+        assert_eq!(Member { index: 0, ..identity }.validate(&control), Verdict::Accepted);
     }
 }

@@ -24,8 +24,8 @@ use crate::assignment::Savepoint;
 use crate::report::{Status, Stop, StopRequest};
 use crate::{metrics, redact};
 
-const HEADERS_WITHIN: Duration = Duration::from_secs(15);
-const BODY_WITHIN: Duration = Duration::from_secs(5);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(15);
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_BYTES_MAX: usize = 4_096;
 const BUFFER_BYTES_MAX: usize = 16_384;
 
@@ -41,19 +41,19 @@ pub(super) enum ControlRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HttpError {
     status: StatusCode,
-    why: String,
+    message: String,
 }
 
 impl HttpError {
     /// The request is valid, but the job's state does not allow it.
-    pub(super) fn conflict(why: impl Into<String>) -> HttpError {
-        HttpError::new(StatusCode::CONFLICT, why)
+    pub(super) fn conflict(message: impl Into<String>) -> HttpError {
+        HttpError::new(StatusCode::CONFLICT, message)
     }
 
-    fn new(status: StatusCode, why: impl Into<String>) -> HttpError {
+    fn new(status: StatusCode, message: impl Into<String>) -> HttpError {
         HttpError {
             status,
-            why: why.into(),
+            message: message.into(),
         }
     }
 }
@@ -65,16 +65,16 @@ pub(super) struct HttpApi {
     pub(super) ask: mpsc::UnboundedSender<Input>,
 }
 
-type Page = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
 impl HttpApi {
     /// Serves a connection until it is closed.
     pub(super) async fn serve(&self, stream: TcpStream) {
         let service = service_fn(|request| async move {
-            let answer = self.answer(request).await;
-            Ok::<_, Infallible>(answer.unwrap_or_else(|refusal| {
-                let mut page = json_page(refusal.status, &json!({ "error": refusal.why }));
-                if refusal.status == StatusCode::METHOD_NOT_ALLOWED {
+            let answer = self.handle(request).await;
+            Ok::<_, Infallible>(answer.unwrap_or_else(|error| {
+                let mut page = json_response(error.status, &json!({ "error": error.message }));
+                if error.status == StatusCode::METHOD_NOT_ALLOWED {
                     page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
                 }
                 page
@@ -82,7 +82,7 @@ impl HttpApi {
         });
         let served = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADERS_WITHIN)
+            .header_read_timeout(HEADERS_TIMEOUT)
             .max_buf_size(BUFFER_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
             .await;
@@ -91,30 +91,30 @@ impl HttpApi {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Result<Page, HttpError> {
+    async fn handle(&self, request: Request<Incoming>) -> Result<HttpResponse, HttpError> {
         let path = request.uri().path().to_owned();
         match (request.method(), &*path) {
             (&Method::GET, "/v1/status") => {
                 let mut status = self.ask(ControlRequest::Status).await?;
-                if self.check(&request).is_err() {
+                if self.authenticate(&request).is_err() {
                     redact::report(&mut status);
                 }
-                Ok(json_page(StatusCode::OK, &status))
+                Ok(json_response(StatusCode::OK, &status))
             }
             (&Method::GET, "/metrics") => {
                 let text = metrics::render_reports(&[&self.ask(ControlRequest::Status).await?]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
             }
             (&Method::POST, "/v1/savepoint") => {
-                self.check(&request)?;
+                self.authenticate(&request)?;
                 let savepoint = self.ask(ControlRequest::Savepoint).await??;
-                Ok(json_page(StatusCode::OK, &savepoint))
+                Ok(json_response(StatusCode::OK, &savepoint))
             }
             (&Method::POST, "/v1/stop") => {
-                self.check(&request)?;
+                self.authenticate(&request)?;
                 let mode = stop_mode(request).await?;
                 self.ask(|answer| ControlRequest::Stop(mode, answer)).await??;
-                Ok(json_page(StatusCode::ACCEPTED, &json!({})))
+                Ok(json_response(StatusCode::ACCEPTED, &json!({})))
             }
             (_, "/v1/status" | "/metrics" | "/v1/savepoint" | "/v1/stop") => Err(HttpError::new(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -127,50 +127,50 @@ impl HttpApi {
         }
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> Result<T, HttpError> {
-        let (answer, answered) = oneshot::channel();
-        let _ = self.ask.send(Input::Asked(question(answer)));
-        let gone = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the worker is exiting");
-        answered.await.map_err(gone)
+    async fn ask<T>(&self, make_request: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> Result<T, HttpError> {
+        let (answer, response) = oneshot::channel();
+        let _ = self.ask.send(Input::HttpRequest(make_request(answer)));
+        let exiting = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the worker is exiting");
+        response.await.map_err(exiting)
     }
 
-    fn check(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
-        let given = request
+    fn authenticate(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
+        let presented = request
             .headers()
             .get(AUTHORIZATION)
             .map_or(&b""[..], HeaderValue::as_bytes);
-        let given = given.strip_prefix(b"Bearer ").unwrap_or_default();
+        let presented = presented.strip_prefix(b"Bearer ").unwrap_or_default();
         let token = self.token.as_bytes();
         // A constant-time comparison.
-        let differing = token.iter().zip(given).fold(0, |all, (a, b)| all | (a ^ b));
-        if given.len() == token.len() && differing == 0 {
+        let differing = token.iter().zip(presented).fold(0, |all, (a, b)| all | (a ^ b));
+        if presented.len() == token.len() && differing == 0 {
             return Ok(());
         }
-        let why = "expected `Authorization: Bearer` and the token of the attempt";
-        Err(HttpError::new(StatusCode::UNAUTHORIZED, why))
+        let message = "expected `Authorization: Bearer` and the token of the attempt";
+        Err(HttpError::new(StatusCode::UNAUTHORIZED, message))
     }
 }
 
 async fn stop_mode(request: Request<Incoming>) -> Result<Stop, HttpError> {
-    let bad = |why: String| {
+    let bad_request = |message: String| {
         let accepted = r#"expected {"mode": "savepoint"}, {"mode": "drain"} or {"mode": "now"}"#;
-        HttpError::new(StatusCode::BAD_REQUEST, format!("{accepted}: {why}"))
+        HttpError::new(StatusCode::BAD_REQUEST, format!("{accepted}: {message}"))
     };
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
-    let body = timeout(BODY_WITHIN, body)
+    let body = timeout(BODY_TIMEOUT, body)
         .await
-        .map_err(|_| bad("timed out reading the body".into()))?;
-    let body = body.map_err(|error| bad(error.to_string()))?.to_bytes();
-    let request: StopRequest = serde_json::from_slice(&body).map_err(|error| bad(error.to_string()))?;
+        .map_err(|_| bad_request("timed out reading the body".into()))?;
+    let body = body.map_err(|error| bad_request(error.to_string()))?.to_bytes();
+    let request: StopRequest = serde_json::from_slice(&body).map_err(|error| bad_request(error.to_string()))?;
     Ok(request.mode)
 }
 
-fn json_page(status: StatusCode, body: &impl Serialize) -> Page {
+fn json_response(status: StatusCode, body: &impl Serialize) -> HttpResponse {
     let bytes = serde_json::to_vec(body).expect("a response is serializable");
     page(status, "application/json", bytes.into())
 }
 
-fn page(status: StatusCode, content_type: &'static str, body: Bytes) -> Page {
+fn page(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
     let mut page = Response::new(Full::new(body));
     *page.status_mut() = status;
     page.headers_mut()

@@ -11,12 +11,12 @@ use super::control_messages::{ToCoordinator, WorkerMetrics};
 use super::coordinator::{Coordinator, Effect};
 use super::event_loop::Input;
 use super::http_api::HttpError;
-use super::{snapshots, troubles_of};
+use super::{snapshots, trouble_reporter};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
 
 /// The reply channel of a savepoint request.
-pub(super) type SavepointAnswer = oneshot::Sender<Result<Savepoint, HttpError>>;
+pub(super) type SavepointReply = oneshot::Sender<Result<Savepoint, HttpError>>;
 
 #[derive(Debug)]
 pub(super) struct CommittedSnapshot {
@@ -30,91 +30,91 @@ pub(super) struct CommittedSnapshot {
 #[derive(Debug)]
 pub(super) struct Lead {
     pub(super) coordinator: Coordinator,
-    pub(super) tallies: Vec<WorkerMetrics>,
+    pub(super) worker_metrics: Vec<WorkerMetrics>,
     pub(super) savepoints: Vec<Savepoint>,
     pub(super) snapshot: Option<Snapshot>,
-    wishes: mpsc::UnboundedSender<CommitRequest>,
+    commit_requests: mpsc::UnboundedSender<CommitRequest>,
     /// Pending savepoint requests, with their epochs.
-    waiting: Vec<(u64, SavepointAnswer)>,
+    pending_savepoints: Vec<(u64, SavepointReply)>,
     /// When each uncommitted epoch was complete on this worker.
     complete_at: BTreeMap<u64, Instant>,
-    moved_at: Instant,
+    last_progress_at: Instant,
 }
 
 impl Lead {
     /// Starts the committer.
-    pub(super) fn new(assignment: &Assignment, state: &State, tell: &mpsc::UnboundedSender<Input>) -> Lead {
-        let chores = snapshots::manifest_writer(assignment, troubles_of("manifests", tell));
-        let (wishes, wished) = mpsc::unbounded_channel();
-        tokio::spawn(Committer::new(assignment, state.clone(), chores, tell.clone()).serve(wished));
+    pub(super) fn new(assignment: &Assignment, state: &State, input_tx: &mpsc::UnboundedSender<Input>) -> Lead {
+        let store_tasks = snapshots::manifest_writer(assignment, trouble_reporter("manifests", input_tx));
+        let (commit_requests, commit_rx) = mpsc::unbounded_channel();
+        tokio::spawn(Committer::new(assignment, state.clone(), store_tasks, input_tx.clone()).serve(commit_rx));
         Lead {
             coordinator: Coordinator::new(assignment),
-            tallies: vec![WorkerMetrics::default(); assignment.peers.len()],
+            worker_metrics: vec![WorkerMetrics::default(); assignment.peers.len()],
             savepoints: assignment.begin.savepoints.clone(),
             snapshot: None,
-            wishes,
-            waiting: Vec::new(),
+            commit_requests,
+            pending_savepoints: Vec::new(),
             complete_at: BTreeMap::new(),
-            moved_at: Instant::now(),
+            last_progress_at: Instant::now(),
         }
     }
 
     /// Records that an epoch is complete on worker 0.
-    pub(super) fn complete(&mut self, epoch: u64) {
+    pub(super) fn on_epoch_complete(&mut self, epoch: u64) {
         self.complete_at.insert(epoch, Instant::now());
     }
 
     /// Handles a message from a worker.
-    pub(super) fn hear(&mut self, worker: usize, up: ToCoordinator) -> Vec<Effect> {
-        match up {
-            ToCoordinator::Beat => Vec::new(),
-            ToCoordinator::Tally(tally) => {
-                if let Some(known) = self.tallies.get_mut(worker) {
-                    let counts = |tally: &WorkerMetrics| -> u64 {
-                        let vertices = tally.vertices.iter();
+    pub(super) fn on_message(&mut self, worker: usize, message: ToCoordinator) -> Vec<Effect> {
+        match message {
+            ToCoordinator::Heartbeat => Vec::new(),
+            ToCoordinator::Metrics(metrics) => {
+                if let Some(previous) = self.worker_metrics.get_mut(worker) {
+                    let row_count = |metrics: &WorkerMetrics| -> u64 {
+                        let vertices = metrics.vertices.iter();
                         vertices.map(|vertex| vertex.rows_in + vertex.rows_out).sum()
                     };
-                    if counts(known) != counts(&tally) {
-                        self.moved_at = Instant::now();
+                    if row_count(previous) != row_count(&metrics) {
+                        self.last_progress_at = Instant::now();
                     }
-                    *known = tally;
+                    *previous = metrics;
                 }
                 Vec::new()
             }
             ToCoordinator::Written(report) => {
-                self.moved_at = Instant::now();
-                self.coordinator.written(report)
+                self.last_progress_at = Instant::now();
+                self.coordinator.on_part_written(report)
             }
-            ToCoordinator::Ended(ended) => self.coordinator.ended(worker, ended),
+            ToCoordinator::Ended(ended) => self.coordinator.on_worker_finished(worker, ended),
         }
     }
 
-    /// How long the job has made no progress without a known reason.
-    pub(super) fn stalled_for(&mut self, computes: bool) -> Duration {
+    /// The time for which the job has made no progress without a known reason.
+    pub(super) fn stalled_for(&mut self, is_running: bool) -> Duration {
         // A worker that waits for a store, the masters or another system reports a problem.
-        let is_known = self.tallies.iter().any(|tally| !tally.troubles.is_empty());
+        let has_trouble = self.worker_metrics.iter().any(|metrics| !metrics.troubles.is_empty());
         // A worker sends its first metrics only after it has loaded its state, which can take long.
-        let is_loading = self.tallies.iter().any(|tally| tally.vertices.is_empty());
-        if is_known || is_loading || !computes || self.coordinator.is_committing() {
-            self.moved_at = Instant::now();
+        let is_loading = self.worker_metrics.iter().any(|metrics| metrics.vertices.is_empty());
+        if has_trouble || is_loading || !is_running || self.coordinator.is_committing() {
+            self.last_progress_at = Instant::now();
         }
-        self.moved_at.elapsed()
+        self.last_progress_at.elapsed()
     }
 
     pub(super) fn request_commit(&self, request: CommitRequest) {
         // The committer stops only after it has reported that the attempt is fenced.
-        let _ = self.wishes.send(request);
+        let _ = self.commit_requests.send(request);
     }
 
-    pub(super) fn savepoint(&mut self, answer: SavepointAnswer) -> Vec<Effect> {
+    pub(super) fn savepoint(&mut self, reply: SavepointReply) -> Vec<Effect> {
         let (epoch, effects) = self.coordinator.savepoint();
-        self.waiting.push((epoch, answer));
+        self.pending_savepoints.push((epoch, reply));
         effects
     }
 
-    pub(super) fn counted(&mut self, counted: CommittedSnapshot) -> Vec<Effect> {
-        let CommittedSnapshot { epoch, bytes, .. } = counted;
-        self.savepoints = counted.savepoints;
+    pub(super) fn on_committed(&mut self, snapshot: CommittedSnapshot) -> Vec<Effect> {
+        let CommittedSnapshot { epoch, bytes, .. } = snapshot;
+        self.savepoints = snapshot.savepoints;
         let later = epoch.checked_add(1).map(|next| self.complete_at.split_off(&next));
         let since = self
             .complete_at
@@ -126,15 +126,15 @@ impl Lead {
             epoch,
             took_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             bytes,
-            new_bytes: counted.new_bytes,
+            new_bytes: snapshot.new_bytes,
         });
         let newest = self.savepoints.iter().rfind(|savepoint| savepoint.epoch == epoch);
-        for (wanted, answer) in std::mem::take(&mut self.waiting) {
+        for (wanted, reply) in std::mem::take(&mut self.pending_savepoints) {
             match newest {
-                Some(savepoint) if wanted <= epoch => drop(answer.send(Ok(savepoint.clone()))),
-                _ => self.waiting.push((wanted, answer)),
+                Some(savepoint) if wanted <= epoch => drop(reply.send(Ok(savepoint.clone()))),
+                _ => self.pending_savepoints.push((wanted, reply)),
             }
         }
-        self.coordinator.committed_now(epoch)
+        self.coordinator.on_committed(epoch)
     }
 }

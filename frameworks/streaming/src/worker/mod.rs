@@ -90,7 +90,7 @@ use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, SECRET_VARIABL
 use crate::report::Exit;
 
 /// The timeout of a request to the masters, after which it is retried and reported as a problem.
-const MASTERS_WITHIN: Duration = Duration::from_secs(3);
+const MASTERS_TIMEOUT: Duration = Duration::from_secs(3);
 const TOKEN_BYTES_MAX: usize = 32;
 
 /// A worker has no arguments. Its assignment is in its environment.
@@ -123,7 +123,7 @@ pub fn main(_: WorkerArgs) -> ExitCode {
             run(assignment, graph).into()
         }
         Program::Own => refuse(&AssignmentError(
-            "program: expected sql: this program defines no job".to_owned(),
+            "program: expected a SQL script, because this worker executable defines no Rust job".to_owned(),
         )),
     }
 }
@@ -142,14 +142,14 @@ pub fn assignment() -> Result<Assignment, AssignmentError> {
         .map_err(|_| AssignmentError("expected the assignment of a worker, as JSON".to_owned()))?;
     let assignment: Assignment = serde_json::from_str(&text).map_err(|error| AssignmentError(error.to_string()))?;
     if !assignment.is_cleanup() {
-        check(&assignment)?;
+        validate(&assignment)?;
     }
     Ok(assignment)
 }
 
 /// Logs an invalid assignment, and returns the exit code.
 pub fn refuse(error: &AssignmentError) -> ExitCode {
-    log();
+    init_logging();
     tracing::error!(%error, "failed to start the worker");
     Exit::Usage.into()
 }
@@ -160,11 +160,11 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
 ///
 /// Logs to stderr at the level in `PROFFER_STREAM_LOG_LEVEL` (default `info`), unless logging is already set up.
 pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph, E> + Send + Sync + 'static) -> Exit {
-    log();
+    init_logging();
     if assignment.is_cleanup() {
         return cleanup::run(&assignment, || build().map_err(|error| error.to_string()));
     }
-    let (me, masters) = match check(&assignment) {
+    let (identity, masters) = match validate(&assignment) {
         Ok(checked) => checked,
         Err(error) => {
             tracing::error!(%error, "failed to start the worker");
@@ -179,88 +179,88 @@ pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph,
         }
     };
     let build = move || build().map_err(|error| error.to_string());
-    let exit = runtime.block_on(live(assignment, me, masters, Arc::new(build)));
+    let exit = runtime.block_on(run_worker(assignment, identity, masters, Arc::new(build)));
     runtime.shutdown_background();
     tracing::info!(?exit, "worker exiting");
     exit
 }
 
-fn log() {
+fn init_logging() {
     let level = std::env::var("PROFFER_STREAM_LOG_LEVEL").unwrap_or_default();
     program::start_logging(if level.is_empty() { "info" } else { &level });
 }
 
 type Build = dyn Fn() -> Result<Graph, String> + Send + Sync;
 
-async fn live(assignment: Assignment, me: LocalWorker, masters: Masters, build: Arc<Build>) -> Exit {
-    let (tell, inputs) = mpsc::unbounded_channel();
-    exit::install_panic_hook(tell.clone());
-    let state = State::of(masters, &*assignment.namespace).timeout(MASTERS_WITHIN);
-    let (order, orders) = blocking::channel();
-    let mut shell = EventLoop::new(assignment.clone(), state, inputs, tell.clone(), order);
-    let over = match start(&mut shell, &assignment, me, build, tell, orders).await {
-        Ok(()) => shell.run().await,
-        Err(over) => over,
+async fn run_worker(assignment: Assignment, identity: LocalWorker, masters: Masters, build: Arc<Build>) -> Exit {
+    let (input_tx, inputs) = mpsc::unbounded_channel();
+    exit::install_panic_hook(input_tx.clone());
+    let state = State::of(masters, &*assignment.namespace).timeout(MASTERS_TIMEOUT);
+    let (commands_tx, commands) = blocking::channel();
+    let mut event_loop = EventLoop::new(assignment.clone(), state, inputs, input_tx.clone(), commands_tx);
+    let shutdown = match start(&mut event_loop, &assignment, identity, build, input_tx, commands).await {
+        Ok(()) => event_loop.run().await,
+        Err(shutdown) => shutdown,
     };
-    if let Some(why) = over.fatal_error {
-        tracing::error!(why, exit = ?over.exit, "the job failed");
-        shell.fatal_error(over.exit, why).await;
+    if let Some(why) = shutdown.fatal_error {
+        tracing::error!(why, exit = ?shutdown.exit, "the job failed");
+        event_loop.report_fatal_error(shutdown.exit, why).await;
     }
-    if over.exit == Exit::Ended {
-        shell.wait_for_peers_to_exit().await;
+    if shutdown.exit == Exit::Ended {
+        event_loop.wait_for_peers_to_exit().await;
     }
-    over.exit
+    shutdown.exit
 }
 
 /// Connects to the peers, restores the snapshot and starts the dataflow.
 async fn start(
-    shell: &mut EventLoop,
+    event_loop: &mut EventLoop,
     assignment: &Assignment,
-    me: LocalWorker,
+    identity: LocalWorker,
     build: Arc<Build>,
-    tell: mpsc::UnboundedSender<Input>,
-    orders: blocking::Receiver<Order>,
+    input_tx: mpsc::UnboundedSender<Input>,
+    commands: blocking::Receiver<Order>,
 ) -> Result<(), Shutdown> {
     // Report an invalid program before waiting for peers.
     build().map_err(|error| Shutdown::because(Exit::Program, error))?;
     shared_store::check_outlives_task(&assignment.store).map_err(|why| Shutdown::because(Exit::Usage, why))?;
-    let begun = Instant::now();
-    let deadline = begun + Duration::from_millis(assignment.tuning.connect_ms);
+    let started_at = Instant::now();
+    let deadline = started_at + Duration::from_millis(assignment.tuning.connect_ms);
     let address = &assignment.peers[assignment.index];
-    let listener = shell.during(port::listen(address, deadline)).await?;
+    let listener = event_loop.run_until(port::listen(address, deadline)).await?;
     let listener = listener.map_err(|error| {
         let why = format!("failed to listen on {address}: {error}");
         Shutdown::because(Exit::PeersMissing, why)
     })?;
-    let (arrive, mut arrivals) = mpsc::unbounded_channel();
-    let pages = HttpApi {
+    let (arrivals_tx, mut arrivals) = mpsc::unbounded_channel();
+    let http_api = HttpApi {
         token: assignment.token.clone(),
-        ask: tell.clone(),
+        ask: input_tx.clone(),
     };
-    tokio::spawn(Acceptor::new(me.clone(), arrive, pages).serve(listener));
+    tokio::spawn(Acceptor::new(identity.clone(), arrivals_tx, http_api).serve(listener));
 
-    let restored = restore(assignment.clone(), deadline, &tell);
+    let restored = restore(assignment.clone(), deadline, &input_tx);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
-    let connecting = connections::connect(&me, &assignment.peers, &mut arrivals, deadline, silence);
-    let mesh = shell.during(connecting).await?.map_err(no_mesh)?;
-    tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?begun.elapsed(), "connected to all peers");
-    shell.connect(mesh.control);
-    let begin = compute(assignment, mesh.data, tell, orders)?;
-    let restored = shell.during(restored).await?;
+    let connecting = connections::connect(&identity, &assignment.peers, &mut arrivals, deadline, silence);
+    let mesh = event_loop.run_until(connecting).await?.map_err(no_mesh)?;
+    tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?started_at.elapsed(), "connected to all peers");
+    event_loop.connect(mesh.control);
+    let begin = spawn_dataflow(assignment, mesh.data, input_tx, commands)?;
+    let restored = event_loop.run_until(restored).await?;
     let restored =
         restored.map_err(|_| Shutdown::because(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
     let (restore, state_version) = match restored? {
         Start::Restored(restore, version) => (restore, version),
-        Start::Outdated(ahead) => return Err(shell.catch_up(ahead).await),
+        Start::Outdated(lost_progress) => return Err(event_loop.catch_up(lost_progress).await),
     };
     let build = move || {
         let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
     };
     let (graph, planner) = build().map_err(|error: String| Shutdown::because(Exit::Program, error))?;
-    shell.computes(&graph, planner);
+    event_loop.set_graph(&graph, planner);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
-    tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "starting the dataflow");
+    tracing::info!(epoch = restore.epoch(), took = ?started_at.elapsed(), "starting the dataflow");
     let _ = begin.send((restore, build));
     Ok(())
 }
@@ -269,24 +269,24 @@ async fn start(
 fn restore(
     assignment: Assignment,
     deadline: Instant,
-    tell: &mpsc::UnboundedSender<Input>,
+    input_tx: &mpsc::UnboundedSender<Input>,
 ) -> oneshot::Receiver<Result<Start, Shutdown>> {
     let (done, restored) = oneshot::channel();
-    let trouble = troubles_of("restore", tell);
+    let trouble = trouble_reporter("restore", input_tx);
     thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), trouble))));
     restored
 }
 
 /// Returns a callback that reports or clears a problem of the component `place`.
-fn troubles_of(place: &'static str, tell: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
-    let tell = tell.clone();
+fn trouble_reporter(place: &'static str, input_tx: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
+    let input_tx = input_tx.clone();
     move |text| {
         let place = place.to_owned();
-        let _ = tell.send(Input::Trouble { place, text });
+        let _ = input_tx.send(Input::Trouble { place, text });
     }
 }
 
-fn no_mesh(error: MeshError) -> Shutdown {
+fn mesh_failure(error: MeshError) -> Shutdown {
     let text = with_causes(&error);
     match error {
         MeshError::Refused { newer: true, .. } => {
@@ -301,11 +301,11 @@ fn no_mesh(error: MeshError) -> Shutdown {
 ///
 /// The connections are read meanwhile, because peers that restore sooner send rows, and TCP times out a connection that
 /// is not read.
-fn compute(
+fn spawn_dataflow(
     assignment: &Assignment,
     sockets: Vec<Option<DataStream>>,
-    tell: mpsc::UnboundedSender<Input>,
-    orders: blocking::Receiver<Order>,
+    input_tx: mpsc::UnboundedSender<Input>,
+    commands: blocking::Receiver<Order>,
 ) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Shutdown> {
     let defect = |error: String| Shutdown::because(Exit::Defect, format!("failed to start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
@@ -324,33 +324,33 @@ fn compute(
         credit_bytes: assignment.tuning.credit_bytes,
         ..Settings::new(&*assignment.job, assignment.attempt)
     };
-    let written = writer(assignment, &tell);
+    let written = writer(assignment, &input_tx);
     let (begin, restored) = blocking::channel::<(Restore, Arc<Build>)>();
-    let once = Mutex::new(Some((restored, orders)));
+    let channels = Mutex::new(Some((restored, commands)));
     let config = timely::WorkerConfig::default();
     let guards = timely::execute::execute_from(builders, guard, config, move |worker| {
-        let taken = once.lock().take();
-        let Some((restored, orders)) = taken else { return };
+        let taken = channels.lock().take();
+        let Some((restored, commands)) = taken else { return };
         let Ok((restore, build)) = restored.recv() else { park() };
-        let _ = tell.send(Input::Began(thread::current()));
-        let (told, written) = (tell.clone(), written.clone());
-        let hear = move |event| match event {
+        let _ = input_tx.send(Input::Started(thread::current()));
+        let (event_tx, written) = (input_tx.clone(), written.clone());
+        let on_event = move |event| match event {
             Event::Snapshot(epoch) => {
-                let _ = told.send(Input::Complete(epoch.epoch));
+                let _ = event_tx.send(Input::Complete(epoch.epoch));
                 let _ = written.send(epoch);
             }
-            event => drop(told.send(Input::Dataflow(event))),
+            event => drop(event_tx.send(Input::Dataflow(event))),
         };
-        let troubled = tell.clone();
+        let trouble_tx = input_tx.clone();
         let report = move |place: &str, text| {
             let place = place.to_owned();
-            let _ = troubled.send(Input::Trouble { place, text });
+            let _ = trouble_tx.send(Input::Trouble { place, text });
         };
         let end = match dataflow::retry_opening(move || build(), report) {
-            Ok(graph) => dataflow::run(worker, graph, &settings, restore, &orders, hear),
+            Ok(graph) => dataflow::run(worker, graph, &settings, restore, &commands, on_event),
             Err(fault) => End::Fault(fault),
         };
-        let _ = tell.send(Input::DataflowEnded(end));
+        let _ = input_tx.send(Input::DataflowEnded(end));
         park();
     });
     // Dropping the guards would join the threads.
@@ -365,16 +365,16 @@ fn park() -> ! {
     }
 }
 
-fn writer(assignment: &Assignment, tell: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {
-    let done = tell.clone();
-    snapshots::writer(assignment, troubles_of("snapshots", tell), move |report| {
+fn writer(assignment: &Assignment, input_tx: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {
+    let done = input_tx.clone();
+    snapshots::writer(assignment, trouble_reporter("snapshots", input_tx), move |report| {
         drop(done.send(Input::Written(report)))
     })
 }
 
 /// Validates the assignment.
-fn check(assignment: &Assignment) -> Result<(LocalWorker, Masters), AssignmentError> {
-    let wrong = |text: String| Err(AssignmentError(text));
+fn validate(assignment: &Assignment) -> Result<(LocalWorker, Masters), AssignmentError> {
+    let invalid = |text: String| Err(AssignmentError(text));
     let Assignment {
         job,
         token,
@@ -382,28 +382,28 @@ fn check(assignment: &Assignment) -> Result<(LocalWorker, Masters), AssignmentEr
         index,
         ..
     } = assignment;
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-    if job.is_empty() || job.len() > JOB_BYTES_MAX || job.starts_with('.') || !job.bytes().all(is_plain) {
-        return wrong(format!(
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    if job.is_empty() || job.len() > JOB_BYTES_MAX || job.starts_with('.') || !job.bytes().all(is_allowed) {
+        return invalid(format!(
             "job: {job:?}: expected 1 to {JOB_BYTES_MAX} of a-z A-Z 0-9 . _ -, without a leading dot"
         ));
     }
     if let Some(peer) = peers.iter().find(|peer| !is_address(peer)) {
-        return wrong(format!("peers: {peer:?}: expected host:port"));
+        return invalid(format!("peers: {peer:?}: expected host:port"));
     }
     if *index >= peers.len() {
-        return wrong(format!(
+        return invalid(format!(
             "index: {index}: expected less than the number of peers, {}",
             peers.len()
         ));
     }
     if token.is_empty() || token.len() > TOKEN_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return wrong(format!(
+        return invalid(format!(
             "token: expected 1 to {TOKEN_BYTES_MAX} bytes of printable ASCII"
         ));
     }
     if !(50..=3_600_000).contains(&assignment.epoch_ms) {
-        return wrong(format!("epoch_ms: {}: expected 50 to 3600000", assignment.epoch_ms));
+        return invalid(format!("epoch_ms: {}: expected 50 to 3600000", assignment.epoch_ms));
     }
     let masters = assignment.masters.parse();
     let masters = masters.map_err(|error| AssignmentError(format!("masters: {error}")))?;

@@ -17,15 +17,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connections::{LocalWorker, PeerConnection};
 use super::encryption::{Connection, Side, is_same_host};
-use super::handshake::{Answer, Channel, FIRST_BYTE, HEAD_BYTES, Hello, Verdict};
+use super::handshake::{Channel, FIRST_BYTE, HEAD_BYTES, Hello, HelloResponse, Verdict};
 use super::http_api::HttpApi;
 
-const FIRST_BYTE_WITHIN: Duration = Duration::from_secs(5);
-const HELLO_WITHIN: Duration = Duration::from_secs(2);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limits on unidentified connections and on HTTP connections.
 const PENDING_MAX: usize = 256;
 const HTTP_CONNECTIONS_MAX: usize = 64;
-const LISTEN_AGAIN_AFTER: Duration = Duration::from_millis(10);
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Binds the peer address if it is a local IP address, and otherwise the port on all addresses: a host's own name often
 /// resolves to loopback, which other hosts cannot reach. Retries while the port is in use.
@@ -33,7 +33,7 @@ pub(super) async fn listen(address: &str, deadline: Instant) -> io::Result<TcpLi
     loop {
         match bind(address).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
-                sleep(LISTEN_AGAIN_AFTER).await;
+                sleep(BIND_RETRY_DELAY).await;
             }
             bound => return bound,
         }
@@ -61,20 +61,24 @@ async fn bind(address: &str) -> io::Result<TcpListener> {
 /// Accepts connections on the worker's port.
 #[derive(Debug)]
 pub(super) struct Acceptor {
-    me: LocalWorker,
+    identity: LocalWorker,
     arrivals: mpsc::UnboundedSender<PeerConnection>,
-    arrived: Mutex<BTreeSet<(usize, Channel)>>,
-    pages: HttpApi,
+    connected_peers: Mutex<BTreeSet<(usize, Channel)>>,
+    http_api: HttpApi,
     http_permits: Semaphore,
 }
 
 impl Acceptor {
-    pub(super) fn new(me: LocalWorker, arrivals: mpsc::UnboundedSender<PeerConnection>, pages: HttpApi) -> Acceptor {
+    pub(super) fn new(
+        identity: LocalWorker,
+        arrivals: mpsc::UnboundedSender<PeerConnection>,
+        http_api: HttpApi,
+    ) -> Acceptor {
         Acceptor {
-            me,
+            identity,
             arrivals,
-            arrived: Mutex::default(),
-            pages,
+            connected_peers: Mutex::default(),
+            http_api,
             http_permits: Semaphore::new(HTTP_CONNECTIONS_MAX),
         }
     }
@@ -97,12 +101,12 @@ impl Acceptor {
             let acceptor = Arc::clone(&acceptor);
             tokio::spawn(async move {
                 let mut first = [0];
-                let peeked = timeout(FIRST_BYTE_WITHIN, stream.peek(&mut first)).await;
+                let peeked = timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
                 if !matches!(peeked, Ok(Ok(1))) {
                     return;
                 }
                 if first[0] == FIRST_BYTE {
-                    match timeout(HELLO_WITHIN, acceptor.greet(stream)).await {
+                    match timeout(HELLO_TIMEOUT, acceptor.accept_handshake(stream)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => tracing::warn!(%error, "closed a connection after an invalid handshake"),
                         Err(_) => tracing::warn!("closed a connection after a handshake timeout"),
@@ -110,61 +114,61 @@ impl Acceptor {
                     return;
                 }
                 drop(permit);
-                if let Ok(_visitor) = acceptor.http_permits.try_acquire() {
-                    acceptor.pages.serve(stream).await;
+                if let Ok(_permit) = acceptor.http_permits.try_acquire() {
+                    acceptor.http_api.serve(stream).await;
                 }
             });
         }
     }
 
-    async fn greet(&self, mut stream: TcpStream) -> io::Result<()> {
+    async fn accept_handshake(&self, mut stream: TcpStream) -> io::Result<()> {
         let mut head = [0; HEAD_BYTES];
         stream.read_exact(&mut head).await?;
         let length = Hello::rest_bytes(&head).ok_or(io::ErrorKind::InvalidData)?;
         let mut rest = vec![0; length];
         stream.read_exact(&mut rest).await?;
         let hello = Hello::decode(&rest).ok_or(io::ErrorKind::InvalidData)?;
-        let place = (hello.member.index as usize, hello.channel);
-        let mut verdict = self.me.member.judge(&hello);
-        if verdict == Verdict::Accepted && self.arrived.lock().contains(&place) {
+        let peer = (hello.member.index as usize, hello.channel);
+        let mut verdict = self.identity.member.validate(&hello);
+        if verdict == Verdict::Accepted && self.connected_peers.lock().contains(&peer) {
             verdict = Verdict::OtherIndex;
         }
-        let answer = Answer {
+        let response = HelloResponse {
             verdict,
-            attempt: self.me.member.attempt,
-            encrypted: !(hello.near && is_same_host(&stream)),
+            attempt: self.identity.member.attempt,
+            encrypted: !(hello.is_same_host && is_same_host(&stream)),
             nonce: random(),
         };
-        let answered = answer.encode();
-        stream.write_all(&answered).await?;
+        let response_bytes = response.encode();
+        stream.write_all(&response_bytes).await?;
         if verdict != Verdict::Accepted {
-            refused(&hello, verdict);
+            log_rejection(&hello, verdict);
             return Ok(());
         }
-        let (key, said) = (&self.me.key, [&head[..], &rest, &answered].concat());
-        let mut connection = match Connection::begin(stream, answer.encrypted, Side::Accepts, key).await {
+        let (key, transcript) = (&self.identity.key, [&head[..], &rest, &response_bytes].concat());
+        let mut connection = match Connection::begin(stream, response.encrypted, Side::Server, key).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                refused(&hello, Verdict::OtherSecret);
+                log_rejection(&hello, Verdict::OtherSecret);
                 return Ok(());
             }
-            begun => begun?,
+            connection => connection?,
         };
-        match connection.check(Side::Connects, &said, key).await {
+        match connection.verify_proof(Side::Client, &transcript, key).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                refused(&hello, Verdict::OtherSecret);
-                return connection.refuse().await;
+                log_rejection(&hello, Verdict::OtherSecret);
+                return connection.send_invalid_proof().await;
             }
             checked => checked?,
         }
-        if !self.arrived.lock().insert(place) {
+        if !self.connected_peers.lock().insert(peer) {
             return Ok(());
         }
-        if let Err(error) = connection.prove(Side::Accepts, &said, key).await {
+        if let Err(error) = connection.send_proof(Side::Server, &transcript, key).await {
             // The peer will retry.
-            self.arrived.lock().remove(&place);
+            self.connected_peers.lock().remove(&peer);
             return Err(error);
         }
-        let (index, channel) = place;
+        let (index, channel) = peer;
         let _ = self.arrivals.send(PeerConnection {
             index,
             channel,
@@ -174,7 +178,7 @@ impl Acceptor {
     }
 }
 
-fn refused(hello: &Hello, verdict: Verdict) {
+fn log_rejection(hello: &Hello, verdict: Verdict) {
     let member = &hello.member;
     tracing::warn!(job = member.job, attempt = member.attempt, index = member.index, %verdict, "rejected a connection from a worker");
 }

@@ -10,7 +10,7 @@ use crate::report::Vertex;
 #[derive(Debug)]
 pub(super) struct RateMeter {
     at: Instant,
-    before: Vec<Measures>,
+    previous: Vec<Measures>,
 }
 
 impl RateMeter {
@@ -18,18 +18,18 @@ impl RateMeter {
     pub(super) fn new(now: Instant) -> RateMeter {
         RateMeter {
             at: now,
-            before: Vec::new(),
+            previous: Vec::new(),
         }
     }
 
     /// The metrics of each vertex, with rates since the last call.
-    pub(super) fn take(&mut self, now: Instant, measures: Vec<(String, Measures)>) -> Vec<Vertex> {
+    pub(super) fn sample(&mut self, now: Instant, measures: Vec<(String, Measures)>) -> Vec<Vertex> {
         let since = now.saturating_duration_since(self.at).max(Duration::from_micros(1));
         self.at = now;
-        self.before.resize(measures.len(), Measures::default());
-        let vertex = |((name, now), before): ((String, Measures), &Measures)| {
-            let per_s = |now: u64, before: u64| now.saturating_sub(before) as f64 / since.as_secs_f64();
-            let share = |now: u64, before: u64| (per_s(now, before) / 1e6).min(1.0);
+        self.previous.resize(measures.len(), Measures::default());
+        let vertex = |((name, now), previous): ((String, Measures), &Measures)| {
+            let per_s = |now: u64, previous: u64| now.saturating_sub(previous) as f64 / since.as_secs_f64();
+            let share = |now: u64, previous: u64| (per_s(now, previous) / 1e6).min(1.0);
             Vertex {
                 name,
                 rows_in: now.rows_in,
@@ -37,11 +37,11 @@ impl RateMeter {
                 bytes_in: now.bytes_in,
                 rejected: now.rejected,
                 late: now.late,
-                rows_in_per_s: per_s(now.rows_in, before.rows_in),
-                rows_out_per_s: per_s(now.rows_out, before.rows_out),
-                bytes_in_per_s: per_s(now.bytes_in, before.bytes_in),
-                busy: share(now.busy_us, before.busy_us),
-                held_back: share(now.held_back_us, before.held_back_us),
+                rows_in_per_s: per_s(now.rows_in, previous.rows_in),
+                rows_out_per_s: per_s(now.rows_out, previous.rows_out),
+                bytes_in_per_s: per_s(now.bytes_in, previous.bytes_in),
+                busy: share(now.busy_us, previous.busy_us),
+                held_back: share(now.held_back_us, previous.held_back_us),
                 state_bytes: now.state_bytes,
                 watermark_ms: now.watermark_ms,
                 lag_ms: None,
@@ -49,8 +49,8 @@ impl RateMeter {
             }
         };
         let now: Vec<_> = measures.iter().map(|(_, measures)| *measures).collect();
-        let vertices = measures.into_iter().zip(&self.before).map(vertex).collect();
-        self.before = now;
+        let vertices = measures.into_iter().zip(&self.previous).map(vertex).collect();
+        self.previous = now;
         vertices
     }
 }
@@ -124,9 +124,9 @@ mod tests {
             vec![("bids".to_owned(), measures)]
         };
         let mut gauge = RateMeter::new(begun);
-        gauge.take(begun + Duration::from_secs(1), measures(100, 0, None));
-        let one = gauge.take(begun + Duration::from_secs(3), measures(700, 1_000_000, Some(40)));
-        let two = RateMeter::new(begun).take(begun + Duration::from_secs(1), measures(50, 0, Some(30)));
+        gauge.sample(begun + Duration::from_secs(1), measures(100, 0, None));
+        let one = gauge.sample(begun + Duration::from_secs(3), measures(700, 1_000_000, Some(40)));
+        let two = RateMeter::new(begun).sample(begun + Duration::from_secs(1), measures(50, 0, Some(30)));
         let sums = sum([&one[..], &two, &[]].into_iter(), 100);
         let sum = &sums[0];
         assert_eq!((sum.rows_in, sum.rows_in_per_s, sum.busy), (750, 350.0, 0.25));

@@ -22,15 +22,15 @@ use proffer_stream_engine::{job_id, key};
 use serde::{Deserialize, Serialize};
 
 use super::event_loop::Shutdown;
-use super::snapshots::{SLOW_AFTER, open};
+use super::snapshots::{SLOW_OPERATION_THRESHOLD, open};
 use super::watchdog::{Operation, Watchdog};
 use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
 use crate::report::Exit;
 
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How long worker 0 waits for a missing object, which a shared file system may show late.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The time that worker 0 waits for a missing object, which a shared file system may show late.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A copy of the job's commit entry in the snapshot store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub(super) struct Recorder {
 
 /// Progress that the store has and the masters have lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ahead {
+pub(super) struct LostProgress {
     /// An attempt number above all used ones.
     attempt: u64,
     committed: Option<CommitEntry>,
@@ -62,7 +62,7 @@ pub(super) enum Start {
     /// The attempt starts with this state, which has a planner version unless it is empty.
     Restored(Restore, Option<PlannerVersion>),
     /// The attempt is outdated, and worker 0 must correct the masters' entry.
-    Outdated(Ahead),
+    Outdated(LostProgress),
 }
 
 impl Recorder {
@@ -80,7 +80,12 @@ impl Recorder {
     }
 
     /// Compares the start of this attempt with the highest attempt and the newest record in the store.
-    fn ahead(self, begin: &CommitEntry, highest: u64, record: Option<CommitRecord>) -> Option<Ahead> {
+    fn find_lost_progress(
+        self,
+        begin: &CommitEntry,
+        highest: u64,
+        record: Option<CommitRecord>,
+    ) -> Option<LostProgress> {
         let other = record.filter(|record| record.began != self.began);
         let is_reused = highest > begin.attempt
             || other
@@ -91,7 +96,7 @@ impl Recorder {
             .map(|other| other.current);
         let committed = committed.filter(|committed| supersedes(committed, begin));
         let attempt = begin.attempt.max(highest.saturating_add(1));
-        (is_reused || committed.is_some()).then_some(Ahead { attempt, committed })
+        (is_reused || committed.is_some()).then_some(LostProgress { attempt, committed })
     }
 }
 
@@ -112,7 +117,7 @@ pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Re
     Ok(newer.as_ref().unwrap_or(&assignment.begin).manifest.clone())
 }
 
-impl Ahead {
+impl LostProgress {
     /// Corrects the masters' entry.
     pub(super) fn apply(&self, entry: &mut CommitEntry) {
         if let Some(committed) = self.committed.as_ref().filter(|committed| supersedes(committed, entry)) {
@@ -131,30 +136,30 @@ pub(super) fn restore(
     deadline: Instant,
     trouble: impl Fn(Option<String>) + Send + 'static,
 ) -> Result<Start, Shutdown> {
-    let watchdog = Watchdog::start(&assignment.store, SLOW_AFTER, trouble);
+    let watchdog = Watchdog::start(&assignment.store, SLOW_OPERATION_THRESHOLD, trouble);
     let operation = watchdog.begin();
-    let is_first = assignment.index == 0;
+    let is_coordinator = assignment.index == 0;
     let (mut store, mut download, mut missing_since) = (None, None, None);
     loop {
-        let tried = open(&mut store, &assignment.store);
-        match tried.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
-            Ok(Start::Outdated(_)) if !is_first && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
+        let opened = open(&mut store, &assignment.store);
+        match opened.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
+            Ok(Start::Outdated(_)) if !is_coordinator && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
             // Exiting now would take down worker 0 before it has written the entry.
-            Ok(Start::Outdated(_)) if !is_first => {}
+            Ok(Start::Outdated(_)) if !is_coordinator => {}
             Ok(start) => return Ok(start),
             Err(error) if error.is_not_found() => {
                 let since = *missing_since.get_or_insert_with(Instant::now);
-                if is_first && since.elapsed() >= MISSING_TIMEOUT {
-                    return Err(unusable(assignment, Exit::Usage, &error));
-                } else if !is_first && Instant::now() >= deadline.max(since + MISSING_TIMEOUT) {
-                    return Err(unusable(assignment, Exit::Restore, &error));
+                if is_coordinator && since.elapsed() >= MISSING_TIMEOUT {
+                    return Err(unreadable_snapshot(assignment, Exit::Usage, &error));
+                } else if !is_coordinator && Instant::now() >= deadline.max(since + MISSING_TIMEOUT) {
+                    return Err(unreadable_snapshot(assignment, Exit::Restore, &error));
                 }
             }
-            Err(error @ StoreError::Broken { .. }) => return Err(unusable(assignment, Exit::Usage, &error)),
+            Err(error @ StoreError::Broken { .. }) => return Err(unreadable_snapshot(assignment, Exit::Usage, &error)),
             Err(error) if is_permanent(&error) => return Err(Shutdown::because(Exit::Restore, with_causes(&error))),
             Err(error) => operation.report(with_causes(&error)),
         }
-        thread::sleep(RETRY_AFTER);
+        thread::sleep(RETRY_DELAY);
     }
 }
 
@@ -176,8 +181,8 @@ fn try_restore(
     let recorder = Recorder::of(assignment);
     if let Some(recorder) = recorder {
         let (highest, record) = store.read_commit_record(job)?;
-        if let Some(ahead) = recorder.ahead(begin, highest, record) {
-            return Ok(Start::Outdated(ahead));
+        if let Some(lost_progress) = recorder.find_lost_progress(begin, highest, record) {
+            return Ok(Start::Outdated(lost_progress));
         }
     }
     if let (None, Some(path)) = (&download, &begin.manifest) {
@@ -190,10 +195,10 @@ fn try_restore(
     let Some((download, version)) = download else {
         return Ok(Start::Restored(Restore::new(0, key::owned(*index, peers)), None));
     };
-    let mut report_at = Instant::now() + PROGRESS_EVERY;
+    let mut report_at = Instant::now() + PROGRESS_INTERVAL;
     let restore = store.download(download, |download| {
         if Instant::now() >= report_at {
-            report_at = Instant::now() + PROGRESS_EVERY;
+            report_at = Instant::now() + PROGRESS_INTERVAL;
             let (received, total) = download.progress();
             operation.report(format!("the snapshot is still being read: {received} of {total} bytes"));
         }
@@ -209,7 +214,7 @@ fn is_permanent(error: &StoreError) -> bool {
     }
 }
 
-fn unusable(assignment: &Assignment, exit: Exit, error: &StoreError) -> Shutdown {
+fn unreadable_snapshot(assignment: &Assignment, exit: Exit, error: &StoreError) -> Shutdown {
     let (name, store) = (job_id::name(&assignment.job), &assignment.store);
     let savepoint = match assignment.begin.savepoints.last() {
         Some(savepoint) if assignment.begin.manifest.as_ref() != Some(&savepoint.manifest) => {
@@ -247,7 +252,7 @@ mod tests {
     fn corrected(mut begin: CommitEntry, highest: u64, began: u64, current: CommitEntry) -> Option<CommitEntry> {
         let recorder = Recorder { began: 900, reset: 100 };
         recorder
-            .ahead(&begin, highest, Some(CommitRecord { began, current }))?
+            .find_lost_progress(&begin, highest, Some(CommitRecord { began, current }))?
             .apply(&mut begin);
         Some(begin)
     }

@@ -17,9 +17,9 @@ const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
 const PRIVATE_TMP: &str = ".tmp";
 /// The sandbox path in a task with an image.
 const SANDBOX_IN_IMAGE: &str = "/mnt/mesos/sandbox";
-/// How long a shared file system may take to show another host's write.
-const SEEN_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The time that a shared file system may take to show another host's write.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Rejects a store that would be deleted with this task.
 pub(super) fn check_outlives_task(store: &str) -> Result<(), String> {
@@ -55,7 +55,10 @@ pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
             ));
         }
         let writes = matches!(node.kind, Kind::Sink(_)) && Path::new(&sandbox) == Path::new(SANDBOX_IN_IMAGE);
-        if let Some(path) = options.get("path").filter(|path| writes && is_of_root(Path::new(path))) {
+        if let Some(path) = options
+            .get("path")
+            .filter(|path| writes && is_on_root_file_system(Path::new(path)))
+        {
             return Err(format!(
                 "{}: {path} is in the image of a worker, which is private to its task; mount a host directory \
                  with the job's `volumes`",
@@ -67,7 +70,7 @@ pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
 }
 
 /// Returns true if the path is on the root file system rather than on a mount.
-fn is_of_root(path: &Path) -> bool {
+fn is_on_root_file_system(path: &Path) -> bool {
     let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
     path.ancestors().find_map(device) == device(Path::new("/"))
 }
@@ -79,8 +82,8 @@ fn is_within(path: &Path, directories: &[&Path]) -> bool {
     let directories: Vec<_> = directories.iter().filter_map(|directory| file(directory)).collect();
     let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
     let existing = existing.unwrap_or_default();
-    let mut above = existing.ancestors().filter_map(file);
-    above.any(|directory| directories.contains(&directory))
+    let mut ancestors = existing.ancestors().filter_map(file);
+    ancestors.any(|directory| directories.contains(&directory))
 }
 
 fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
@@ -103,7 +106,7 @@ pub(super) struct SharedStoreCheck {
     prefix: String,
     peers: Vec<String>,
     /// The workers that have been verified.
-    seen: BTreeSet<usize>,
+    verified: BTreeSet<usize>,
 }
 
 impl SharedStoreCheck {
@@ -113,21 +116,21 @@ impl SharedStoreCheck {
             directory: directory(&assignment.store),
             prefix: format!("{}/attempt-{}/", assignment.job, assignment.attempt),
             peers: assignment.peers.clone(),
-            seen: BTreeSet::from([assignment.index]),
+            verified: BTreeSet::from([assignment.index]),
         }
     }
 
     /// Waits for the first file that each worker has written in this attempt. Fails on timeout.
-    pub(super) fn look(&mut self, manifest: &Manifest) -> Result<(), String> {
+    pub(super) fn verify(&mut self, manifest: &Manifest) -> Result<(), String> {
         let Some(directory) = &self.directory else {
             return Ok(());
         };
         for part in &manifest.parts {
-            if self.seen.contains(&part.worker) || !part.path.starts_with(&self.prefix) {
+            if self.verified.contains(&part.worker) || !part.path.starts_with(&self.prefix) {
                 continue;
             }
             let path = directory.join(&part.path);
-            let until = Instant::now() + SEEN_WITHIN;
+            let until = Instant::now() + VISIBILITY_TIMEOUT;
             while !path.exists() {
                 if Instant::now() >= until {
                     let peer = |index: usize| self.peers.get(index).map_or("", String::as_str);
@@ -142,9 +145,9 @@ impl SharedStoreCheck {
                         StoreLocation::ACCEPTED
                     ));
                 }
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
-            self.seen.insert(part.worker);
+            self.verified.insert(part.worker);
         }
         Ok(())
     }

@@ -19,26 +19,26 @@ use super::shared_store::SharedStoreCheck;
 use super::watchdog::Watchdog;
 use crate::assignment::Assignment;
 
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// A store operation that takes longer is reported.
-pub(super) const SLOW_AFTER: Duration = Duration::from_secs(5);
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+pub(super) const SLOW_OPERATION_THRESHOLD: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The failpoint before a worker writes its part of a snapshot.
 pub const SNAPSHOT_WRITE: Failpoint = Failpoint("streaming-snapshot-before-write");
 
 /// Retries until the operation succeeds. The watchdog reports failures and hangs.
 fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
-    let mut after = AGAIN_AFTER;
+    let mut delay = RETRY_DELAY;
     let operation = watchdog.begin();
     loop {
         match attempt() {
             Ok(done) => return done,
             Err(error) => {
                 operation.report(with_causes(&error));
-                thread::sleep(after);
-                after = (after * 2).min(AGAIN_AFTER_MAX);
+                thread::sleep(delay);
+                delay = (delay * 2).min(RETRY_DELAY_MAX);
             }
         }
     }
@@ -51,15 +51,15 @@ pub(super) fn writer(
     done: impl Fn(Report) + Send + 'static,
 ) -> mpsc::Sender<WrittenEpoch> {
     let (sender, epochs) = mpsc::channel::<WrittenEpoch>();
-    let (place, job) = (assignment.store.clone(), assignment.job.clone());
+    let (location, job) = (assignment.store.clone(), assignment.job.clone());
     let (attempt, index) = (assignment.attempt, assignment.index);
-    let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
+    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, trouble);
     spawn("snapshots", move || {
         let mut store = None;
         for written in epochs {
             done(retry(&watchdog, || {
                 SNAPSHOT_WRITE.pass();
-                let store = open(&mut store, &place)?;
+                let store = open(&mut store, &location)?;
                 store.write(&job, attempt, index, &written)
             }));
         }
@@ -67,10 +67,10 @@ pub(super) fn writer(
     sender
 }
 
-pub(super) fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a Store, StoreError> {
+pub(super) fn open<'a>(store: &'a mut Option<Store>, location: &str) -> Result<&'a Store, StoreError> {
     match store {
         Some(store) => Ok(store),
-        none => Ok(none.insert(Store::open(place)?)),
+        none => Ok(none.insert(Store::open(location)?)),
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a 
 #[derive(Debug)]
 pub(super) enum StoreTask {
     /// Write a manifest, and reply with its path, or with an error if the store is not shared.
-    Keep(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
+    WriteManifest(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
     /// Write the attempt's commit record.
     Record(Vec<u8>, oneshot::Sender<()>),
     /// Delete the files that neither this snapshot nor the savepoints at these paths need.
@@ -90,38 +90,38 @@ pub(super) fn manifest_writer(
     assignment: &Assignment,
     trouble: impl Fn(Option<String>) + Send + 'static,
 ) -> mpsc::Sender<StoreTask> {
-    let (sender, chores) = mpsc::channel::<StoreTask>();
-    let (place, job, attempt) = (assignment.store.clone(), assignment.job.clone(), assignment.attempt);
+    let (sender, tasks) = mpsc::channel::<StoreTask>();
+    let (location, job, attempt) = (assignment.store.clone(), assignment.job.clone(), assignment.attempt);
     let mut shared_check = SharedStoreCheck::new(assignment);
-    let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
+    let watchdog = Watchdog::start(&location, SLOW_OPERATION_THRESHOLD, trouble);
     spawn("manifests", move || {
         let mut store = None;
-        let mut kept = BTreeMap::new();
-        let mut swept: Option<Instant> = None;
-        for chore in chores {
-            match chore {
-                StoreTask::Keep(manifest, version, tell) => {
-                    let looking = watchdog.begin();
-                    let shared = shared_check.look(&manifest);
-                    drop(looking);
-                    let _ = tell.send(shared.map(|()| {
-                        let write = || open(&mut store, &place)?.write_snapshot(&manifest, version);
+        let mut savepoint_manifests = BTreeMap::new();
+        let mut last_sweep: Option<Instant> = None;
+        for task in tasks {
+            match task {
+                StoreTask::WriteManifest(manifest, version, reply) => {
+                    let operation = watchdog.begin();
+                    let shared = shared_check.verify(&manifest);
+                    drop(operation);
+                    let _ = reply.send(shared.map(|()| {
+                        let write = || open(&mut store, &location)?.write_snapshot(&manifest, version);
                         retry(&watchdog, write)
                     }));
                 }
-                StoreTask::Record(record, tell) => {
-                    let write = || open(&mut store, &place)?.write_commit_record(&job, attempt, record.clone());
+                StoreTask::Record(record, reply) => {
+                    let write = || open(&mut store, &location)?.write_commit_record(&job, attempt, record.clone());
                     retry(&watchdog, write);
-                    let _ = tell.send(());
+                    let _ = reply.send(());
                 }
                 StoreTask::Sweep(manifest, savepoints) => {
-                    if swept.is_some_and(|swept| swept.elapsed() < SWEEP_EVERY) {
+                    if last_sweep.is_some_and(|last_sweep| last_sweep.elapsed() < SWEEP_INTERVAL) {
                         continue;
                     }
-                    swept = Some(Instant::now());
+                    last_sweep = Some(Instant::now());
                     let _sweeping = watchdog.begin();
-                    let done =
-                        open(&mut store, &place).and_then(|store| sweep(store, &manifest, &savepoints, &mut kept));
+                    let done = open(&mut store, &location)
+                        .and_then(|store| sweep(store, &manifest, &savepoints, &mut savepoint_manifests));
                     if let Err(error) = done {
                         tracing::warn!(error = with_causes(&error), "failed to delete old snapshots");
                     }
@@ -136,16 +136,16 @@ fn sweep(
     store: &Store,
     manifest: &Manifest,
     savepoints: &[String],
-    kept: &mut BTreeMap<String, Manifest>,
+    savepoint_manifests: &mut BTreeMap<String, Manifest>,
 ) -> Result<(), StoreError> {
-    kept.retain(|path, _| savepoints.contains(path));
+    savepoint_manifests.retain(|path, _| savepoints.contains(path));
     for path in savepoints {
-        if !kept.contains_key(path) {
-            kept.insert(path.clone(), store.read_manifest(path)?);
+        if !savepoint_manifests.contains_key(path) {
+            savepoint_manifests.insert(path.clone(), store.read_manifest(path)?);
         }
     }
-    let kept: Vec<Manifest> = kept.values().cloned().collect();
-    let removed = store.sweep(manifest, &kept)?;
+    let savepoint_manifests: Vec<Manifest> = savepoint_manifests.values().cloned().collect();
+    let removed = store.sweep(manifest, &savepoint_manifests)?;
     tracing::debug!(removed, epoch = manifest.epoch, "removed old snapshots");
     Ok(())
 }

@@ -14,7 +14,7 @@ pub(super) struct Operation<'a>(&'a Watchdog);
 
 #[derive(Debug)]
 enum Progress {
-    Began,
+    Started,
     Reported(String),
     Ended,
 }
@@ -26,7 +26,7 @@ impl Watchdog {
         let (sender, progress) = mpsc::channel();
         let store = store.to_owned();
         let watch = move || {
-            while let Ok(Progress::Began) = progress.recv() {
+            while let Ok(Progress::Started) = progress.recv() {
                 let (mut since, mut is_reported) = (Instant::now(), false);
                 loop {
                     report(Some(match progress.recv_timeout(timeout) {
@@ -54,7 +54,7 @@ impl Watchdog {
 
     /// Starts to watch an operation. Operations do not overlap.
     pub(super) fn begin(&self) -> Operation<'_> {
-        let _ = self.0.send(Progress::Began);
+        let _ = self.0.send(Progress::Started);
         Operation(self)
     }
 }

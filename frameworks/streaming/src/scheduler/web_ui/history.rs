@@ -7,12 +7,12 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 /// The interval over which the lag trend is measured.
-const TREND: Duration = Duration::from_secs(60);
+const TREND_INTERVAL: Duration = Duration::from_secs(60);
 /// The window in which restarts are counted.
-const RESTARTS: Duration = Duration::from_secs(600);
+const RESTART_WINDOW: Duration = Duration::from_secs(600);
 /// The number and spacing of chart points: half an hour in total.
 const POINTS: usize = 60;
-const APART: Duration = Duration::from_secs(30);
+const POINT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One sample of a job's metrics.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,11 +32,11 @@ pub(super) struct Sample {
 #[derive(Debug)]
 pub(super) struct JobHistory {
     /// The time and lag at the start of the trend interval.
-    mark: (Instant, i64),
+    trend_start: (Instant, i64),
     lag_is_growing: bool,
     /// The time and value of each change in the restart count.
     restarts: VecDeque<(Instant, u64)>,
-    drawn: Option<Instant>,
+    last_point_at: Option<Instant>,
     history: ChartPoints,
 }
 
@@ -52,30 +52,33 @@ pub(super) struct ChartPoints {
 impl JobHistory {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            mark: (now, i64::MAX),
+            trend_start: (now, i64::MAX),
             lag_is_growing: false,
             restarts: VecDeque::new(),
-            drawn: None,
+            last_point_at: None,
             history: ChartPoints::default(),
         }
     }
 
     pub(super) fn record(&mut self, now: Instant, job: &Sample) {
-        if now - self.mark.0 >= TREND {
+        if now - self.trend_start.0 >= TREND_INTERVAL {
             // Growth of up to a second is noise.
-            self.lag_is_growing = job.lag_ms > self.mark.1.saturating_add(1_000);
-            self.mark = (now, job.lag_ms);
-        } else if self.mark.1 == i64::MAX {
-            self.mark.1 = job.lag_ms;
+            self.lag_is_growing = job.lag_ms > self.trend_start.1.saturating_add(1_000);
+            self.trend_start = (now, job.lag_ms);
+        } else if self.trend_start.1 == i64::MAX {
+            self.trend_start.1 = job.lag_ms;
         }
         if self.restarts.back().is_none_or(|(_, count)| *count != job.restarts) {
             self.restarts.push_back((now, job.restarts));
         }
-        while self.restarts.len() > 1 && now - self.restarts[1].0 >= RESTARTS {
+        while self.restarts.len() > 1 && now - self.restarts[1].0 >= RESTART_WINDOW {
             self.restarts.pop_front();
         }
-        if let Some(read) = job.read.filter(|_| self.drawn.is_none_or(|drawn| now - drawn >= APART)) {
-            self.drawn = Some(now);
+        if let Some(read) = job.read.filter(|_| {
+            self.last_point_at
+                .is_none_or(|last_point_at| now - last_point_at >= POINT_INTERVAL)
+        }) {
+            self.last_point_at = Some(now);
             self.history.push(job, read);
         }
     }
