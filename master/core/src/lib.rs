@@ -22,7 +22,7 @@
 /// Authorization: the permissions that calls require.
 pub mod access {
     pub use crate::calls::authorization::{
-        ALL, METHODS, Permissions, Refusal, RequiredPermission, WITHOUT_CREDENTIAL, covers, executor, method,
+        ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, covers, executor, method,
         operator_need, permit, right_name, scheduler_need, user_of,
     };
 }

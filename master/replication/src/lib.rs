@@ -34,7 +34,7 @@ mod wire;
 pub use config::PlantedBug;
 pub use config::Settings;
 pub use member::{Error, Member, Progress, Role, Start, Status};
-pub use membership::{GroupChange, GroupRefusal};
+pub use membership::{GroupChange, GroupChangeError};
 pub use output::{Outcome, Write};
 pub use snapshot::{Mark, Position, bootstrap, position};
 pub use wire::{MessageError, decode, encode};

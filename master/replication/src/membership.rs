@@ -16,7 +16,7 @@ pub enum GroupChange {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum GroupRefusal {
+pub enum GroupChangeError {
     /// Only the leader changes the group.
     #[error("this member is not the leader")]
     NotLeader,
@@ -27,12 +27,12 @@ pub enum GroupRefusal {
     #[error("member {0} is the leader: transfer the leadership first")]
     IsLeader(u64),
     #[error("member {0} is not in the group")]
-    Unknown(u64),
+    NotMember(u64),
     #[error("member {0} is in the group already")]
-    Present(u64),
+    AlreadyMember(u64),
     /// The member is not a learner.
     #[error("member {0} is already a voter")]
-    Votes(u64),
+    AlreadyVoter(u64),
     /// The learner lags too far behind to vote.
     #[error("member {id} still lacks {behind} entries; try again when it has caught up")]
     Behind {
@@ -53,5 +53,5 @@ pub enum GroupRefusal {
     },
     /// No voter would remain.
     #[error("member {0} is the last voter")]
-    Last(u64),
+    LastVoter(u64),
 }

@@ -63,8 +63,8 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 /// Authorizes a call that does not reach the core.
 pub(super) fn check(handle: &Handle, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
     permit(&handle.access(), caller, need).map_err(|refusal| match refusal {
-        access::Refusal::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
-        access::Refusal::Forbidden(why) => Refusal::new(StatusCode::FORBIDDEN, why),
+        access::AuthError::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
+        access::AuthError::Forbidden(why) => Refusal::new(StatusCode::FORBIDDEN, why),
     })
 }
 

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
 use crate::member::Member;
-use crate::membership::{GroupChange, GroupRefusal};
+use crate::membership::{GroupChange, GroupChangeError};
 use crate::output::Outcome;
 
 /// A membership change that was requested here and is not complete.
@@ -20,20 +20,20 @@ pub(crate) struct Change {
 }
 
 impl Member {
-    pub(crate) fn begin_change(&mut self, number: u64, requested: GroupChange) -> Result<(), GroupRefusal> {
+    pub(crate) fn begin_change(&mut self, number: u64, requested: GroupChange) -> Result<(), GroupChangeError> {
         if !self.is_established_leader() {
-            return Err(GroupRefusal::NotLeader);
+            return Err(GroupChangeError::NotLeader);
         }
         let change = self.to_conf_change(requested)?;
         let raft = &self.node.raft;
         // Raft would silently append an empty entry instead.
         let busy = raft.has_pending_conf() || raft.lead_transferee.is_some() || self.node.store().is_joint();
         if busy || self.change.is_some() {
-            return Err(GroupRefusal::Busy);
+            return Err(GroupChangeError::Busy);
         }
         self.check_majority(requested)?;
         if self.node.propose_conf_change(Vec::new(), change).is_err() {
-            return Err(GroupRefusal::Busy);
+            return Err(GroupChangeError::Busy);
         }
         self.change = Some(Change {
             number,
@@ -45,22 +45,22 @@ impl Member {
     }
 
     /// Validates the change and converts it for raft.
-    fn to_conf_change(&self, requested: GroupChange) -> Result<ConfChangeV2, GroupRefusal> {
+    fn to_conf_change(&self, requested: GroupChange) -> Result<ConfChangeV2, GroupChangeError> {
         let state = self.node.store().conf_state();
         let is_voter = |id: u64| state.voters.contains(&id) || state.voters_outgoing.contains(&id);
         let is_learner = |id: u64| state.learners.contains(&id);
         match requested {
-            GroupChange::AddLearner(0) => Err(GroupRefusal::Unknown(0)),
-            GroupChange::AddLearner(id) if is_voter(id) || is_learner(id) => Err(GroupRefusal::Present(id)),
+            GroupChange::AddLearner(0) => Err(GroupChangeError::NotMember(0)),
+            GroupChange::AddLearner(id) if is_voter(id) || is_learner(id) => Err(GroupChangeError::AlreadyMember(id)),
             GroupChange::AddLearner(id) => Ok(simple_change(ConfChangeType::AddLearnerNode, id)),
-            GroupChange::Promote { id, .. } if is_voter(id) => Err(GroupRefusal::Votes(id)),
-            GroupChange::Promote { id, .. } if !is_learner(id) => Err(GroupRefusal::Unknown(id)),
+            GroupChange::Promote { id, .. } if is_voter(id) => Err(GroupChangeError::AlreadyVoter(id)),
+            GroupChange::Promote { id, .. } if !is_learner(id) => Err(GroupChangeError::NotMember(id)),
             GroupChange::Promote {
                 replaces: Some(old), ..
-            } if !is_voter(old) => Err(GroupRefusal::Unknown(old)),
+            } if !is_voter(old) => Err(GroupChangeError::NotMember(old)),
             GroupChange::Promote {
                 replaces: Some(old), ..
-            } if old == self.settings.id => Err(GroupRefusal::IsLeader(old)),
+            } if old == self.settings.id => Err(GroupChangeError::IsLeader(old)),
             GroupChange::Promote { id, replaces } => {
                 self.check_caught_up(id)?;
                 Ok(match replaces {
@@ -68,15 +68,15 @@ impl Member {
                     Some(old) => joint_replacement(id, old),
                 })
             }
-            GroupChange::Remove(id) if state.voters == [id] => Err(GroupRefusal::Last(id)),
-            GroupChange::Remove(id) if id == self.settings.id => Err(GroupRefusal::IsLeader(id)),
-            GroupChange::Remove(id) if !is_voter(id) && !is_learner(id) => Err(GroupRefusal::Unknown(id)),
+            GroupChange::Remove(id) if state.voters == [id] => Err(GroupChangeError::LastVoter(id)),
+            GroupChange::Remove(id) if id == self.settings.id => Err(GroupChangeError::IsLeader(id)),
+            GroupChange::Remove(id) if !is_voter(id) && !is_learner(id) => Err(GroupChangeError::NotMember(id)),
             GroupChange::Remove(id) => Ok(simple_change(ConfChangeType::RemoveNode, id)),
         }
     }
 
     /// Rejects a change that leaves no reachable majority, since no later change could undo it.
-    fn check_majority(&self, requested: GroupChange) -> Result<(), GroupRefusal> {
+    fn check_majority(&self, requested: GroupChange) -> Result<(), GroupChangeError> {
         let (added, removed) = match requested {
             GroupChange::AddLearner(_) => return Ok(()),
             GroupChange::Promote { id, replaces } => (Some(id), replaces),
@@ -87,17 +87,17 @@ impl Member {
         let voters = new_voters.clone().count();
         let reachable = new_voters.filter(|id| self.is_reachable(*id)).count();
         if reachable <= voters / 2 {
-            return Err(GroupRefusal::NoMajority { reachable, voters });
+            return Err(GroupChangeError::NoMajority { reachable, voters });
         }
         Ok(())
     }
 
-    fn check_caught_up(&self, id: u64) -> Result<(), GroupRefusal> {
+    fn check_caught_up(&self, id: u64) -> Result<(), GroupChangeError> {
         let raft = &self.node.raft;
         let matched = raft.prs().get(id).map_or(0, |progress| progress.matched);
         let behind = raft.raft_log.last_index().saturating_sub(matched);
         if matched == 0 || behind > self.settings.behind_entries_max {
-            return Err(GroupRefusal::Behind { id, behind });
+            return Err(GroupChangeError::Behind { id, behind });
         }
         Ok(())
     }

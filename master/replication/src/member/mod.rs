@@ -13,7 +13,7 @@ use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 
 use crate::config::Settings;
 use crate::last_contact::LastContact;
-use crate::membership::{GroupChange, GroupRefusal};
+use crate::membership::{GroupChange, GroupChangeError};
 use crate::memory_storage::MemoryStorage;
 use crate::message_validation::{self, Verdict};
 use crate::output::Outcome;
@@ -260,7 +260,7 @@ impl Member {
     ///
     /// # Errors
     /// The change was rejected and has not started.
-    pub fn change_group(&mut self, change: u64, requested: GroupChange) -> Result<(), GroupRefusal> {
+    pub fn change_group(&mut self, change: u64, requested: GroupChange) -> Result<(), GroupChangeError> {
         self.begin_change(change, requested)
     }
 

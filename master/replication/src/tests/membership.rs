@@ -3,9 +3,9 @@
 use raft::eraftpb::MessageType;
 
 use super::cluster::Cluster;
-use crate::{GroupChange, GroupRefusal, Role};
+use crate::{GroupChange, GroupChangeError, Role};
 
-fn refusal(cluster: &mut Cluster, id: u64, what: GroupChange) -> GroupRefusal {
+fn refusal(cluster: &mut Cluster, id: u64, what: GroupChange) -> GroupChangeError {
     cluster
         .with(id, |member| member.change_group(99, what))
         .expect_err("a refusal")
@@ -117,28 +117,31 @@ fn changes_that_would_not_do_are_refused() {
     let mut cluster = with_a_learner();
     let promote = |id, replaces| GroupChange::Promote { id, replaces };
     let cases = [
-        (GroupChange::AddLearner(4), GroupRefusal::Present(4)),
-        (GroupChange::AddLearner(2), GroupRefusal::Present(2)),
-        (GroupChange::AddLearner(0), GroupRefusal::Unknown(0)),
-        (promote(5, None), GroupRefusal::Unknown(5)),
-        (promote(2, None), GroupRefusal::Votes(2)),
-        (promote(4, Some(1)), GroupRefusal::IsLeader(1)),
-        (promote(4, Some(9)), GroupRefusal::Unknown(9)),
-        (GroupChange::Remove(1), GroupRefusal::IsLeader(1)),
-        (GroupChange::Remove(9), GroupRefusal::Unknown(9)),
+        (GroupChange::AddLearner(4), GroupChangeError::AlreadyMember(4)),
+        (GroupChange::AddLearner(2), GroupChangeError::AlreadyMember(2)),
+        (GroupChange::AddLearner(0), GroupChangeError::NotMember(0)),
+        (promote(5, None), GroupChangeError::NotMember(5)),
+        (promote(2, None), GroupChangeError::AlreadyVoter(2)),
+        (promote(4, Some(1)), GroupChangeError::IsLeader(1)),
+        (promote(4, Some(9)), GroupChangeError::NotMember(9)),
+        (GroupChange::Remove(1), GroupChangeError::IsLeader(1)),
+        (GroupChange::Remove(9), GroupChangeError::NotMember(9)),
     ];
     for (what, expected) in cases {
         assert_eq!(refusal(&mut cluster, 1, what), expected, "{what:?}");
     }
     assert_eq!(
         refusal(&mut cluster, 2, GroupChange::Remove(3)),
-        GroupRefusal::NotLeader
+        GroupChangeError::NotLeader
     );
     cluster.change(1, 2, GroupChange::Remove(3));
-    assert_eq!(refusal(&mut cluster, 1, GroupChange::Remove(2)), GroupRefusal::Busy);
+    assert_eq!(refusal(&mut cluster, 1, GroupChange::Remove(2)), GroupChangeError::Busy);
     cluster.settle();
     let mut alone = Cluster::new(1);
-    assert_eq!(refusal(&mut alone, 1, GroupChange::Remove(1)), GroupRefusal::Last(1));
+    assert_eq!(
+        refusal(&mut alone, 1, GroupChange::Remove(1)),
+        GroupChangeError::LastVoter(1)
+    );
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn a_learner_that_lacks_too_much_is_not_promoted() {
     let behind = 1001;
     assert_eq!(
         refusal(&mut cluster, 1, promote),
-        GroupRefusal::Behind { id: 4, behind }
+        GroupChangeError::Behind { id: 4, behind }
     );
     cluster.heal();
     cluster.ticks(4);
@@ -168,7 +171,7 @@ fn a_learner_that_lacks_too_much_is_not_promoted() {
     let promote = GroupChange::Promote { id: 5, replaces: None };
     assert!(matches!(
         refusal(&mut cluster, 1, promote),
-        GroupRefusal::Behind { id: 5, .. }
+        GroupChangeError::Behind { id: 5, .. }
     ));
 }
 
@@ -225,7 +228,7 @@ fn nothing_is_proposed_while_leadership_is_handed_over() {
     assert!(cluster.with(1, |member| member.transfer_leadership(Some(3))));
     assert!(!cluster.propose(1, 9, "x"));
     let refused = refusal(&mut cluster, 1, GroupChange::Remove(2));
-    assert_eq!(refused, GroupRefusal::Busy);
+    assert_eq!(refused, GroupChangeError::Busy);
     assert_eq!(
         cluster.count(1, 3, MessageType::MsgTimeoutNow),
         0,
@@ -267,7 +270,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     cluster.crash(3);
     cluster.crash(4);
     cluster.ticks(40);
-    let lacks = |reachable, voters| GroupRefusal::NoMajority { reachable, voters };
+    let lacks = |reachable, voters| GroupChangeError::NoMajority { reachable, voters };
     assert_eq!(refusal(&mut cluster, 1, GroupChange::Remove(2)), lacks(1, 2));
     let promote = GroupChange::Promote { id: 4, replaces: None };
     assert_eq!(refusal(&mut cluster, 1, promote), lacks(2, 4));

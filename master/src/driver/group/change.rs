@@ -3,7 +3,7 @@
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;
 use proffer_proto::registry::change::Body;
-use proffer_replication::{GroupChange, GroupRefusal, Status};
+use proffer_replication::{GroupChange, GroupChangeError, Status};
 
 use super::{CATCH_UP_TIMEOUT, CHANGE_TIMEOUT, Goal, MastersReply, Progress, TRANSFER_TIMEOUT, WaitingFor};
 use crate::driver::{Driver, MastersError};
@@ -23,7 +23,7 @@ impl Driver {
             .transpose()?;
         if replaces == Some(self.me.member) {
             return Err(MastersError::Refused(
-                GroupRefusal::IsLeader(self.me.member).to_string(),
+                GroupChangeError::IsLeader(self.me.member).to_string(),
             ));
         }
         Ok((
@@ -57,15 +57,15 @@ impl Driver {
             let number = self.group.next_number();
             let waits = match self.member.change_group(number, GroupChange::Promote { id, replaces }) {
                 Ok(()) => WaitingFor::Change(number),
-                Err(reason @ (GroupRefusal::Behind { .. } | GroupRefusal::Busy)) => {
+                Err(reason @ (GroupChangeError::Behind { .. } | GroupChangeError::Busy)) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
                 // A new member is recorded before it becomes a learner.
-                Err(reason @ GroupRefusal::Unknown(unknown)) if unknown == id && self.is_only_recorded(id) => {
+                Err(reason @ GroupChangeError::NotMember(unknown)) if unknown == id && self.is_only_recorded(id) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
                 // A previous leader stopped between the two steps, leaving only the replaced member's record.
-                Err(GroupRefusal::Votes(_)) if replaces.is_some_and(|old| self.is_only_recorded(old)) => {
+                Err(GroupChangeError::AlreadyVoter(_)) if replaces.is_some_and(|old| self.is_only_recorded(old)) => {
                     let goal = |reply| Goal::Add { id, replaces, reply };
                     return replaces.and_then(|old| self.remove_member_record(old, reply, goal));
                 }
@@ -100,9 +100,11 @@ impl Driver {
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::Remove(id)) {
                     Ok(()) => Some((goal(reply), WaitingFor::Change(number))),
-                    Err(reason @ GroupRefusal::Busy) => Some((goal(reply), WaitingFor::Attempt(reason.to_string()))),
+                    Err(reason @ GroupChangeError::Busy) => {
+                        Some((goal(reply), WaitingFor::Attempt(reason.to_string())))
+                    }
                     // A previous leader stopped between the two steps, leaving only the record.
-                    Err(GroupRefusal::Unknown(_)) if self.master.members().contains_key(&id) => {
+                    Err(GroupChangeError::NotMember(_)) if self.master.members().contains_key(&id) => {
                         self.remove_member_record(id, reply, goal)
                     }
                     Err(reason) => refuse(reply, reason),
@@ -171,9 +173,9 @@ pub(super) fn is_voter(status: &Status, id: u64) -> bool {
     status.voters.contains(&id)
 }
 
-fn refuse(reply: MastersReply, reason: GroupRefusal) -> Option<(Goal, WaitingFor)> {
+fn refuse(reply: MastersReply, reason: GroupChangeError) -> Option<(Goal, WaitingFor)> {
     let error = match reason {
-        GroupRefusal::NotLeader => MastersError::NotLeader,
+        GroupChangeError::NotLeader => MastersError::NotLeader,
         reason => MastersError::Refused(reason.to_string()),
     };
     let _ = reply.send(Err(error));

@@ -3,7 +3,7 @@
 use proffer_proto::raft::{Introduction, JoinAnswer, Joined, join_answer};
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Member, PutMember};
-use proffer_replication::{GroupChange, GroupRefusal};
+use proffer_replication::{GroupChange, GroupChangeError};
 use tokio::sync::oneshot;
 
 use super::{CHANGE_TIMEOUT, Goal, Progress, WaitingFor};
@@ -84,8 +84,8 @@ impl Driver {
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::AddLearner(id)) {
                     Ok(()) => Some(WaitingFor::Change(number)),
-                    Err(GroupRefusal::Present(_)) => None,
-                    Err(reason @ (GroupRefusal::Busy | GroupRefusal::NotLeader)) => {
+                    Err(GroupChangeError::AlreadyMember(_)) => None,
+                    Err(reason @ (GroupChangeError::Busy | GroupChangeError::NotLeader)) => {
                         Some(WaitingFor::Attempt(reason.to_string()))
                     }
                     Err(reason) => {

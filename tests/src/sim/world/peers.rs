@@ -1,7 +1,7 @@
 //! Delivery of Raft messages between simulated masters, through the real encoding.
 
 use proffer_replication::eraftpb::{Message, MessageType};
-use proffer_replication::{Refusal, decode, encode};
+use proffer_replication::{MessageError, decode, encode};
 
 use super::*;
 
@@ -60,7 +60,7 @@ impl World {
         match self.process(machine).member().receive(message) {
             Ok(()) => Ok(()),
             // It was addressed to an earlier member on this machine, or this member was removed.
-            Err(Refusal::NotMine(_) | Refusal::Removed) => Ok(()),
+            Err(MessageError::WrongRecipient(_) | MessageError::Removed) => Ok(()),
             Err(refusal) => Err(refused(&refusal, &text)),
         }
     }
@@ -72,7 +72,7 @@ impl World {
     }
 }
 
-fn refused(refusal: &Refusal, what: &str) -> Violation {
+fn refused(refusal: &MessageError, what: &str) -> Violation {
     let text = format!("a member sends what another does not take: {what}: {refusal}");
     Violation::new("masters_run", text)
 }

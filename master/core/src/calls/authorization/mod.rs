@@ -65,18 +65,18 @@ impl Access {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum AuthError {
     /// Authentication is required.
     Unidentified,
     /// The caller is authenticated but lacks a permission.
     Forbidden(String),
 }
 
-impl From<Refusal> for Answer {
-    fn from(refusal: Refusal) -> Self {
+impl From<AuthError> for Answer {
+    fn from(refusal: AuthError) -> Self {
         match refusal {
-            Refusal::Unidentified => Answer::Unidentified,
-            Refusal::Forbidden(reason) => Answer::Forbidden(reason),
+            AuthError::Unidentified => Answer::Unidentified,
+            AuthError::Forbidden(reason) => Answer::Forbidden(reason),
         }
     }
 }
@@ -86,10 +86,10 @@ impl From<Refusal> for Answer {
 ///
 /// # Errors
 /// The caller is unauthenticated or lacks the permission.
-pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
+pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermission) -> Result<(), AuthError> {
     let permissions = Permissions::of(access, caller);
     let deny = |right| {
-        Err(Refusal::Forbidden(required_permission::refusal(
+        Err(AuthError::Forbidden(required_permission::refusal(
             caller.name(),
             right,
             None,
@@ -97,7 +97,7 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
     };
     match (required, permissions) {
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
-        (_, Permissions::None) => Err(Refusal::Unidentified),
+        (_, Permissions::None) => Err(AuthError::Unidentified),
         (
             RequiredPermission::Known
             | RequiredPermission::Stream
@@ -138,7 +138,7 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
         ) => deny(right),
         (RequiredPermission::Run, _) => deny(Right::Run),
         // Machines authenticate with certificates, which the transport checks.
-        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(Refusal::Unidentified),
+        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(AuthError::Unidentified),
     }
 }
 
