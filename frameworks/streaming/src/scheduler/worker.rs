@@ -160,7 +160,7 @@ fn secret_variable(name: &str, value: &str) -> environment::Variable {
     environment::Variable {
         name: name.to_owned(),
         r#type: Some(environment::variable::Type::Secret.into()),
-        secret: Some(secrets::resource_of(value.as_bytes())),
+        secret: Some(secrets::of(value.as_bytes())),
         value: None,
     }
 }

@@ -180,7 +180,7 @@ mod tests {
     fn pair() -> [DataStream; 2] {
         let key = SharedKey::of(b"secret");
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut is_same_host = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let mut server = rustls::Connection::from(ServerConnection::new(key.server()).unwrap());
         let accepting = thread::spawn(move || {
@@ -192,9 +192,9 @@ mod tests {
         let name = ServerName::try_from("any").unwrap();
         let mut client = rustls::Connection::from(ClientConnection::new(key.client(), name).unwrap());
         while client.is_handshaking() {
-            client.complete_io(&mut is_same_host).unwrap();
+            client.complete_io(&mut near).unwrap();
         }
-        [DataStream::encrypted(is_same_host, client), accepting.join().unwrap()]
+        [DataStream::encrypted(near, client), accepting.join().unwrap()]
     }
 
     #[test]
@@ -222,11 +222,11 @@ mod tests {
 
     #[test]
     fn a_broken_connection_is_not_end_of_file() {
-        let [is_same_host, mut far] = pair();
-        let DataStream::Encrypted(is_same_host) = is_same_host else {
+        let [near, mut far] = pair();
+        let DataStream::Encrypted(near) = is_same_host else {
             unreachable!()
         };
-        is_same_host.socket.shutdown(Shutdown::Both).unwrap();
+        near.socket.shutdown(Shutdown::Both).unwrap();
         let error = far.read(&mut [0; 8]).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }

@@ -1,10 +1,7 @@
 //! The event loop of a worker: handles events from the dataflow, the peers and the committer, and decides when to exit.
 //!
-//! ```text
-//! dataflow ── snapshots ──▶ writer thread ── reports ──▶ shell ── control connection ──▶ worker 0's shell ──▶ committer ──▶ masters
-//!    ▲                                                    ▲  │                               │   ▲                │
-//!    └────────────────────── orders ─────────────────────────┘◀────── commits, orders ───────┘   └─── committed ──┘
-//! ```
+//! A snapshot travels from the dataflow to the writer thread, which reports it to this loop. The loop forwards the report over the control connection to worker 0,
+//! whose committer writes to the masters. Commits and commands return over the same connection, and the loop passes them to the dataflow.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -242,7 +242,7 @@ async fn start(
     let restored = restore(assignment.clone(), deadline, &input_tx);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
     let connecting = connections::connect(&identity, &assignment.peers, &mut arrivals, deadline, silence);
-    let mesh = event_loop.run_until(connecting).await?.map_err(no_mesh)?;
+    let mesh = event_loop.run_until(connecting).await?.map_err(mesh_failure)?;
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?started_at.elapsed(), "connected to all peers");
     event_loop.connect(mesh.control);
     let begin = spawn_dataflow(assignment, mesh.data, input_tx, commands)?;
