@@ -238,9 +238,9 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
         Step::AttachShared(path) => {
             clone_mount(SHARED_MOUNT, c"", libc::AT_EMPTY_PATH).and_then(|tree| attach(tree, path))
         }
-        Step::Hold(path) => clone_mount_tree(path).map(|tree| state.directory = Some(tree)),
-        Step::Attach(path) => attach(state.directory.take().ok_or(libc::EBADF)?, path),
-        Step::HoldBeneath {
+        Step::CloneMount(path) => clone_mount_tree(path).map(|tree| state.directory = Some(tree)),
+        Step::AttachMount(path) => attach(state.directory.take().ok_or(libc::EBADF)?, path),
+        Step::CloneMountBeneath {
             slot,
             root,
             path,
@@ -262,8 +262,8 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
             volumes::attach(&mut state.volumes, slot, (root, path, resolve), read_only, users)
         }
         Step::ChangeRoot(path) => change_root(path),
-        Step::HoldUsers(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| state.users = Some(users)),
-        Step::JoinUsers => syscalls::join_user_namespace(state.users.unwrap_or(task.inherited.container)),
+        Step::OpenUserNamespace(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| state.users = Some(users)),
+        Step::JoinUserNamespace => syscalls::join_user_namespace(state.users.unwrap_or(task.inherited.container)),
         Step::BoundCapabilities(mask) => sandboxing::bound_capabilities(mask),
         Step::Capabilities(mask) => sandboxing::keep_capabilities(mask),
         // SAFETY: a plain system call with numbers.
@@ -271,7 +271,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
         Step::Credentials { uid, gid, groups } => switch_user(uid, gid, groups),
         Step::WorkingDirectory(path) => syscalls::change_directory(path),
         Step::Stdio { descriptor, path } => redirect(descriptor, path),
-        Step::Enter(namespaces) => syscalls::join(task.inherited.container, namespaces as libc::c_int),
+        Step::JoinContainer(namespaces) => syscalls::join(task.inherited.container, namespaces as libc::c_int),
         Step::JoinNetwork(path) => join_network(path),
         Step::Detach(path) => detach(path),
         Step::Stream(descriptor) => {
@@ -293,10 +293,12 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
             check(unsafe { libc::syscall(libc::SYS_prlimit64, 0, resource, &limit, none) }).map(drop)
         }
         Step::WriteFile { path, text } => syscalls::write_file(path, text.to_bytes()),
-        Step::Rules { files, scoped } => sandboxing::rules(files, scoped).map(|rules| state.rules = Some(rules)),
-        Step::Allow { path, files } => sandboxing::allow(state.rules.ok_or(libc::EBADF)?, path, files),
-        Step::Restrict => sandboxing::restrict(state.rules.take().ok_or(libc::EBADF)?),
-        Step::FilterCalls(filter) => sandboxing::filter_calls(filter),
+        Step::CreateRuleset { files, scoped } => {
+            sandboxing::rules(files, scoped).map(|rules| state.rules = Some(rules))
+        }
+        Step::AllowPath { path, files } => sandboxing::allow(state.rules.ok_or(libc::EBADF)?, path, files),
+        Step::EnforceRuleset => sandboxing::restrict(state.rules.take().ok_or(libc::EBADF)?),
+        Step::InstallSeccomp(filter) => sandboxing::filter_calls(filter),
     }
 }
 

@@ -5,6 +5,7 @@
 //! agent writes a plan with [`encode`] and [`Steps`]. The shim reads it with [`Plan::parse`], which checks every length
 //! before anything is used.
 
+mod codec;
 mod read;
 mod step;
 mod write;
@@ -12,6 +13,7 @@ mod write;
 use std::ffi::CStr;
 use std::fmt;
 
+use self::codec::read_step;
 use self::read::Reader;
 pub use self::read::Texts;
 pub use self::step::{NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, SLOTS, Step};
@@ -23,6 +25,7 @@ use self::write::{put_text, put_u32};
 pub const FORMAT: u64 = hash_all(&[
     include_bytes!("plan.rs"),
     include_bytes!("plan/step.rs"),
+    include_bytes!("plan/codec.rs"),
     include_bytes!("plan/write.rs"),
     include_bytes!("plan/read.rs"),
     include_bytes!("record.rs"),
@@ -281,12 +284,12 @@ impl<'a> Plan<'a> {
 
     pub fn steps(&self) -> impl Iterator<Item = Step<'a>> + use<'a> {
         let mut reader = self.steps;
-        (0..self.steps_count).map_while(move |_| reader.step())
+        (0..self.steps_count).map_while(move |_| read_step(&mut reader))
     }
 
     fn steps_are_valid(&self) -> bool {
         let mut reader = self.steps;
-        (0..self.steps_count).all(|_| reader.step().is_some()) && reader.bytes.is_empty()
+        (0..self.steps_count).all(|_| read_step(&mut reader).is_some()) && reader.bytes.is_empty()
     }
 }
 

@@ -50,11 +50,11 @@ pub enum Step<'a> {
         path: &'a CStr,
     },
     /// Clones the mount at a path, so that it can be attached after that path is hidden.
-    Hold(&'a CStr),
-    /// Attaches the mount that [`Step::Hold`] cloned.
-    Attach(&'a CStr),
+    CloneMount(&'a CStr),
+    /// Attaches the mount that [`Step::CloneMount`] cloned.
+    AttachMount(&'a CStr),
     /// Clones the mount at a path beneath a directory into a slot.
-    HoldBeneath {
+    CloneMountBeneath {
         slot: u32,
         root: &'a CStr,
         path: &'a CStr,
@@ -69,16 +69,16 @@ pub enum Step<'a> {
         /// `RESOLVE_*`.
         resolve: u64,
         read_only: bool,
-        /// Make it an ID-mapped mount of the user namespace from [`Step::HoldUsers`].
+        /// Make it an ID-mapped mount of the user namespace from [`Step::OpenUserNamespace`].
         shifted: bool,
     },
     /// Pivots the root to a mount, and detaches the old root.
     ChangeRoot(&'a CStr),
     /// Opens the user namespace at a `/proc` path for later steps.
-    HoldUsers(&'a CStr),
+    OpenUserNamespace(&'a CStr),
     /// Joins the opened user namespace, or else that of the container being entered. The child then has all
     /// capabilities in it.
-    JoinUsers,
+    JoinUserNamespace,
     /// Attaches a clone of the mount that the starter inherited.
     AttachShared(&'a CStr),
     /// Limits the capability bounding set to this mask, and clears the inheritable and ambient sets. The remaining
@@ -102,7 +102,7 @@ pub enum Step<'a> {
         path: &'a CStr,
     },
     /// Joins these namespaces (`CLONE_NEW*`) of the container that the order names.
-    Enter(u64),
+    JoinContainer(u64),
     /// Joins the network namespace at a path.
     JoinNetwork(&'a CStr),
     /// Lazily unmounts a path, if it is mounted.
@@ -130,22 +130,22 @@ pub enum Step<'a> {
         text: &'a CStr,
     },
     /// Creates a Landlock ruleset.
-    Rules {
-        /// The access rights (`LANDLOCK_ACCESS_FS_*`) that are denied unless a [`Step::Allow`] grants them.
+    CreateRuleset {
+        /// The access rights (`LANDLOCK_ACCESS_FS_*`) that are denied unless a [`Step::AllowPath`] grants them.
         files: u64,
         /// The IPC scopes (`LANDLOCK_SCOPE_*`) that are confined to the sandbox.
         scoped: u64,
     },
     /// Adds a Landlock rule that allows access at and beneath a path.
-    Allow {
+    AllowPath {
         /// The path. For a file, directory rights are ignored.
         path: &'a CStr,
         files: u64,
     },
     /// Enforces the Landlock ruleset.
-    Restrict,
+    EnforceRuleset,
     /// Installs a seccomp filter, given as an array of `struct sock_filter`.
-    FilterCalls(&'a [u8]),
+    InstallSeccomp(&'a [u8]),
 }
 
 impl fmt::Display for Step<'_> {
@@ -163,15 +163,15 @@ impl fmt::Display for Step<'_> {
             Step::Directory { path, .. } => write!(formatter, "create directory {}", text(path)),
             Step::Device { path, .. } => write!(formatter, "create device {}", text(path)),
             Step::Symlink { path, .. } => write!(formatter, "create link {}", text(path)),
-            Step::Hold(path) => write!(formatter, "clone the mount at {}", text(path)),
-            Step::Attach(path) => write!(formatter, "mount on {}", text(path)),
-            Step::HoldBeneath { root, path, .. } => {
+            Step::CloneMount(path) => write!(formatter, "clone the mount at {}", text(path)),
+            Step::AttachMount(path) => write!(formatter, "mount on {}", text(path)),
+            Step::CloneMountBeneath { root, path, .. } => {
                 write!(formatter, "clone the mount at {} in {}", text(path), text(root))
             }
             Step::AttachBeneath { root, path, .. } => write!(formatter, "mount on {} in {}", text(path), text(root)),
             Step::ChangeRoot(path) => write!(formatter, "change the root to {}", text(path)),
-            Step::HoldUsers(_) => formatter.write_str("open the image user namespace"),
-            Step::JoinUsers => formatter.write_str("join the image user namespace"),
+            Step::OpenUserNamespace(_) => formatter.write_str("open the image user namespace"),
+            Step::JoinUserNamespace => formatter.write_str("join the image user namespace"),
             Step::AttachShared(path) => write!(formatter, "attach the shared mount to {}", text(path)),
             Step::BoundCapabilities(_) => formatter.write_str("limit the capability bounding set"),
             Step::Capabilities(_) => formatter.write_str("drop capabilities"),
@@ -179,7 +179,7 @@ impl fmt::Display for Step<'_> {
             Step::Credentials { uid, gid, .. } => write!(formatter, "switch to uid {uid} gid {gid}"),
             Step::WorkingDirectory(path) => write!(formatter, "change directory to {}", text(path)),
             Step::Stdio { path, .. } => write!(formatter, "open {}", text(path)),
-            Step::Enter(_) => formatter.write_str("enter the container"),
+            Step::JoinContainer(_) => formatter.write_str("enter the container"),
             Step::JoinNetwork(_) => formatter.write_str("join the network namespace"),
             Step::Detach(path) => write!(formatter, "unmount {}", text(path)),
             Step::Stream(descriptor) => write!(formatter, "connect stream {descriptor}"),
@@ -187,10 +187,10 @@ impl fmt::Display for Step<'_> {
             Step::Terminal => formatter.write_str("set the controlling terminal"),
             Step::ResourceLimit { resource, .. } => write!(formatter, "set resource limit {resource}"),
             Step::WriteFile { path, text: value } => write!(formatter, "write {} to {}", text(value), text(path)),
-            Step::Rules { .. } => formatter.write_str("create the Landlock ruleset"),
-            Step::Allow { path, .. } => write!(formatter, "add a Landlock rule for {}", text(path)),
-            Step::Restrict => formatter.write_str("enforce the Landlock ruleset"),
-            Step::FilterCalls(_) => formatter.write_str("install the seccomp filter"),
+            Step::CreateRuleset { .. } => formatter.write_str("create the Landlock ruleset"),
+            Step::AllowPath { path, .. } => write!(formatter, "add a Landlock rule for {}", text(path)),
+            Step::EnforceRuleset => formatter.write_str("enforce the Landlock ruleset"),
+            Step::InstallSeccomp(_) => formatter.write_str("install the seccomp filter"),
         }
     }
 }

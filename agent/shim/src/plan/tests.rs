@@ -24,9 +24,9 @@ const STEPS: &[Step<'static>] = &[
         text: c"a",
         path: c"/b",
     },
-    Step::Hold(c"/h"),
-    Step::Attach(c"/i"),
-    Step::HoldBeneath {
+    Step::CloneMount(c"/h"),
+    Step::AttachMount(c"/i"),
+    Step::CloneMountBeneath {
         slot: 3,
         root: c"/r",
         path: c"p",
@@ -41,8 +41,8 @@ const STEPS: &[Step<'static>] = &[
         shifted: false,
     },
     Step::ChangeRoot(c"/k"),
-    Step::HoldUsers(c"/l"),
-    Step::JoinUsers,
+    Step::OpenUserNamespace(c"/l"),
+    Step::JoinUserNamespace,
     Step::AttachShared(c"/j"),
     Step::BoundCapabilities(u64::MAX - 1),
     Step::Capabilities(3),
@@ -57,7 +57,7 @@ const STEPS: &[Step<'static>] = &[
         descriptor: 1,
         path: c"/w/stdout",
     },
-    Step::Enter(1 << 33),
+    Step::JoinContainer(1 << 33),
     Step::Stream(2),
     Step::Terminal,
     Step::Console {
@@ -74,10 +74,10 @@ const STEPS: &[Step<'static>] = &[
         path: c"/p",
         text: c"1",
     },
-    Step::Rules { files: 5, scoped: 6 },
-    Step::Allow { path: c"/q", files: 4 },
-    Step::Restrict,
-    Step::FilterCalls(&[1, 2, 3, 4, 5, 6, 7, 8]),
+    Step::CreateRuleset { files: 5, scoped: 6 },
+    Step::AllowPath { path: c"/q", files: 4 },
+    Step::EnforceRuleset,
+    Step::InstallSeccomp(&[1, 2, 3, 4, 5, 6, 7, 8]),
 ];
 
 fn example() -> Vec<u8> {

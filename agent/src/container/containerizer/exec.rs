@@ -268,7 +268,7 @@ fn encode(
 ) -> io::Result<Vec<u8>> {
     let mut steps = Steps::default();
     launch::join_cgroups(inner, spec, &mut steps)?;
-    steps.push(&Step::Enter(NAMESPACES));
+    steps.push(&Step::JoinContainer(NAMESPACES));
     steps.append(&launch_plan.rules);
     steps.push(&Step::WorkingDirectory(&CString::new(
         spec.working_directory().as_os_str().as_encoded_bytes(),

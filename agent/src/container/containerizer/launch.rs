@@ -65,7 +65,7 @@ fn start(
     if let Some(ids) = spec.ids() {
         let path = inner.users.path(ids);
         let path = path.map_err(|error| failed(spec, "create a user namespace (see --image-uids)", &error))?;
-        launch_plan.mount_sources.push(&Step::HoldUsers(&path));
+        launch_plan.mount_sources.push(&Step::OpenUserNamespace(&path));
     }
     for isolator in &inner.isolators {
         isolator

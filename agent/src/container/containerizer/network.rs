@@ -21,7 +21,7 @@ pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
         });
     }
     for (slot, file) in files(spec) {
-        steps.push(&Step::HoldBeneath {
+        steps.push(&Step::CloneMountBeneath {
             slot,
             root: c"/",
             path: &c_path(file)?,

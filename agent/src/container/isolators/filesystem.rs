@@ -220,7 +220,7 @@ fn visible_directory(container: &ContainerSpec) -> &Path {
 
 /// Mounts over `covered`, then reattaches its descendant `reattached` at the original path.
 fn cover(covered: &Path, mount: &Step<'_>, reattached: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
-    plan.mounts.push(&Step::Hold(&sandbox_c_path(reattached)?));
+    plan.mounts.push(&Step::CloneMount(&sandbox_c_path(reattached)?));
     plan.mounts.push(mount);
     let ancestors: Vec<_> = reattached.ancestors().take_while(|path| *path != covered).collect();
     for ancestor in ancestors.into_iter().rev() {
@@ -229,7 +229,7 @@ fn cover(covered: &Path, mount: &Step<'_>, reattached: &Path, plan: &mut LaunchP
             mode: 0o755,
         });
     }
-    plan.mounts.push(&Step::Attach(&sandbox_c_path(reattached)?));
+    plan.mounts.push(&Step::AttachMount(&sandbox_c_path(reattached)?));
     Ok(())
 }
 

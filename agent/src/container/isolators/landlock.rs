@@ -96,12 +96,12 @@ impl Isolator for LandlockIsolator {
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let handled_rights = self.handled_rights();
-        plan.rules.push(&Step::Rules {
+        plan.rules.push(&Step::CreateRuleset {
             files: handled_rights,
             scoped: if self.version >= 6 { ABSTRACT_SOCKETS } else { 0 },
         });
         let mut allow = |path: &std::ffi::CStr, files: u64| {
-            plan.rules.push(&Step::Allow {
+            plan.rules.push(&Step::AllowPath {
                 path,
                 files: files & handled_rights,
             });
@@ -111,7 +111,7 @@ impl Isolator for LandlockIsolator {
             // The root is the container's own, and read-only mounts protect the rest.
             allow(c"/", write_rights | IOCTL_DEVICE);
             plan.confinement.push(&Step::NoNewPrivileges);
-            plan.confinement.push(&Step::Restrict);
+            plan.confinement.push(&Step::EnforceRuleset);
             return Ok(());
         }
         allow(
@@ -128,7 +128,7 @@ impl Isolator for LandlockIsolator {
         }
         // Landlock requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
-        plan.confinement.push(&Step::Restrict);
+        plan.confinement.push(&Step::EnforceRuleset);
         Ok(())
     }
 }

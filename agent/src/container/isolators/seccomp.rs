@@ -159,7 +159,7 @@ impl Isolator for SeccompIsolator {
         // Seccomp requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
         let filter = self.filter(container.confinement.effective);
-        plan.confinement.push(&Step::FilterCalls(&filter));
+        plan.confinement.push(&Step::InstallSeccomp(&filter));
         Ok(())
     }
 }

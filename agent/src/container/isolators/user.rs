@@ -51,7 +51,7 @@ impl Isolator for UserIsolator {
             .flat_map(|group| inner(*group).to_le_bytes())
             .collect();
         if container.ids().is_some() {
-            plan.privileges.push(&Step::JoinUsers);
+            plan.privileges.push(&Step::JoinUserNamespace);
             plan.privileges
                 .push(&Step::BoundCapabilities(capabilities::image_capabilities(container)));
             plan.privileges.push(&Step::NoNewPrivileges);

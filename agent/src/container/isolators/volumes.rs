@@ -241,7 +241,7 @@ impl Isolator for VolumesIsolator {
             create_mount_point(spec, volume, is_directory).map_err(system_error("create a mount point for"))?;
             let (target_root, target, target_resolve) = target(spec, volume);
             let slot = slot as u32;
-            plan.mount_sources.push(&Step::HoldBeneath {
+            plan.mount_sources.push(&Step::CloneMountBeneath {
                 slot,
                 root: &c_path(&root)?,
                 path: &c_path(&path)?,

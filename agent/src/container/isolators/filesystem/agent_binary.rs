@@ -34,7 +34,7 @@ pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut L
     })?;
     let path = c_string("program", program.as_os_str().as_encoded_bytes())?;
     let (slot, root, resolve) = (OWN_SLOT, c"/tmp", BENEATH | NO_LINKS);
-    plan.mount_sources.push(&Step::HoldBeneath {
+    plan.mount_sources.push(&Step::CloneMountBeneath {
         slot,
         root,
         path: &path,

@@ -38,7 +38,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     let root = container.sandbox.join(ImageRoot::LAYER_DIRECTORY);
     let root = c_string("sandbox", root.as_os_str().as_encoded_bytes())?;
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
-        plan.mount_sources.push(&Step::HoldBeneath {
+        plan.mount_sources.push(&Step::CloneMountBeneath {
             slot,
             root: c"/",
             path: &c_string("image", from.trim_start_matches('/'))?,
