@@ -225,7 +225,7 @@ async fn handle_http(State(api): State<Api>, request: Request) -> Response {
 async fn respond(api: Api, request: Request) -> Result<Response, Response> {
     let to_response = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
     let (head, body) = request.into_parts();
-    let encoding = Encoding::of_body(&head.headers).map_err(to_response)?;
+    let encoding = Encoding::from_content_type(&head.headers).map_err(to_response)?;
     let caller = api.caller(&head.headers, &head.extensions);
     let caller = caller.map_err(IntoResponse::into_response)?;
     let body = proffer_http::body::read(body, BODY_BYTES_MAX)
@@ -238,7 +238,7 @@ async fn respond(api: Api, request: Request) -> Result<Response, Response> {
             .map_err(IntoResponse::into_response)?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    let encoding = Encoding::of_answer(&head.headers).map_err(to_response)?;
+    let encoding = Encoding::from_accept(&head.headers).map_err(to_response)?;
     let events = api.subscribe(caller, call).await.map_err(IntoResponse::into_response)?;
     // One HTTP chunk per record, because some clients assume that.
     let records = events.map(move |event| Ok::<_, Infallible>(recordio::encode(&encoding.encode(&event))));

@@ -27,7 +27,7 @@ impl Encoding {
     ///
     /// # Errors
     /// 400 without `Content-Type`, 415 for any other media type.
-    pub fn of_body(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn from_content_type(headers: &HeaderMap) -> Result<Self, Refusal> {
         const ACCEPTED: &str = "send `Content-Type: application/json` or `Content-Type: application/x-protobuf`";
         let Some(header_value) = headers.get(header::CONTENT_TYPE) else {
             let text = format!("the request has no `Content-Type`; {ACCEPTED}");
@@ -40,11 +40,17 @@ impl Encoding {
         })
     }
 
+    /// The former name of [`from_content_type`](Self::from_content_type).
+    #[deprecated(note = "renamed to `from_content_type`")]
+    pub fn of_body(headers: &HeaderMap) -> Result<Self, Refusal> {
+        Self::from_content_type(headers)
+    }
+
     /// Chooses the response encoding from `Accept`. JSON is preferred, and is the default.
     ///
     /// # Errors
     /// 406 if the client accepts neither.
-    pub fn of_answer(headers: &HeaderMap) -> Result<Self, Refusal> {
+    pub fn from_accept(headers: &HeaderMap) -> Result<Self, Refusal> {
         let mut header_value = headers.get_all(header::ACCEPT).iter().peekable();
         if header_value.peek().is_none() {
             return Ok(Self::Json);
@@ -61,6 +67,12 @@ impl Encoding {
             let text = "`Accept` must allow `application/json` or `application/x-protobuf`";
             Refusal::new(StatusCode::NOT_ACCEPTABLE, text)
         })
+    }
+
+    /// The former name of [`from_accept`](Self::from_accept).
+    #[deprecated(note = "renamed to `from_accept`")]
+    pub fn of_answer(headers: &HeaderMap) -> Result<Self, Refusal> {
+        Self::from_accept(headers)
     }
 
     /// Returns the media type.
@@ -128,8 +140,8 @@ mod tests {
 
     #[test]
     fn the_accept_header_chooses() {
-        let answer = |value| Encoding::of_answer(&headers(header::ACCEPT, value)).map_err(|refusal| refusal.status);
-        assert_eq!(Encoding::of_answer(&HeaderMap::new()), Ok(Encoding::Json));
+        let answer = |value| Encoding::from_accept(&headers(header::ACCEPT, value)).map_err(|refusal| refusal.status);
+        assert_eq!(Encoding::from_accept(&HeaderMap::new()), Ok(Encoding::Json));
         assert_eq!(answer("application/json"), Ok(Encoding::Json));
         assert_eq!(answer("application/x-protobuf"), Ok(Encoding::Protobuf));
         assert_eq!(answer("application/x-protobuf, Application/JSON"), Ok(Encoding::Json));
@@ -141,12 +153,14 @@ mod tests {
 
     #[test]
     fn the_content_type_must_be_one_of_two() {
-        let body = |value| Encoding::of_body(&headers(header::CONTENT_TYPE, value)).map_err(|refusal| refusal.status);
+        let body = |value| {
+            Encoding::from_content_type(&headers(header::CONTENT_TYPE, value)).map_err(|refusal| refusal.status)
+        };
         assert_eq!(body("application/json"), Ok(Encoding::Json));
         assert_eq!(body("application/json; charset=utf-8"), Ok(Encoding::Json));
         assert_eq!(body("application/x-protobuf"), Ok(Encoding::Protobuf));
         assert_eq!(body("text/plain"), Err(StatusCode::UNSUPPORTED_MEDIA_TYPE));
-        let absent = Encoding::of_body(&HeaderMap::new()).map_err(|refusal| refusal.status);
+        let absent = Encoding::from_content_type(&HeaderMap::new()).map_err(|refusal| refusal.status);
         assert_eq!(absent, Err(StatusCode::BAD_REQUEST));
     }
 }

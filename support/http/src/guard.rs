@@ -185,7 +185,7 @@ fn check_body(headers: &HeaderMap) -> Result<(), Refusal> {
     if content_type.is_some_and(|kind| kind.as_bytes() == b"application/recordio") {
         return Ok(());
     }
-    crate::Encoding::of_body(headers).map(drop)
+    crate::Encoding::from_content_type(headers).map(drop)
 }
 
 /// Returns the request's host and port, from the URI (HTTP/2) or from `Host` (HTTP/1.1).

@@ -74,7 +74,7 @@ async fn respond(
     headers: &HeaderMap,
     body: axum::body::Body,
 ) -> Result<HttpResponse, HttpResponse> {
-    let request_encoding = Encoding::of_body(headers).map_err(rejection_response)?;
+    let request_encoding = Encoding::from_content_type(headers).map_err(rejection_response)?;
     let body = proffer_http::body::read(body, BODY_BYTES_MAX)
         .await
         .map_err(rejection_response)?;
@@ -89,7 +89,7 @@ async fn respond(
     }
     // Without `Accept`, the response uses the request's encoding.
     let response_encoding = match headers.contains_key(header::ACCEPT) {
-        true => Encoding::of_answer(headers).map_err(rejection_response)?,
+        true => Encoding::from_accept(headers).map_err(rejection_response)?,
         false => request_encoding,
     };
     let response = api

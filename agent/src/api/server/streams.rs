@@ -74,7 +74,7 @@ fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
         .get(header::ACCEPT)
         .filter(|value| value.as_bytes() != RECORDIO.as_bytes());
     let accepted = message_type.or(body_type).cloned();
-    Encoding::of_answer(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
+    Encoding::from_accept(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
 }
 
 /// Handles ATTACH_CONTAINER_INPUT as a RecordIO stream.
@@ -89,7 +89,7 @@ pub(super) async fn handle_http_input(
         .into_iter()
         .map(|value| (header::CONTENT_TYPE, value))
         .collect();
-    let Ok(encoding) = Encoding::of_body(&message_type) else {
+    let Ok(encoding) = Encoding::from_content_type(&message_type) else {
         let text = "Message-Content-Type: application/json or application/x-protobuf is accepted";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
     };

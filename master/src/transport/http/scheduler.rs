@@ -52,7 +52,7 @@ impl Api {
             RequiredPermission::Run,
         )
         .map_err(refused)?;
-        let encoding = Encoding::of_body(&head.headers).map_err(refused)?;
+        let encoding = Encoding::from_content_type(&head.headers).map_err(refused)?;
         let call: Call = encoding.decode(body.map_err(refused)?).map_err(refused)?;
         if call.r#type() == Type::Subscribe {
             self.subscribe(head, call).await
@@ -87,7 +87,7 @@ impl Api {
             let text = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
             return Err(refuse(StatusCode::BAD_REQUEST, text));
         }
-        let encoding = Encoding::of_answer(&head.headers).map_err(refused)?;
+        let encoding = Encoding::from_accept(&head.headers).map_err(refused)?;
         let subscribe =
             well_formed(&call).map_err(|rejection| refuse(StatusCode::BAD_REQUEST, rejection.to_string()))?;
         let formats = ResourceFormats::of(&subscribe.framework_info);

@@ -21,8 +21,8 @@ pub(super) async fn answer(context: Context, request: Request) -> Response {
 
 async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {
     let (head, body) = request.into_parts();
-    let written = Encoding::of_body(&head.headers)?;
-    let wanted = Encoding::of_answer(&head.headers)?;
+    let written = Encoding::from_content_type(&head.headers)?;
+    let wanted = Encoding::from_accept(&head.headers)?;
     let call: Call = written.decode(body::read(body, CALL_BYTES_MAX).await?)?;
     let kind = call.r#type();
     context.permit(kind)?;
