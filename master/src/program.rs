@@ -49,42 +49,23 @@ fn run(args: Args) -> anyhow::Result<()> {
         .build()
         .context("failed to start the runtime")?;
     runtime.block_on(async {
-        let mut signals = Signals::listen().context("failed to install signal handlers")?;
+        let listen = |kind| signal(kind).context("failed to install signal handlers");
+        let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         loop {
             let mut server = Server::start(config.clone()).await?;
             let restart = server.restart_wanted();
-            tokio::select! {
+            let signal = tokio::select! {
                 result = server.failed() => return result,
-                signal = signals.next() => {
-                    tracing::info!(signal, "stopping");
-                    return server.stop().await;
-                }
-                () = restart => {}
+                _ = terminate.recv() => Some("SIGTERM"),
+                _ = interrupt.recv() => Some("SIGINT"),
+                () = restart => None,
+            };
+            if let Some(signal) = signal {
+                tracing::info!(signal, "stopping");
+                return server.stop().await;
             }
             config.listen = server.address();
             server.stop().await?;
         }
     })
-}
-
-struct Signals {
-    terminate: tokio::signal::unix::Signal,
-    interrupt: tokio::signal::unix::Signal,
-}
-
-impl Signals {
-    fn listen() -> std::io::Result<Self> {
-        use tokio::signal::unix::{SignalKind, signal};
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
-    }
 }

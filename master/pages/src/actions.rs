@@ -160,7 +160,7 @@ impl Action {
     /// Returns the name that the user must type to confirm a destructive action.
     fn confirmation_text(&self, model: &Model) -> Option<String> {
         match self {
-            Self::Gone(id) => Some(agent(model, id)?.host.clone()),
+            Self::Gone(id) => Some(model.agent(id)?.host.clone()),
             Self::TearDown(id) => Some(model.framework(id)?.name.clone()),
             Self::WorkloadAction {
                 action: WorkloadAction::Remove,
@@ -283,19 +283,19 @@ impl Action {
             required_value: expected,
         });
         let fields: Vec<Field> = fields.into_iter().collect();
-        Some(match self {
+        let confirmation = match self {
             Self::WorkloadAction {
                 action,
                 framework,
                 workload,
-            } => action.confirmation(model.workload(action.kind(), framework, workload)?, confirmation),
+            } => return Some(action.confirmation(model.workload(action.kind(), framework, workload)?, confirmation)),
             Self::Kill { framework, task } => {
                 let existing = model.task(framework, task)?;
                 let owner = model
                     .framework(framework)
                     .map_or(framework.as_str(), |framework| &framework.name);
                 let display_name = name(&existing.id);
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences: vec![
                         "The task gets SIGTERM, then SIGKILL after its grace period.".to_owned(),
                         format!(
@@ -307,11 +307,10 @@ impl Action {
                     command: format!("proffer kill {}", quoted(&existing.id)),
                     button: format!("Kill {display_name}"),
                     ..confirmation
-                };
-                (format!("Kill {display_name}?"), confirmation)
+                }
             }
             Self::Drain(id) => {
-                let agent = agent(model, id)?;
+                let agent = model.agent(id)?;
                 let host = name(&agent.host);
                 let mut consequences = describe_stopped_tasks(model, agent);
                 consequences.extend(drain_capacity::describe_spare_capacity(model, agent));
@@ -323,20 +322,19 @@ impl Action {
                     hint: "leave empty to use each task's own".to_owned(),
                     required_value: String::new(),
                 };
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences,
                     undo_hint: "Reactivate the agent. This does not restart its tasks.".to_owned(),
                     command: format!("proffer agents drain {}", quoted(&agent.host)),
                     fields: vec![grace],
                     button: format!("Drain {host}"),
                     ..confirmation
-                };
-                (format!("Drain {host}?"), confirmation)
+                }
             }
             Self::Deactivate(id) => {
-                let agent = agent(model, id)?;
+                let agent = model.agent(id)?;
                 let host = name(&agent.host);
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences: vec![
                         "The agent's resources are no longer offered.".to_owned(),
                         format!("Its tasks keep running: {}.", pluralize(agent.tasks, "task")),
@@ -345,27 +343,25 @@ impl Action {
                     command: format!("proffer agents deactivate {}", quoted(&agent.host)),
                     button: format!("Deactivate {host}"),
                     ..confirmation
-                };
-                (format!("Deactivate {host}?"), confirmation)
+                }
             }
             Self::Reactivate(id) => {
-                let agent = agent(model, id)?;
+                let agent = model.agent(id)?;
                 let host = name(&agent.host);
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences: vec!["The agent's resources are offered again.".to_owned()],
                     undo_hint: "Deactivate or drain the agent.".to_owned(),
                     command: format!("proffer agents reactivate {}", quoted(&agent.host)),
                     button: format!("Reactivate {host}"),
                     ..confirmation
-                };
-                (format!("Reactivate {host}?"), confirmation)
+                }
             }
             Self::Gone(id) => {
-                let agent = agent(model, id)?;
+                let agent = model.agent(id)?;
                 let host = name(&agent.host);
                 let mut consequences = describe_stopped_tasks(model, agent);
                 consequences.push("The agent cannot register again with its id.".to_owned());
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences,
                     undo_hint: "This cannot be undone.".to_owned(),
                     command: format!("proffer agents gone {}", quoted(&agent.host)),
@@ -373,13 +369,12 @@ impl Action {
                     button: format!("Mark {host} as gone"),
                     is_irreversible: true,
                     ..confirmation
-                };
-                (format!("Mark {host} as gone?"), confirmation)
+                }
             }
             Self::TearDown(id) => {
                 let framework = model.framework(id)?;
                 let display_name = name(&framework.name);
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences: vec![
                         match framework.tasks {
                             1 => "1 task is killed.".to_owned(),
@@ -393,8 +388,7 @@ impl Action {
                     button: format!("Tear down {display_name}"),
                     is_irreversible: true,
                     ..confirmation
-                };
-                (format!("Tear down {display_name}?"), confirmation)
+                }
             }
             Self::Quota(role) => {
                 let existing = model.roles.get(role)?;
@@ -406,7 +400,7 @@ impl Action {
                     required_value: String::new(),
                 };
                 let display_name = name(role);
-                let confirmation = Confirmation {
+                Confirmation {
                     consequences: vec![
                         "New offers stay within the limit. Running tasks are not affected.".to_owned(),
                         "The change is rejected if the cluster cannot meet a guarantee.".to_owned(),
@@ -419,15 +413,11 @@ impl Action {
                     ],
                     button: format!("Set the quota of {display_name}"),
                     ..confirmation
-                };
-                (format!("Set the quota of {display_name}?"), confirmation)
+                }
             }
-        })
+        };
+        Some((format!("{}?", confirmation.button), confirmation))
     }
-}
-
-fn agent<'a>(model: &'a Model, id: &str) -> Option<&'a Agent> {
-    model.agents.iter().find(|agent| agent.id == id)
 }
 
 /// Describes the tasks that stop with an agent, by framework.

@@ -158,11 +158,9 @@ pub struct TableCell {
     pub cell: Cell,
 }
 
-impl TableCell {
-    /// Creates a cell with a CSS class.
-    pub fn new(class: &'static str, cell: Cell) -> Self {
-        Self { class, cell }
-    }
+/// Creates a table cell with a CSS class.
+pub(crate) fn table_cell(class: &'static str, cell: Cell) -> TableCell {
+    TableCell { class, cell }
 }
 
 /// A column heading.
@@ -178,15 +176,13 @@ pub struct ColumnHeader {
     pub sorted: &'static str,
 }
 
-impl ColumnHeader {
-    /// Creates the heading of a column that is not sortable.
-    pub fn new(text: &'static str, class: &'static str) -> Self {
-        Self {
-            text,
-            class,
-            href: String::new(),
-            sorted: "",
-        }
+/// Creates the header of a column that is not sortable.
+pub(crate) fn header(text: &'static str, class: &'static str) -> ColumnHeader {
+    ColumnHeader {
+        text,
+        class,
+        href: String::new(),
+        sorted: "",
     }
 }
 
@@ -210,6 +206,18 @@ pub struct Filter {
     pub text: String,
     /// The other query parameters, as hidden fields.
     pub hidden_fields: Vec<(String, String)>,
+}
+
+impl Filter {
+    /// Creates a search field that preserves the other parameters of `query`.
+    pub fn new(query: &crate::query::Query, hint: &'static str) -> Self {
+        Self {
+            action: query.path().to_owned(),
+            hint,
+            text: query.get("q").unwrap_or_default().to_owned(),
+            hidden_fields: query.preserved_params("q"),
+        }
+    }
 }
 
 /// A table.
@@ -433,6 +441,13 @@ pub enum Body {
     Words(Vec<Cell>),
 }
 
+impl Body {
+    /// Creates a paragraph of sanitized secondary text, such as the reason why data is unavailable.
+    pub fn note(text: &str) -> Self {
+        Self::Words(vec![Cell::Quiet(text::plain(text))])
+    }
+}
+
 /// A section of a page.
 #[derive(Debug, Clone)]
 pub struct Section {
@@ -527,4 +542,15 @@ pub struct Heading {
     pub line: String,
     /// The action buttons.
     pub actions: Vec<Link>,
+}
+
+impl Heading {
+    /// Creates a heading with a title and a subtitle, which may be empty.
+    pub fn new(title: impl Into<String>, line: impl Into<String>) -> Self {
+        Self {
+            title: title.into(),
+            line: line.into(),
+            ..Self::default()
+        }
+    }
 }

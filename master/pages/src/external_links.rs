@@ -82,13 +82,12 @@ pub(crate) fn for_page(links: &[PageLink], model: &Model, now: Millis, route: &P
     let mut from = now - HOUR;
     let mut values: Vec<(&str, String)> = match route {
         PageRoute::Agent(id) => {
-            let agent = model.agents.iter().find(|agent| agent.id == *id);
+            let agent = model.agent(id);
             let host = agent.map(|agent| ("host", agent.host.clone()));
             host.into_iter().chain([("agent", id.clone())]).collect()
         }
         PageRoute::Task { framework, id } => {
-            let mut tasks = model.tasks.iter();
-            let task = tasks.find(|task| task.id == *id && task.framework_id == *framework);
+            let task = model.task(framework, id);
             from = task.and_then(|task| task.start_time()).unwrap_or(from);
             let agent = task.and_then(|task| task.agent).map(|index| &model.agents[index]);
             let agent = agent.map(|agent| [("agent", agent.id.clone()), ("host", agent.host.clone())]);

@@ -483,6 +483,11 @@ impl Model {
         tasks.find(|task| task.id == id && task.framework_id == framework_id)
     }
 
+    /// Finds an agent.
+    pub fn agent(&self, id: &str) -> Option<&Agent> {
+        self.agents.iter().find(|agent| agent.id == id)
+    }
+
     /// Finds a framework.
     pub fn framework(&self, id: &str) -> Option<&Framework> {
         self.frameworks.iter().find(|framework| framework.id == id)

@@ -21,7 +21,7 @@ use proffer_proto::v1::master::response::Explain;
 use serde_json::Value;
 
 use crate::actions::Action;
-use crate::components::{Cell, Choice, Heading, Link, Log, Section, Table};
+use crate::components::{Body, Cell, Choice, Heading, Link, Log, Section, Table};
 use crate::findings::Findings;
 use crate::model::{Amounts, Millis, Model};
 use crate::query::Query;
@@ -79,6 +79,20 @@ pub(crate) struct PageContent {
     pub(crate) is_forbidden: bool,
     pub(crate) heading: Heading,
     pub(crate) sections: Vec<Section>,
+}
+
+impl PageContent {
+    fn new(heading: Heading, sections: Vec<Section>) -> Self {
+        Self {
+            heading,
+            sections,
+            ..Self::default()
+        }
+    }
+
+    fn table(heading: Heading, table: Table) -> Self {
+        Self::new(heading, vec![Section::new("list", "", Body::Table(table))])
+    }
 }
 
 /// A page, or a redirect.
@@ -141,11 +155,7 @@ pub(crate) fn not_found(title: impl Into<String>, similar: Vec<Section>) -> Page
 
 /// Builds the page for a missing permission.
 fn forbidden(error: &str) -> PageContent {
-    let heading = Heading {
-        title: "Permission denied".to_owned(),
-        line: plain(error),
-        ..Heading::default()
-    };
+    let heading = Heading::new("Permission denied", plain(error));
     PageContent {
         is_forbidden: true,
         heading,

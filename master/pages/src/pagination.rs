@@ -6,8 +6,9 @@
 use std::cmp::Ordering;
 
 use crate::components::{Cell, ColumnHeader, Row, Table, TableCell};
+use crate::links;
 use crate::query::Query;
-use crate::text::{count, encoded};
+use crate::text::{count, encoded, name};
 
 /// The page size.
 pub(crate) const PAGE_SIZE: usize = 100;
@@ -81,6 +82,40 @@ impl<'a, T> Column<'a, T> {
             class: "num",
             ..Self::text(key, title, order, cell)
         }
+    }
+
+    /// Creates a column of user-provided names.
+    pub(crate) fn name(key: &'static str, title: &'static str, get: impl Fn(&T) -> &'a str + Copy + 'a) -> Self {
+        let cell = move |row: &T| Cell::Text(name(get(row)));
+        Self::text(key, title, move |row| Key::Text(get(row)), cell)
+    }
+
+    /// Creates a column of links to roles.
+    pub(crate) fn role(key: &'static str, get: impl Fn(&T) -> &'a str + Copy + 'a) -> Self {
+        let cell = move |row: &T| Cell::named(get(row), links::role(get(row)));
+        Self::text(key, "Role", move |row| Key::Text(get(row)), cell)
+    }
+
+    /// Creates a column of formatted numbers.
+    pub(crate) fn amount(
+        key: &'static str,
+        title: &'static str,
+        format: fn(u64) -> String,
+        get: impl Fn(&T) -> u64 + Copy + 'a,
+    ) -> Self {
+        let cell = move |row: &T| Cell::Text(format(get(row)));
+        Self::number(key, title, move |row| get(row).into(), cell)
+    }
+
+    /// Creates a column of timestamps, which sorts newest first.
+    pub(crate) fn time(
+        key: &'static str,
+        title: &'static str,
+        now: i64,
+        get: impl Fn(&T) -> Option<i64> + Copy + 'a,
+    ) -> Self {
+        let cell = move |row: &T| Cell::time(get(row), now);
+        Self::number(key, title, move |row| Key::Number(get(row).unwrap_or_default()), cell)
     }
 
     /// Sets the CSS class.

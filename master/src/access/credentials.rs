@@ -89,7 +89,7 @@ pub(super) fn administrator(authority: &Authority, ends: SystemTime) -> Token {
     Token::new(Kind::Administrator, authority.pin(), id, secret)
 }
 
-fn milliseconds(time: SystemTime) -> i64 {
+pub(super) fn milliseconds(time: SystemTime) -> i64 {
     unix_time::milliseconds(unix_time::from_system_time(time))
 }
 

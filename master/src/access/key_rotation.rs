@@ -18,7 +18,7 @@ use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
 use proffer_proto::link::{MasterMessage, NextKey, master_message};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::key_files::KeyFiles;
@@ -226,12 +226,9 @@ impl Rotation {
 
     /// Returns the addresses of the other masters, including learners.
     async fn others(&self) -> Result<BTreeSet<String>, RotationError> {
-        let (reply, listed) = oneshot::channel();
         let call = MastersCall::List;
-        // A stopped driver drops the reply.
-        let _ = self.handle.send(Request::Masters { call, reply }).await;
-        let masters = listed
-            .await
+        let response = self.handle.call(|reply| Request::Masters { call, reply }).await;
+        let masters = response
             .ok()
             .and_then(Result::ok)
             .ok_or(RotationError::NotLeading)?

@@ -9,7 +9,6 @@ use proffer_identity::{Authority, Purpose};
 use proffer_master_core::{Answer, Caller};
 use proffer_proto::secrets::{NAMESPACE, SEALED};
 use proffer_proto::state::{Call, Entry, List, Put, answer, call};
-use tokio::sync::oneshot;
 
 use crate::driver::{Handle, Request};
 
@@ -73,8 +72,7 @@ async fn all(handle: &Handle) -> Option<Vec<Entry>> {
 }
 
 async fn ask(handle: &Handle, body: call::Body) -> Option<answer::Body> {
-    let (reply, answered) = oneshot::channel();
-    let request = Request::State {
+    let request = |reply| Request::State {
         caller: Caller::Administrator,
         call: Box::new(Call {
             namespace: NAMESPACE.to_owned(),
@@ -82,8 +80,7 @@ async fn ask(handle: &Handle, body: call::Body) -> Option<answer::Body> {
         }),
         reply,
     };
-    handle.send(request).await.ok()?;
-    match answered.await.ok()? {
+    match handle.call(request).await.ok()? {
         Answer::State(answer) => answer.body,
         _ => None,
     }

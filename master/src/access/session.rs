@@ -10,10 +10,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{COOKIE, HeaderMap};
 use proffer_identity::{Authority, Purpose};
 use proffer_master_core::{Access, Caller};
-use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::Owner;
+use super::credentials::milliseconds;
 use super::login_codes::LoginUser;
 
 /// The maximum session lifetime.
@@ -89,10 +89,6 @@ fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
         .flat_map(|header| header.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
     pairs.find_map(|(known, value)| (known == name).then_some(value))
-}
-
-fn milliseconds(time: SystemTime) -> i64 {
-    unix_time::milliseconds(unix_time::from_system_time(time))
 }
 
 #[cfg(test)]

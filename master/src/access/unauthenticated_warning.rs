@@ -6,7 +6,6 @@ use proffer_master_core::{Answer, Caller};
 use proffer_proto::access::answer::Body as Answered;
 use proffer_proto::access::call::Body;
 use proffer_proto::access::{Call, ShowAccess};
-use tokio::sync::oneshot;
 
 use super::unauthenticated::UnauthenticatedCallers;
 use crate::driver::{Handle, Request};
@@ -27,19 +26,15 @@ async fn warn_once(handle: &Handle, strangers: &UnauthenticatedCallers) {
     if handle.access().is_closed() {
         return;
     }
-    let (reply, answered) = oneshot::channel();
-    let request = Request::Access {
+    let request = |reply| Request::Access {
         caller: Caller::Administrator,
         call: Box::new(Call {
             body: Some(Body::Show(ShowAccess { seen: strangers.list() })),
         }),
         reply,
     };
-    if handle.send(request).await.is_err() {
-        return;
-    }
     // Only the leader responds.
-    let Ok(Answer::Access(answer)) = answered.await else {
+    let Ok(Answer::Access(answer)) = handle.call(request).await else {
         return;
     };
     let Some(Answered::State(state)) = answer.body else {

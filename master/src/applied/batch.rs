@@ -28,17 +28,13 @@ pub(super) enum Write {
 #[derive(Debug)]
 pub(super) struct Batch<'a> {
     db: &'a sled::Db,
-    writes: BTreeMap<Vec<u8>, Write>,
+    pub(super) writes: BTreeMap<Vec<u8>, Write>,
 }
 
 impl<'a> Batch<'a> {
     pub(super) fn on(db: &'a sled::Db) -> Self {
         let writes = BTreeMap::new();
         Self { db, writes }
-    }
-
-    pub(super) fn into_writes(self) -> BTreeMap<Vec<u8>, Write> {
-        self.writes
     }
 
     /// Applies the change of the log entry `index`.
@@ -364,11 +360,7 @@ impl<'a> Batch<'a> {
     }
 
     fn get<T: Compiled>(&self, key: &[u8]) -> Result<Option<T>, Error> {
-        let Some(record) = self.record(key)? else {
-            return Ok(None);
-        };
-        let decoded = T::decode_from(&record).map_err(|_| Error::Unusable("failed to decode a record"))?;
-        Ok(Some(decoded))
+        self.record(key)?.map(|record| super::decode(&record)).transpose()
     }
 
     /// Returns the keys with this prefix, including pending writes.

@@ -157,7 +157,7 @@ impl AppliedRegistry {
                 batch.apply(index, change)?;
                 last = index;
             }
-            let writes = batch.into_writes();
+            let writes = batch.writes;
             self.write(last, writes)
         })?;
         if self.values.needs_flush() {
@@ -344,10 +344,7 @@ pub fn remove(directory: &Path) -> Result<(), Error> {
             std::fs::remove_dir_all(directory)?;
         }
     }
-    match std::fs::remove_file(marker_path(directory)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
+    Ok(values::remove_file(&marker_path(directory))?)
 }
 
 /// Returns the writes for a complete registry.

@@ -150,30 +150,23 @@ pub(super) fn directory(registry: &Path) -> PathBuf {
 }
 
 fn decode(record: &[u8]) -> Result<(u64, Record<'_>), Error> {
-    let cut = Error::Unusable("a record is truncated");
-    let Some((version, rest)) = record.split_first_chunk::<8>() else {
-        return Err(cut);
-    };
+    let truncated = || Error::Unusable("a record is truncated");
+    let (version, rest) = record.split_first_chunk::<8>().ok_or_else(truncated)?;
     let decoded = match rest.split_first() {
         Some((&INLINE, value)) => Record::Inline(value),
         Some((&IN_FILE, rest)) => {
-            let Some((length, checksum)) = rest.split_first_chunk::<8>() else {
-                return Err(cut);
-            };
-            let Ok(checksum) = checksum.try_into() else {
-                return Err(cut);
-            };
+            let (length, checksum) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
             Record::InFile {
                 length: u64::from_be_bytes(*length),
-                checksum: u32::from_be_bytes(checksum),
+                checksum: u32::from_be_bytes(checksum.try_into().map_err(|_| truncated())?),
             }
         }
-        _ => return Err(cut),
+        _ => return Err(truncated()),
     };
     Ok((u64::from_be_bytes(*version), decoded))
 }
 
-fn remove_file(path: &Path) -> io::Result<()> {
+pub(super) fn remove_file(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),

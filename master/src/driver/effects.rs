@@ -131,20 +131,25 @@ impl Driver {
         }
     }
 
+    /// Returns the queue length after a send, or disconnects the stream if the send failed.
+    fn finish_send(&mut self, stream: StreamId, reader: &str, sent: Result<Sent, SendError>) -> Option<usize> {
+        let result = self.wake_later(sent);
+        if result == Err(SendError::TooSlow) {
+            tracing::warn!(%stream, "disconnecting {reader} too slowly");
+        }
+        if result.is_err() {
+            self.disconnect_stream(stream);
+        }
+        result.ok()
+    }
+
     fn send_event(&mut self, stream: StreamId, event: Box<v1::scheduler::Event>) {
         let Some(Stream::Scheduler(subscriber, _)) = self.streams.get(&stream) else {
             return;
         };
         let sent = subscriber.send(event);
-        match self.wake_later(sent) {
-            Ok(waiting) => self.check_queue_length(stream, waiting),
-            Err(gone) => {
-                if gone == SendError::TooSlow {
-                    tracing::warn!(%stream, "disconnecting a scheduler that reads its stream too slowly");
-                }
-                self.remove_stream(stream);
-                self.inputs.push_back(Input::SchedulerDisconnected { stream });
-            }
+        if let Some(waiting) = self.finish_send(stream, "a scheduler that reads its stream", sent) {
+            self.check_queue_length(stream, waiting);
         }
     }
 
@@ -153,13 +158,7 @@ impl Driver {
             return;
         };
         let sent = outbox.send(event);
-        if let Err(gone) = self.wake_later(sent) {
-            if gone == SendError::TooSlow {
-                tracing::warn!(%stream, "disconnecting a state watch that reads its stream too slowly");
-            }
-            self.remove_stream(stream);
-            self.inputs.push_back(Input::WatchEnded { stream });
-        }
+        self.finish_send(stream, "a state watch that reads its stream", sent);
     }
 
     fn send_operator(&mut self, stream: StreamId, event: Box<v1::master::Event>) {
@@ -167,12 +166,6 @@ impl Driver {
             return;
         };
         let sent = outbox.send(EncodedEvent::new(&*event));
-        if let Err(gone) = self.wake_later(sent) {
-            if gone == SendError::TooSlow {
-                tracing::warn!(%stream, "disconnecting an operator that reads events too slowly");
-            }
-            self.remove_stream(stream);
-            self.inputs.push_back(Input::OperatorLeft { stream });
-        }
+        self.finish_send(stream, "an operator that reads events", sent);
     }
 }

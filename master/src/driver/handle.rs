@@ -266,14 +266,14 @@ pub struct EventCursor {
 /// A cloneable handle to the driver.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    requests: mpsc::Sender<Request>,
+    pub(super) requests: mpsc::Sender<Request>,
     /// Unbounded, because a destructor cannot wait. Each stream sends one message.
-    ended: mpsc::UnboundedSender<ClosedStream>,
-    leader: watch::Receiver<Option<String>>,
-    latest: watch::Receiver<EventCursor>,
-    access: watch::Receiver<Arc<Access>>,
-    written: Arc<Written>,
-    numbers: Arc<AtomicU64>,
+    pub(super) ended: mpsc::UnboundedSender<ClosedStream>,
+    pub(super) leader: watch::Receiver<Option<String>>,
+    pub(super) latest: watch::Receiver<EventCursor>,
+    pub(super) access: watch::Receiver<Arc<Access>>,
+    pub(super) written: Arc<Written>,
+    pub(super) numbers: Arc<AtomicU64>,
 }
 
 /// The driver has stopped.
@@ -282,25 +282,6 @@ pub struct Handle {
 pub struct Stopped;
 
 impl Handle {
-    pub(super) fn new(
-        requests: mpsc::Sender<Request>,
-        ended: mpsc::UnboundedSender<ClosedStream>,
-        leader: watch::Receiver<Option<String>>,
-        latest: watch::Receiver<EventCursor>,
-        access: watch::Receiver<Arc<Access>>,
-        written: Arc<Written>,
-    ) -> Self {
-        Self {
-            requests,
-            ended,
-            leader,
-            latest,
-            access,
-            written,
-            numbers: Arc::default(),
-        }
-    }
-
     /// Sends a request, and waits while the queue is full.
     ///
     /// # Errors
@@ -308,6 +289,16 @@ impl Handle {
     pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
         audit_events::note(&mut request);
         self.requests.send(request).await.map_err(|_| Stopped)
+    }
+
+    /// Sends a request that has a reply channel, and waits for the reply.
+    ///
+    /// # Errors
+    /// The driver has stopped.
+    pub async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, Stopped> {
+        let (reply, response) = oneshot::channel();
+        self.send(request(reply)).await?;
+        response.await.map_err(|_| Stopped)
     }
 
     /// Waits until the driver has stopped.
@@ -331,9 +322,7 @@ impl Handle {
     /// # Errors
     /// The driver has stopped.
     pub async fn view(&self) -> Result<Option<Arc<View>>, Stopped> {
-        let (reply, answered) = oneshot::channel();
-        self.send(Request::View { reply }).await?;
-        answered.await.map_err(|_| Stopped)
+        self.call(|reply| Request::View { reply }).await
     }
 
     /// Subscribes to new cluster events and leadership changes.

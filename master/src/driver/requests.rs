@@ -163,20 +163,8 @@ impl Driver {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
                 }
             }
-            ClosedStream::Scheduler(stream) => {
-                if self.remove_stream(stream) {
-                    self.inputs.push_back(Input::SchedulerDisconnected { stream });
-                }
-            }
-            ClosedStream::Watch(stream) => {
-                if self.remove_stream(stream) {
-                    self.inputs.push_back(Input::WatchEnded { stream });
-                }
-            }
-            ClosedStream::Operator(stream) => {
-                if self.remove_stream(stream) {
-                    self.inputs.push_back(Input::OperatorLeft { stream });
-                }
+            ClosedStream::Scheduler(stream) | ClosedStream::Watch(stream) | ClosedStream::Operator(stream) => {
+                self.disconnect_stream(stream)
             }
         }
     }
@@ -187,26 +175,36 @@ impl Driver {
         owner.is_same(caller).then_some(*stream)
     }
 
-    pub(super) fn remove_stream(&mut self, stream: StreamId) -> bool {
-        let forgotten = self.streams.remove(&stream);
+    pub(super) fn remove_stream(&mut self, stream: StreamId) -> Option<Stream> {
+        let removed = self.streams.remove(&stream);
         self.behind.remove(&stream);
-        if let Some(Stream::Scheduler(_, text)) = &forgotten {
+        if let Some(Stream::Scheduler(_, text)) = &removed {
             self.stream_ids.remove(text);
         }
-        forgotten.is_some()
+        removed
+    }
+
+    /// Removes a stream, and reports the disconnect to the core.
+    pub(super) fn disconnect_stream(&mut self, stream: StreamId) {
+        let input = match self.remove_stream(stream) {
+            Some(Stream::Scheduler(..)) => Input::SchedulerDisconnected { stream },
+            Some(Stream::Watch(_)) => Input::WatchEnded { stream },
+            Some(Stream::Operator(_)) => Input::OperatorLeft { stream },
+            None => return,
+        };
+        self.inputs.push_back(input);
     }
 
     /// Repeats the close of a stream that was closed before the core knew it.
     pub(super) fn handle_early_close(&mut self, stream: StreamId) {
-        let (has_left, ended) = match self.streams.get(&stream) {
-            Some(Stream::Scheduler(subscriber, _)) => (subscriber.has_left(), Input::SchedulerDisconnected { stream }),
-            Some(Stream::Watch(outbox)) => (outbox.reader_left(), Input::WatchEnded { stream }),
-            Some(Stream::Operator(outbox)) => (outbox.reader_left(), Input::OperatorLeft { stream }),
-            None => return,
+        let has_left = match self.streams.get(&stream) {
+            Some(Stream::Scheduler(subscriber, _)) => subscriber.has_left(),
+            Some(Stream::Watch(outbox)) => outbox.reader_left(),
+            Some(Stream::Operator(outbox)) => outbox.reader_left(),
+            None => false,
         };
         if has_left {
-            self.remove_stream(stream);
-            self.inputs.push_back(ended);
+            self.disconnect_stream(stream);
         }
     }
 

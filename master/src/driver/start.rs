@@ -83,14 +83,15 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
         })
         .map_err(Error::Thread)?;
     let mut running = Running {
-        handle: Handle::new(
+        handle: Handle {
             requests,
-            ended_streams,
-            leader_receiver,
-            latest_receiver,
-            access_receiver,
+            ended: ended_streams,
+            leader: leader_receiver,
+            latest: latest_receiver,
+            access: access_receiver,
             written,
-        ),
+            numbers: Arc::default(),
+        },
         incoming,
         ended: ended_receiver,
     };
@@ -114,6 +115,7 @@ impl Driver {
         let mut master = Master::new(core);
         let snapshot_index = storage.recovered.snapshot.index;
         let last = snapshot_index + storage.recovered.entries.len() as u64;
+        let from_snapshot = || log_entry::decode_registry(storage.snapshot.data.clone());
         let (applied, registry, restored) = match AppliedRegistry::open(&storage.registry) {
             Ok((_, _, index)) if index > last => return Err(Error::LogTooShort { last, known: index }),
             Ok((applied, registry, index)) if index >= snapshot_index => (Some(applied), registry, index),
@@ -123,19 +125,11 @@ impl Driver {
                     snapshot_index,
                     "registry cache is older than the snapshot; rebuilding it"
                 );
-                (
-                    None,
-                    log_entry::decode_registry(storage.snapshot.data.clone())?,
-                    snapshot_index,
-                )
+                (None, from_snapshot()?, snapshot_index)
             }
             Err(error) => {
                 tracing::info!(reason = %error, "rebuilding the registry cache from the snapshot and the log");
-                (
-                    None,
-                    log_entry::decode_registry(storage.snapshot.data.clone())?,
-                    snapshot_index,
-                )
+                (None, from_snapshot()?, snapshot_index)
             }
         };
         master.restore(registry);

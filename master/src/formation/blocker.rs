@@ -1,18 +1,19 @@
 //! The reasons why a group cannot form yet, with their messages.
 
-use std::fmt;
-
 use crate::peers::PROTOCOL;
 
 /// A reason why the group is not formed yet.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Blocker {
     /// A peer is unreachable.
+    #[error("waiting for the master at {peer}, which is not reachable yet")]
     Missing {
         /// Its address.
         peer: String,
     },
     /// A master has a different peer list.
+    #[error("the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
+         the same list", theirs.join(","), ours.join(","))]
     List {
         /// Its address.
         peer: String,
@@ -22,6 +23,10 @@ pub enum Blocker {
         ours: Vec<String>,
     },
     /// A master has a different cluster name.
+    #[error(
+        "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
+         masters need the same name"
+    )]
     Name {
         /// Its address.
         peer: String,
@@ -31,6 +36,7 @@ pub enum Blocker {
         ours: String,
     },
     /// A master has a different `cluster.key`, or only one of the two has a key.
+    #[error("the master at {peer} has {}: copy the same file to the work directory of each", key_mismatch(*theirs, *ours))]
     Key {
         /// Its address.
         peer: String,
@@ -40,6 +46,10 @@ pub enum Blocker {
         ours: bool,
     },
     /// A peer advertises an address other than the one in the peer list.
+    #[error(
+        "the master at {peer} advertises the address {says}: --peers must list each master by its \
+         --advertise address"
+    )]
     Misnamed {
         /// The address in the list.
         peer: String,
@@ -47,6 +57,10 @@ pub enum Blocker {
         says: String,
     },
     /// Two masters have the same id.
+    #[error(
+        "the masters at {peer} and {other} have the same id {member}, so one has a copy of the other's \
+         work directory: empty one of the two"
+    )]
     SameId {
         /// The address of one master.
         peer: String,
@@ -56,6 +70,11 @@ pub enum Blocker {
         member: u64,
     },
     /// A master uses a different protocol version.
+    #[error(
+        "the master at {peer} uses peer protocol version {theirs}, this one version {}: run the same \
+         release on both",
+        PROTOCOL
+    )]
     Protocol {
         /// Its address.
         peer: String,
@@ -63,6 +82,10 @@ pub enum Blocker {
         theirs: u32,
     },
     /// A peer already has a cluster, and its announcement may still arrive.
+    #[error(
+        "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
+         one is a member"
+    )]
     Formed {
         /// Its address.
         peer: String,
@@ -70,6 +93,7 @@ pub enum Blocker {
         cluster_id: String,
     },
     /// A peer belongs to a different cluster.
+    #[error("the master at {peer} rejected this one: {answer}")]
     Foreign {
         /// Its address.
         peer: String,
@@ -85,54 +109,10 @@ impl Blocker {
     }
 }
 
-impl fmt::Display for Blocker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing { peer } => write!(f, "waiting for the master at {peer}, which is not reachable yet"),
-            Self::List { peer, theirs, ours } => write!(
-                f,
-                "the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
-                 the same list",
-                theirs.join(","),
-                ours.join(",")
-            ),
-            Self::Name { peer, theirs, ours } => write!(
-                f,
-                "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
-                 masters need the same name"
-            ),
-            Self::Key { peer, theirs, ours } => {
-                match (theirs, ours) {
-                    (true, false) => write!(f, "the master at {peer} has a `cluster.key`, and this one has none")?,
-                    (false, _) => write!(f, "the master at {peer} has no `cluster.key`, and this one has one")?,
-                    (true, true) => write!(f, "the master at {peer} has a different `cluster.key` from this one")?,
-                }
-                write!(f, ": copy the same file to the work directory of each")
-            }
-            Self::Misnamed { peer, says } => write!(
-                f,
-                "the master at {peer} advertises the address {says}: --peers must list each master by its \
-                 --advertise address"
-            ),
-            Self::SameId { peer, other, member } => write!(
-                f,
-                "the masters at {peer} and {other} have the same id {member}, so one has a copy of the other's \
-                 work directory: empty one of the two"
-            ),
-            Self::Protocol { peer, theirs } => write!(
-                f,
-                "the master at {peer} uses peer protocol version {theirs}, this one version {}: run the same \
-                 release on both",
-                PROTOCOL
-            ),
-            Self::Formed { peer, cluster_id } => {
-                write!(
-                    f,
-                    "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
-                     one is a member"
-                )
-            }
-            Self::Foreign { peer, answer } => write!(f, "the master at {peer} rejected this one: {answer}"),
-        }
+fn key_mismatch(theirs: bool, ours: bool) -> &'static str {
+    match (theirs, ours) {
+        (true, false) => "a `cluster.key`, and this one has none",
+        (false, _) => "no `cluster.key`, and this one has one",
+        (true, true) => "a different `cluster.key` from this one",
     }
 }

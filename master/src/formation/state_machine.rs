@@ -125,16 +125,10 @@ impl Formation {
     /// Returns this master's introduction.
     pub fn introduction(&self) -> Introduction {
         Introduction {
-            protocol: PROTOCOL,
-            member: self.me.id,
-            address: self.me.address.clone(),
-            level: self.me.level,
-            version: self.me.version.clone(),
-            cluster_id: None,
             cluster: Some(self.cluster.clone()),
-            leader: None,
             peers: self.peers.clone(),
             pin: self.pin.clone(),
+            ..super::introduction(&self.me)
         }
     }
 

@@ -30,7 +30,7 @@ struct SegmentFile {
 pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recovered), Error> {
     let mut names: Vec<(u64, String)> = disk
         .list()
-        .map_err(|source| io_error("list", "the directory", source))?
+        .map_err(io_error("list", "the directory"))?
         .into_iter()
         .filter_map(|name| Some((segment::sequence_of(&name)?, name)))
         .collect();
@@ -72,11 +72,10 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
 
     let active = reopen(&disk, &found, offset)?;
     for name in &leftovers {
-        disk.remove(name).map_err(|source| io_error("remove", name, source))?;
+        disk.remove(name).map_err(io_error("remove", name))?;
     }
     if !leftovers.is_empty() {
-        disk.sync_directory()
-            .map_err(|source| io_error("sync", "the directory", source))?;
+        disk.sync_directory().map_err(io_error("sync", "the directory"))?;
     }
     let wal = Wal {
         disk,
@@ -99,7 +98,7 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
 }
 
 fn read<D: Disk>(disk: &D, name: &str) -> Result<Vec<u8>, Error> {
-    disk.read(name).map_err(|source| io_error("read", name, source))
+    disk.read(name).map_err(io_error("read", name))
 }
 
 /// Replays one segment, and returns the end offset of its last valid frame.
@@ -181,9 +180,7 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) ->
 
 /// Truncates a torn tail, makes the replayed data durable, and opens the segment for appending.
 fn reopen<D: Disk>(disk: &D, found: &SegmentFile, offset: usize) -> Result<ActiveSegment<D::File>, Error> {
-    let file = disk
-        .open(&found.name)
-        .map_err(|source| io_error("open", &found.name, source))?;
+    let file = disk.open(&found.name).map_err(io_error("open", &found.name))?;
     let (valid, rest) = found.bytes.split_at(offset.min(found.bytes.len()));
     if !segment::is_blank(rest) {
         tracing::info!(
@@ -192,12 +189,10 @@ fn reopen<D: Disk>(disk: &D, found: &SegmentFile, offset: usize) -> Result<Activ
             "truncating an interrupted write at the end of the raft log"
         );
         disk.set_length(&file, offset as u64)
-            .map_err(|source| io_error("truncate", &found.name, source))?;
+            .map_err(io_error("truncate", &found.name))?;
     }
-    disk.write_at(&file, 0, valid)
-        .map_err(|source| io_error("write", &found.name, source))?;
-    disk.sync(&file)
-        .map_err(|source| io_error("sync", &found.name, source))?;
+    disk.write_at(&file, 0, valid).map_err(io_error("write", &found.name))?;
+    disk.sync(&file).map_err(io_error("sync", &found.name))?;
     Ok(ActiveSegment {
         name: found.name.clone(),
         id: segment::id_of(&found.bytes).unwrap_or_default(),

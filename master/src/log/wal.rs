@@ -103,9 +103,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// The disk failed.
     pub fn exists(disk: &D) -> Result<bool, Error> {
-        let names = disk
-            .list()
-            .map_err(|source| io_error("list", "the directory", source))?;
+        let names = disk.list().map_err(io_error("list", "the directory"))?;
         Ok(names.iter().any(|name| segment::sequence_of(name).is_some()))
     }
 
@@ -180,7 +178,7 @@ impl<D: Disk> Wal<D> {
                 io::ErrorKind::FileTooLarge,
                 format!("a batch of {length} bytes is too large"),
             );
-            return Err(io_error("write", &self.active.name, source));
+            return Err(io_error("write", &self.active.name)(source));
         }
         if self.active.offset + length as u64 > self.segment_bytes {
             self.rotate()?;
@@ -190,11 +188,9 @@ impl<D: Disk> Wal<D> {
         reach(faults::LOG_BEFORE_WRITE, &active.name)?;
         self.disk
             .write_at(&active.file, active.offset, frame)
-            .map_err(|source| io_error("write", &active.name, source))?;
+            .map_err(io_error("write", &active.name))?;
         reach(faults::LOG_WRITTEN, &active.name)?;
-        self.disk
-            .sync(&active.file)
-            .map_err(|source| io_error("sync", &active.name, source))?;
+        self.disk.sync(&active.file).map_err(io_error("sync", &active.name))?;
         reach(faults::LOG_SYNCED, &active.name)?;
         active.offset += length as u64;
         Ok(())
@@ -207,14 +203,12 @@ impl<D: Disk> Wal<D> {
         {
             self.disk
                 .remove(&oldest.name)
-                .map_err(|source| io_error("remove", &oldest.name, source))?;
+                .map_err(io_error("remove", &oldest.name))?;
             self.closed.pop_front();
             removed = true;
         }
         if removed {
-            self.disk
-                .sync_directory()
-                .map_err(|source| io_error("sync", "the directory", source))?;
+            self.disk.sync_directory().map_err(io_error("sync", "the directory"))?;
         }
         Ok(())
     }
@@ -265,14 +259,10 @@ fn create_segment<D: Disk>(
     let id = *uuid::Uuid::new_v4().as_bytes();
     let name = segment::name(sequence, last + 1);
     let opening = segment::opening(&id, sequence, last + 1, snapshot, hard_state);
-    let file = disk
-        .create(&name, segment_bytes)
-        .map_err(|source| io_error("create", &name, source))?;
-    disk.write_at(&file, 0, &opening)
-        .map_err(|source| io_error("write", &name, source))?;
-    disk.sync(&file).map_err(|source| io_error("sync", &name, source))?;
-    disk.sync_directory()
-        .map_err(|source| io_error("sync", "the directory", source))?;
+    let file = disk.create(&name, segment_bytes).map_err(io_error("create", &name))?;
+    disk.write_at(&file, 0, &opening).map_err(io_error("write", &name))?;
+    disk.sync(&file).map_err(io_error("sync", &name))?;
+    disk.sync_directory().map_err(io_error("sync", "the directory"))?;
     Ok(ActiveSegment {
         name,
         id,
@@ -283,11 +273,11 @@ fn create_segment<D: Disk>(
 }
 
 fn reach(place: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
-    place.reach().map_err(|source| io_error("write", name, source))
+    place.reach().map_err(io_error("write", name))
 }
 
-pub(super) fn io_error(action: &'static str, name: &str, source: io::Error) -> Error {
-    Error::Io {
+pub(super) fn io_error(action: &'static str, name: &str) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::Io {
         action,
         name: name.to_owned(),
         source,

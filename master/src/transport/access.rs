@@ -7,7 +7,6 @@ use proffer_identity::{Authority, Machine};
 use proffer_master_core::Answer;
 use proffer_proto::access::{self, Call, OutdatedAgent, answer, call};
 use proffer_proto::api::access_server::Access;
-use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use super::agent_tokens::AgentTokens;
@@ -83,13 +82,12 @@ impl Access for Service {
             Some(call::Body::Switch(switch)) => switch.seen = self.unauthenticated_callers.list(),
             _ => {}
         }
-        let (reply, answered) = oneshot::channel();
-        let call = driver::Request::Access {
+        let call = |reply| driver::Request::Access {
             caller: owner.caller.clone(),
             call,
             reply,
         };
-        let Answer::Access(mut answer) = status::ask(&self.handle, answered, call).await? else {
+        let Answer::Access(mut answer) = status::ask(&self.handle, call).await? else {
             return Err(Status::internal("internal error: unexpected response to this call"));
         };
         match &mut answer.body {

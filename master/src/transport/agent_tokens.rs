@@ -8,7 +8,6 @@ use proffer_http::tls::Connector;
 use proffer_identity::Authority;
 use proffer_master_core::{Answer, Caller};
 use proffer_proto::access::{Call, PassAnswer, PassRequest, answer, call};
-use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::status;
@@ -34,14 +33,13 @@ impl AgentTokens {
 
     /// Issues a scoped token. `name` is the caller's name as the agent sees it.
     pub(super) async fn pass(&self, caller: Caller, name: &str, asked: PassRequest) -> Result<PassAnswer, Status> {
-        let (reply, answered) = oneshot::channel();
         let body = Some(call::Body::Pass(asked.clone()));
         let call = driver::Request::Access {
             caller,
             call: Box::new(Call { body }),
             reply,
         };
-        let answer = match status::ask(&self.handle, answered, call).await? {
+        let answer = match status::ask(&self.handle, call).await? {
             Answer::Access(answer) => answer.body,
             _ => None,
         };

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use proffer_proto::api::backups_server::Backups;
 use proffer_proto::masters::{BackupPiece, TakeBackup};
-use tokio::sync::oneshot;
 use tokio_stream::Iter;
 use tonic::{Request, Response, Status};
 
@@ -46,8 +45,7 @@ impl Backups for Service {
     type TakeStream = Iter<Pieces>;
 
     async fn take(&self, _: Request<TakeBackup>) -> Result<Response<Self::TakeStream>, Status> {
-        let (reply, answered) = oneshot::channel();
-        let answer = status::send(&self.handle, answered, driver::Request::Backup { reply }).await?;
+        let answer = status::send(&self.handle, |reply| driver::Request::Backup { reply }).await?;
         let kept = answer.map_err(|error| masters::refusal(&self.handle, error))?;
         let me = self.me.clone();
         let encoding =

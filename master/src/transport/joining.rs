@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use proffer_identity::Authority;
 use proffer_proto::access::{JoinAnswer, JoinRequest};
 use proffer_proto::api::joining_server::Joining;
-use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use super::client_certificate::Caller;
@@ -44,8 +43,7 @@ impl Joining for Service {
         let is_valid = match admission.spend {
             // The registry decides, so that two masters cannot each admit a machine for the last use.
             Some(spend) => {
-                let (reply, answered) = oneshot::channel();
-                let spent = status::send(&self.handle, answered, driver::Request::SpendToken { spend, reply }).await?;
+                let spent = status::send(&self.handle, |reply| driver::Request::SpendToken { spend, reply }).await?;
                 spent.map_err(|problem| match problem {
                     SpendError::NotLeading => status::not_leader(self.handle.leader()),
                     SpendError::Level => Status::failed_precondition(problem.to_string()),

@@ -2,7 +2,6 @@
 
 use proffer_proto::api::masters_server::Masters;
 use proffer_proto::masters::{AddMaster, GroupChanged, ListMasters, MastersList, RemoveMaster, TransferLeadership};
-use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use super::status;
@@ -26,8 +25,7 @@ impl Service {
 
 /// Sends a membership call to the driver, and returns the resulting list.
 pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersList, Status> {
-    let (reply, answered) = oneshot::channel();
-    let answer = status::send(handle, answered, driver::Request::Masters { call, reply }).await?;
+    let answer = status::send(handle, |reply| driver::Request::Masters { call, reply }).await?;
     answer.map_err(|error| refusal(handle, error))
 }
 

@@ -7,7 +7,6 @@ use proffer_proto::api::operator_server::Operator;
 use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Event, Response as CallResponse};
-use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
@@ -45,13 +44,12 @@ impl Service {
                 false => status::not_leader(context.handle.leader()),
             });
         }
-        let (reply, answered) = oneshot::channel();
-        let call = driver::Request::Operator {
+        let call = |reply| driver::Request::Operator {
             caller: context.caller.clone(),
             call: Box::new(call),
             reply,
         };
-        match status::ask(&context.handle, answered, call).await? {
+        match status::ask(&context.handle, call).await? {
             Answer::Response(response) => Ok(*response),
             _ => Ok(CallResponse::default()),
         }

@@ -10,7 +10,6 @@ use proffer_proto::raft::{
     Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
 };
 use proffer_proto::registry::Member;
-use tokio::sync::oneshot;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client_certificate::Caller;
@@ -140,9 +139,8 @@ impl Raft for Service {
                 return Err(Status::failed_precondition(text));
             }
         }
-        let (reply, answered) = oneshot::channel();
-        let request = driver::Request::Introduce { who, reply };
-        let answer = status::send(&self.handle, answered, request).await?;
+        let request = |reply| driver::Request::Introduce { who, reply };
+        let answer = status::send(&self.handle, request).await?;
         Ok(Response::new(answer))
     }
 
@@ -161,9 +159,8 @@ impl Raft for Service {
         let machine = machine_of(&request);
         let newcomer = cap_unproven_level(request.into_inner().newcomer, machine);
         check(&newcomer)?;
-        let (reply, answered) = oneshot::channel();
-        let request = driver::Request::Join { newcomer, reply };
-        let answer = status::send(&self.handle, answered, request).await?;
+        let request = |reply| driver::Request::Join { newcomer, reply };
+        let answer = status::send(&self.handle, request).await?;
         Ok(Response::new(answer))
     }
 }

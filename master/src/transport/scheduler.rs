@@ -6,7 +6,6 @@ use proffer_master_core::Dialect;
 use proffer_proto::api::scheduler_server::Scheduler;
 use proffer_proto::calls::{Answers, Calls, NumberedAnswer, NumberedCall};
 use proffer_proto::v1::scheduler::{Call, Event, Response as CallResponse};
-use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
@@ -40,8 +39,7 @@ impl Scheduler for Service {
         let text = uuid::Uuid::new_v4().to_string();
         let metadata = MetadataValue::try_from(text.as_str())
             .map_err(|_| Status::internal("failed to encode the stream id as metadata"))?;
-        let (reply, answered) = oneshot::channel();
-        let subscribe = driver::Request::Subscribe {
+        let subscribe = |reply| driver::Request::Subscribe {
             caller: authentication::caller(request.extensions()),
             stream,
             text,
@@ -50,7 +48,7 @@ impl Scheduler for Service {
             subscriber: Box::new(outbox),
             reply,
         };
-        status::ask(&self.handle, answered, subscribe).await?;
+        status::ask(&self.handle, subscribe).await?;
         let mut response = Response::new(reader);
         response.metadata_mut().insert(STREAM_ID, metadata);
         Ok(response)
@@ -58,14 +56,13 @@ impl Scheduler for Service {
 
     async fn submit(&self, request: Request<Call>) -> Result<Response<CallResponse>, Status> {
         let stream = stream_id(request.metadata());
-        let (reply, answered) = oneshot::channel();
-        let call = driver::Request::SchedulerCall {
+        let call = |reply| driver::Request::SchedulerCall {
             caller: authentication::caller(request.extensions()),
             stream,
             call: Box::new(request.into_inner()),
             reply,
         };
-        status::ask(&self.handle, answered, call).await?;
+        status::ask(&self.handle, call).await?;
         Ok(Response::new(CallResponse::default()))
     }
 

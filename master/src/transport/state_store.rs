@@ -6,7 +6,6 @@ use proffer_identity::Authority;
 use proffer_master_core::Answer;
 use proffer_proto::api::state_server::State;
 use proffer_proto::state::{self, Call, Calls, Event, NumberedAnswer, Watch, call, numbered_answer};
-use tokio::sync::oneshot;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -42,11 +41,10 @@ impl State for Service {
     type SubmitManyStream = Answers;
 
     async fn submit(&self, request: Request<Call>) -> Result<Response<state::Answer>, Status> {
-        let (reply, answered) = oneshot::channel();
         let caller = authentication::caller(request.extensions());
         let mut call = Box::new(request.into_inner());
         secrets::seal(self.authority.as_deref(), &mut call);
-        match status::ask(&self.handle, answered, driver::Request::State { caller, call, reply }).await? {
+        match status::ask(&self.handle, |reply| driver::Request::State { caller, call, reply }).await? {
             Answer::State(answer) => Ok(Response::new(*answer)),
             _ => Err(unknown()),
         }
@@ -76,15 +74,14 @@ impl State for Service {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Watch(stream)));
-        let (reply, answered) = oneshot::channel();
-        let watch = driver::Request::Watch {
+        let watch = |reply| driver::Request::Watch {
             caller: authentication::caller(request.extensions()),
             stream,
             watch: Box::new(request.into_inner()),
             outbox,
             reply,
         };
-        status::ask(&self.handle, answered, watch).await?;
+        status::ask(&self.handle, watch).await?;
         Ok(Response::new(reader))
     }
 }

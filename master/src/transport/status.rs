@@ -12,9 +12,8 @@ use tonic::{Code, Status};
 use crate::driver::{Handle, Request};
 
 /// Sends a request to the driver and waits for the reply.
-pub(super) async fn send<T>(handle: &Handle, answered: oneshot::Receiver<T>, request: Request) -> Result<T, Status> {
-    handle.send(request).await.map_err(|_| stopping())?;
-    answered.await.map_err(|_| stopping())
+pub(super) async fn send<T>(handle: &Handle, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, Status> {
+    handle.call(request).await.map_err(|_| stopping())
 }
 
 /// Returns the status during shutdown.
@@ -25,10 +24,9 @@ pub(super) fn stopping() -> Status {
 /// Like [`send`], for a request to the core. A rejection becomes an error.
 pub(super) async fn ask(
     handle: &Handle,
-    answered: oneshot::Receiver<Answer>,
-    request: Request,
+    request: impl FnOnce(oneshot::Sender<Answer>) -> Request,
 ) -> Result<Answer, Status> {
-    accepted(handle, send(handle, answered, request).await?)
+    accepted(handle, send(handle, request).await?)
 }
 
 /// Converts a rejection to a status, and passes other replies through.

@@ -58,12 +58,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     chips.extend(removable_filter(query, "zone", "Zone"));
     chips.extend(removable_filter(query, "rack", "Rack"));
     let table = Table {
-        filter: Some(Filter {
-            action: query.path().to_owned(),
-            hint: "Name, id or attribute",
-            text: query.get("q").unwrap_or_default().to_owned(),
-            hidden_fields: query.preserved_params("q"),
-        }),
+        filter: Some(Filter::new(query, "Name, id or attribute")),
         choices: chips,
         ..table(view, rows, query)
     };
@@ -87,14 +82,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             pluralize(total, "agent")
         ),
     };
-    PageContent {
-        heading: Heading {
-            title,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::new(Heading::new(title, ""), sections)
 }
 
 type Col<'a> = Column<'a, &'a Agent>;
@@ -155,18 +143,8 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
             |agent| free(agent, "mem").into(),
             |agent| free_cell(agent, "mem"),
         ),
-        Col::number(
-            "tasks",
-            "Tasks",
-            |agent| agent.tasks.into(),
-            |agent| Cell::Text(count(agent.tasks)),
-        ),
-        Col::number(
-            "since",
-            "Since",
-            |agent| Key::Number(since(agent).unwrap_or_default()),
-            move |agent| Cell::time(since(agent), now),
-        ),
+        Col::amount("tasks", "Tasks", count, |agent| agent.tasks),
+        Col::time("since", "Since", now, |agent| since(agent)),
     ]);
     let list = List {
         columns,
@@ -254,12 +232,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     }
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, agent))));
     let (shape, label) = state_labels::agent(agent.state);
-    PageContent {
-        heading: heading(view, agent, shape, label),
-        sections,
-        ..PageContent::default()
-    }
-    .into()
+    PageContent::new(heading(view, agent, shape, label), sections).into()
 }
 
 /// Builds the charts of the agent's usage and resource pressure.
@@ -267,7 +240,7 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let usage = match &view.extras.usage {
         Some(Ok(usage)) => usage,
         Some(Err(error)) => {
-            let words = Body::Words(vec![Cell::Quiet(text::plain(error))]);
+            let words = Body::note(error);
             return vec![Section::new("lately", "The last 30 minutes", words)];
         }
         None => return Vec::new(),

@@ -37,13 +37,9 @@ pub(super) fn show(view: &View<'_>, verb: &str) -> PageContent {
             .unwrap_or_default()
             .clone_into(&mut field.value);
     }
-    let heading = Heading {
-        title,
-        ..Heading::default()
-    };
-    PageContent {
+    let heading = Heading::new(title, "");
+    PageContent::new(
         heading,
-        sections: vec![Section::new("question", "", Body::Confirmation(confirmation))],
-        ..PageContent::default()
-    }
+        vec![Section::new("question", "", Body::Confirmation(confirmation))],
+    )
 }

@@ -1,7 +1,7 @@
 //! The page of recent cluster events, newest first.
 
 use super::{PageContent, View};
-use crate::components::{Body, Cell, Heading, Line, Link, Section};
+use crate::components::{Body, Heading, Line, Link, Section};
 use crate::links;
 use crate::model::Event;
 use crate::state_labels::Icon;
@@ -19,9 +19,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let line = "Starts and exits of ordinary tasks are not listed. `proffer events -f` follows events in a terminal."
         .to_owned();
     let body = match lines.is_empty() {
-        true => Body::Words(vec![Cell::Quiet(
-            "Events such as agents and frameworks joining or leaving are listed here.".to_owned(),
-        )]),
+        true => Body::note("Events such as agents and frameworks joining or leaving are listed here."),
         false => Body::Feed(lines),
     };
     let heading = Heading {
@@ -30,11 +28,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         line,
         ..Heading::default()
     };
-    PageContent {
-        heading,
-        sections: vec![Section::new("list", "", body)],
-        ..PageContent::default()
-    }
+    PageContent::new(heading, vec![Section::new("list", "", body)])
 }
 
 /// Formats the latest events.

@@ -3,10 +3,10 @@
 use proffer_proto::v1::FileInfo;
 
 use super::{PageContent, View, forbidden, not_found};
-use crate::components::{Body, Cell, ColumnHeader, Heading, Link, Row, Section, Table, TableCell};
+use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
 use crate::links;
 use crate::state_labels;
-use crate::text::{bytes, clock, name, plain, timestamp};
+use crate::text::{bytes, clock, name, timestamp};
 
 /// The file type bits of a mode.
 const FILE_TYPE_MASK: u32 = 0o170_000;
@@ -37,7 +37,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
             let section = Section::new("log", "", Body::Log(log.clone()));
             sections.push(section);
         }
-        Some(Err(error)) => sections.push(Section::new("log", "", Body::Words(vec![Cell::Quiet(plain(error))]))),
+        Some(Err(error)) => sections.push(Section::new("log", "", Body::note(error))),
         None => {}
     }
     match &view.extras.files {
@@ -49,7 +49,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
                 Body::Table(table),
             ));
         }
-        Some(Err(error)) => sections.push(Section::new("files", "", Body::Words(vec![Cell::Quiet(plain(error))]))),
+        Some(Err(error)) => sections.push(Section::new("files", "", Body::note(error))),
         None => {}
     }
     sections.extend(other_instances(view, framework, id, path));
@@ -97,14 +97,14 @@ fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> 
         Row {
             key: file.path.clone(),
             cells: vec![
-                TableCell::new(
+                table_cell(
                     "",
                     Cell::named(
                         &format!("{file_name}{}", if is_directory { "/" } else { "" }),
                         link(&file.path),
                     ),
                 ),
-                TableCell::new(
+                table_cell(
                     "num",
                     if is_directory {
                         Cell::none()
@@ -112,22 +112,22 @@ fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> 
                         Cell::Text(bytes(file.size()))
                     },
                 ),
-                TableCell::new(
+                table_cell(
                     "num",
                     modified.map_or_else(Cell::none, |modified| {
                         Cell::Time(clock(modified, view.now), timestamp(modified))
                     }),
                 ),
-                TableCell::new("", Cell::Text(name(file.uid()))),
+                table_cell("", Cell::Text(name(file.uid()))),
             ],
         }
     };
     Table {
         headers: vec![
-            ColumnHeader::new("Name", ""),
-            ColumnHeader::new("Size", "num"),
-            ColumnHeader::new("Modified", "num"),
-            ColumnHeader::new("Owner", ""),
+            header("Name", ""),
+            header("Size", "num"),
+            header("Modified", "num"),
+            header("Owner", ""),
         ],
         rows: files.iter().map(row).collect(),
         empty: vec![Cell::Quiet("The directory is empty.".to_owned())],

@@ -5,7 +5,7 @@ use proffer_proto::v1::master::response::Explain;
 use super::{PageContent, PageResult, View, find, not_found, offers, tasks, with_empty_text, workloads};
 use crate::actions::Action;
 
-use crate::components::{self, Bar, Body, Cell, ColumnHeader, Heading, Link, Row, Section, Table, TableCell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
 use crate::links;
 use crate::model::{Amounts, Framework, FrameworkState};
 use crate::pagination::{Column, Key, List};
@@ -39,15 +39,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             if unhealthy == 1 { "needs" } else { "need" }
         ),
     };
-    let sections = vec![Section::new("list", "", Body::Table(table))];
-    PageContent {
-        heading: Heading {
-            title,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::table(Heading::new(title, ""), table)
 }
 
 /// Builds a table of frameworks.
@@ -79,12 +71,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
                 Cell::Links(roles.map(|role| Link::new(name(role), links::role(role))).collect())
             },
         ),
-        Col::number(
-            "tasks",
-            "Tasks",
-            |framework| framework.tasks.into(),
-            |framework| Cell::Text(count(framework.tasks)),
-        ),
+        Col::amount("tasks", "Tasks", count, |framework| framework.tasks),
         Col::text(
             "share",
             "Dominant share",
@@ -92,30 +79,10 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
             move |framework| Cell::Bar(Bar::of(share(framework), 0, 1000)),
         )
         .class("bars"),
-        Col::number(
-            "part",
-            "%",
-            move |framework| share(framework).into(),
-            move |framework| Cell::Text(percent(share(framework))),
-        ),
-        Col::number(
-            "offers",
-            "Offers",
-            |framework| framework.offers.into(),
-            |framework| Cell::Text(count(framework.offers)),
-        ),
-        Col::text(
-            "host",
-            "Scheduler",
-            |framework| Key::Text(&framework.host),
-            |framework| Cell::Text(name(&framework.host)),
-        ),
-        Col::number(
-            "registered",
-            "Since",
-            |framework| Key::Number(framework.registered.unwrap_or_default()),
-            move |framework| Cell::time(framework.registered, now),
-        ),
+        Col::amount("part", "%", percent, move |framework| share(framework)),
+        Col::amount("offers", "Offers", count, |framework| framework.offers),
+        Col::name("host", "Scheduler", |framework| &framework.host),
+        Col::time("registered", "Since", now, |framework| framework.registered),
     ];
     let list = List {
         columns,
@@ -177,12 +144,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         ));
     }
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, framework))));
-    PageContent {
-        heading: heading(view, framework),
-        sections,
-        ..PageContent::default()
-    }
-    .into()
+    PageContent::new(heading(view, framework), sections).into()
 }
 
 fn heading(view: &View<'_>, framework: &Framework) -> Heading {
@@ -228,7 +190,7 @@ fn heading(view: &View<'_>, framework: &Framework) -> Heading {
 pub(super) fn explanation(view: &View<'_>) -> Option<Section> {
     let body = match view.extras.explanation.as_ref()? {
         Ok(explanation) => Body::Table(reasons_table(view, explanation)),
-        Err(error) => Body::Words(vec![Cell::Quiet(plain(error))]),
+        Err(error) => Body::note(error),
     };
     Some(Section::new("why", "Why no more offers", body).note("as shown by `proffer why`"))
 }
@@ -247,18 +209,18 @@ fn reasons_table(view: &View<'_>, explanation: &Explain) -> Table {
                     reason.kind().as_str_name()
                 ),
                 cells: vec![
-                    TableCell::new("", Cell::Text(name(&claim.role))),
-                    TableCell::new("", Cell::Text(name(&claim.framework_name))),
-                    TableCell::new("num", Cell::Text(count(reason.agents.into()))),
-                    TableCell::new("wrap", Cell::Text(plain(&explain::detail(reason, view.now)))),
-                    TableCell::new(
+                    table_cell("", Cell::Text(name(&claim.role))),
+                    table_cell("", Cell::Text(name(&claim.framework_name))),
+                    table_cell("num", Cell::Text(count(reason.agents.into()))),
+                    table_cell("wrap", Cell::Text(plain(&explain::detail(reason, view.now)))),
+                    table_cell(
                         "",
                         match largest == Amounts::default() {
                             true => Cell::none(),
                             false => Cell::Text(components::format_amounts(&largest)),
                         },
                     ),
-                    TableCell::new(
+                    table_cell(
                         "",
                         agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id))),
                     ),
@@ -268,12 +230,12 @@ fn reasons_table(view: &View<'_>, explanation: &Explain) -> Table {
     });
     Table {
         headers: vec![
-            ColumnHeader::new("Role", ""),
-            ColumnHeader::new("Framework", ""),
-            ColumnHeader::new("Agents", "num"),
-            ColumnHeader::new("Reason", ""),
-            ColumnHeader::new("Largest free resources", ""),
-            ColumnHeader::new("Agent", ""),
+            header("Role", ""),
+            header("Framework", ""),
+            header("Agents", "num"),
+            header("Reason", ""),
+            header("Largest free resources", ""),
+            header("Agent", ""),
         ],
         rows: rows.collect(),
         empty: vec![Cell::Quiet("Nothing prevents further offers.".to_owned())],

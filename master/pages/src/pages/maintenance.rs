@@ -1,7 +1,7 @@
 //! The maintenance page: scheduled machines, and the responses of frameworks.
 
 use super::{PageContent, View, with_empty_text};
-use crate::components::{Body, Cell, Heading, Section};
+use crate::components::{Cell, Heading};
 use crate::model::Machine;
 use crate::pagination::{Column, Key, List};
 use crate::state_labels::Icon;
@@ -21,12 +21,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
                 false => Cell::State(Icon::Busy, "planned".to_owned()),
             },
         ),
-        Col::text(
-            "machine",
-            "Machine",
-            |machine| Key::Text(&machine.name),
-            |machine| Cell::Text(name(&machine.name)),
-        ),
+        Col::name("machine", "Machine", |machine| &machine.name),
         Col::text(
             "from",
             "Start",
@@ -43,12 +38,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
                     .map_or_else(Cell::none, |window| Cell::Text(duration(window)))
             },
         ),
-        Col::number(
-            "running",
-            "Still running",
-            |machine| machine.running.into(),
-            |machine| Cell::Text(count(machine.running)),
-        ),
+        Col::amount("running", "Still running", count, |machine| machine.running),
         Col::text(
             "accepted",
             "Accepted",
@@ -96,13 +86,5 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         ),
         _ => "No maintenance is planned".to_owned(),
     };
-    let sections = vec![Section::new("list", "", Body::Table(table))];
-    PageContent {
-        heading: Heading {
-            title,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::table(Heading::new(title, ""), table)
 }

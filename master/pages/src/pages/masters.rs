@@ -46,16 +46,8 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
         ));
     }
     let sections = vec![Section::new("figures", "", Body::Stats(stats)), masters_table(view)];
-    let heading = Heading {
-        title,
-        line: line.to_owned(),
-        ..Heading::default()
-    };
-    PageContent {
-        heading,
-        sections,
-        ..PageContent::default()
-    }
+    let heading = Heading::new(title, line);
+    PageContent::new(heading, sections)
 }
 
 /// Builds the table of masters.
@@ -94,12 +86,7 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
             |master| master.lag_entries.unwrap_or_default().into(),
             |master| master.lag_entries.map_or_else(Cell::none, |lag| Cell::Text(count(lag))),
         ),
-        Col::text(
-            "version",
-            "Version",
-            |master| Key::Text(&master.version),
-            |master| Cell::Text(name(&master.version)),
-        ),
+        Col::name("version", "Version", |master| &master.version),
         Col::number(
             "level",
             "Level",

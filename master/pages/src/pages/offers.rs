@@ -1,7 +1,7 @@
 //! The page of outstanding offers.
 
 use super::{PageContent, View, with_empty_text};
-use crate::components::{self, Body, Cell, Heading, Section, Table};
+use crate::components::{self, Cell, Heading, Table};
 use crate::links;
 use crate::model::Offer;
 use crate::pagination::{Column, Key, List};
@@ -21,16 +21,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     };
     let line = "Offered resources are unavailable to others until the framework responds. A framework's page shows why it \
      is waiting.";
-    let sections = vec![Section::new("list", "", Body::Table(table))];
-    PageContent {
-        heading: Heading {
-            title,
-            line: line.to_owned(),
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::table(Heading::new(title, line), table)
 }
 
 /// Builds a table of offers.
@@ -55,12 +46,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Offer>, query: &Query) ->
             move |offer| Key::Text(&framework(offer).name),
             move |offer| Cell::named(&framework(offer).name, links::framework(&framework(offer).id)),
         ),
-        Col::text(
-            "role",
-            "Role",
-            |offer| Key::Text(&offer.role),
-            |offer| Cell::named(&offer.role, links::role(&offer.role)),
-        ),
+        Col::role("role", |offer| &offer.role),
         Col::text(
             "agent",
             "Agent",

@@ -4,7 +4,6 @@ use super::{PageContent, View, agents, events};
 use crate::agent_map::Map;
 use crate::components::{self, Bar, Body, Cell, Choice, FindingRow, Heading, Link, Section};
 use crate::findings::{Severity, headline};
-use crate::links;
 use crate::model::{AgentState, Amounts, KINDS, Role};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
@@ -21,30 +20,18 @@ const ROLES_MAX: usize = 8;
 
 pub(super) fn show(view: &View<'_>) -> PageContent {
     let summary = headline(view.model, view.findings);
-    let heading = Heading {
-        title: summary.title,
-        line: summary.line,
-        ..Heading::default()
-    };
+    let heading = Heading::new(summary.title, summary.line);
     let mut sections = Vec::new();
     if !view.findings.list.is_empty() {
         sections.push(Section::new("finds", "", Body::Findings(finding_rows(view))));
     }
     if view.model.leader.is_none() {
         sections.push(super::masters::masters_table(view));
-        return PageContent {
-            heading,
-            sections,
-            ..PageContent::default()
-        };
+        return PageContent::new(heading, sections);
     }
     if view.model.agents.is_empty() {
         let start = "Start the first agent: `proffer agent --master ADDRESS`. Its resources are shown here.";
-        sections.push(Section::new(
-            "room",
-            "Capacity",
-            Body::Words(vec![Cell::Quiet(start.to_owned())]),
-        ));
+        sections.push(Section::new("room", "Capacity", Body::note(start)));
     } else {
         sections.push(capacity_section(view));
         sections.push(agents_section(view));
@@ -52,11 +39,7 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
     sections.push(role_allocation(view));
     let recent = Section::new("lately", "Recent events", Body::Feed(events::lines(view, EVENTS_MAX)));
     sections.push(recent.more("All events", "/ui/events").wide("c5"));
-    PageContent {
-        heading,
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::new(heading, sections)
 }
 
 /// Returns the text of a link to the full list.
@@ -160,12 +143,7 @@ fn role_allocation(view: &View<'_>) -> Section {
     type Col<'a> = Column<'a, Row<'a>>;
     let list = List {
         columns: vec![
-            Col::text(
-                "",
-                "Role",
-                |row| Key::Text(row.1),
-                |row| Cell::named(row.1, links::role(row.1)),
-            ),
+            Col::role("", |row| row.1),
             Col::text(
                 "",
                 "Share",
@@ -173,13 +151,8 @@ fn role_allocation(view: &View<'_>) -> Section {
                 move |row| Cell::Bar(share(row.2, &capacity)),
             )
             .class("bars"),
-            Col::number("share", "%", |row| row.0.into(), |row| Cell::Text(percent(row.0))),
-            Col::number(
-                "",
-                "Tasks",
-                |row| row.2.tasks.into(),
-                |row| Cell::Text(count(row.2.tasks)),
-            ),
+            Col::amount("share", "%", percent, |row| row.0),
+            Col::amount("", "Tasks", count, |row| row.2.tasks),
             Col::text("", "Wants more", |_| Key::Number(0), |row| wait_cell(view, row.1)),
         ],
         id: |row| (row.1, ""),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{PageContent, View, frameworks, not_found, overview, with_empty_text};
 use crate::actions::Action;
-use crate::components::{self, Bar, Body, Cell, ColumnHeader, Heading, Link, Row, Section, Stat, Table, TableCell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Stat, Table, header, table_cell};
 use crate::links;
 use crate::model::Role;
 use crate::pagination::{Column, Key, List};
@@ -44,33 +44,15 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         "Roles appear when a framework subscribes to them.",
         view.query,
     );
-    let sections = vec![Section::new("list", "", Body::Table(table))];
-    PageContent {
-        heading: Heading {
-            title,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::table(Heading::new(title, ""), table)
 }
 
 fn table(view: &View<'_>, rows: Vec<NamedRole<'_>>) -> Table {
     let capacity = view.model.capacity();
     let share = move |role: &Role| role.allocated.dominant_share(&capacity);
     let columns = vec![
-        Col::text(
-            "role",
-            "Role",
-            |row| Key::Text(row.0),
-            |row| Cell::named(row.0, links::role(row.0)),
-        ),
-        Col::number(
-            "weight",
-            "Weight",
-            |row| row.1.weight.into(),
-            |row| Cell::Text(amount(row.1.weight)),
-        ),
+        Col::role("role", |row| row.0),
+        Col::amount("weight", "Weight", amount, |row| row.1.weight),
         Col::text(
             "share",
             "Dominant share",
@@ -78,12 +60,7 @@ fn table(view: &View<'_>, rows: Vec<NamedRole<'_>>) -> Table {
             move |row| Cell::Bar(overview::share(row.1, &capacity)),
         )
         .class("bars"),
-        Col::number(
-            "has",
-            "share %",
-            move |row| share(row.1).into(),
-            move |row| Cell::Text(percent(share(row.1))),
-        ),
+        Col::amount("has", "share %", percent, move |row| share(row.1)),
         Col::number(
             "fair",
             "fair %",
@@ -103,12 +80,7 @@ fn table(view: &View<'_>, rows: Vec<NamedRole<'_>>) -> Table {
                 (used, allocated) => Cell::Text(format!("{} of {}", amount(used), amount(allocated))),
             },
         ),
-        Col::number(
-            "tasks",
-            "Tasks",
-            |row| row.1.tasks.into(),
-            |row| Cell::Text(count(row.1.tasks)),
-        ),
+        Col::amount("tasks", "Tasks", count, |row| row.1.tasks),
         Col::text(
             "quota",
             "Quota",
@@ -220,11 +192,7 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
         line: String::new(),
         actions,
     };
-    PageContent {
-        heading,
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::new(heading, sections)
 }
 
 /// Builds the table of a role's resources and quota.
@@ -246,35 +214,35 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
         Row {
             key: kind.to_owned(),
             cells: vec![
-                TableCell::new("", Cell::Text(display_name(kind).to_owned())),
-                TableCell::new(
+                table_cell("", Cell::Text(display_name(kind).to_owned())),
+                table_cell(
                     "bars",
                     Cell::Bar(Bar::of(allocated, role.offered.get(kind), limit).used(role.in_use.get(kind), limit)),
                 ),
-                TableCell::new("num", Cell::Text(components::format_amount(kind, allocated))),
+                table_cell("num", Cell::Text(components::format_amount(kind, allocated))),
                 // Usage is not measured for ports and GPUs.
-                TableCell::new(
+                table_cell(
                     "num",
                     match role.in_use.get(kind) {
                         0 => Cell::none(),
                         amount => Cell::Text(components::format_amount(kind, amount)),
                     },
                 ),
-                TableCell::new("num", amount_of(kind, &role.guarantees)),
-                TableCell::new("num", amount_of(kind, &role.limits)),
-                TableCell::new("num", Cell::Text(components::format_amount(kind, capacity.get(kind)))),
+                table_cell("num", amount_of(kind, &role.guarantees)),
+                table_cell("num", amount_of(kind, &role.limits)),
+                table_cell("num", Cell::Text(components::format_amount(kind, capacity.get(kind)))),
             ],
         }
     };
     Table {
         headers: vec![
-            ColumnHeader::new("Resource", ""),
-            ColumnHeader::new("Share of its limit or the cluster", "bars"),
-            ColumnHeader::new("allocated", "num"),
-            ColumnHeader::new("in use", "num"),
-            ColumnHeader::new("guaranteed", "num"),
-            ColumnHeader::new("limit", "num"),
-            ColumnHeader::new("cluster total", "num"),
+            header("Resource", ""),
+            header("Share of its limit or the cluster", "bars"),
+            header("allocated", "num"),
+            header("in use", "num"),
+            header("guaranteed", "num"),
+            header("limit", "num"),
+            header("cluster total", "num"),
         ],
         rows: kinds.into_iter().map(row).collect(),
         ..Table::default()

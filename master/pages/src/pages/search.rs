@@ -1,7 +1,7 @@
 //! The search page, and the list of keyboard shortcuts.
 
 use super::{PageContent, PageResult, View};
-use crate::components::{Body, Cell, ColumnHeader, Heading, Link, Row, Section, Table, TableCell};
+use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
 use crate::links;
 use crate::state_labels::{self, Icon};
 use crate::text::{count, name, plain};
@@ -67,11 +67,10 @@ fn best_matches<'a, T>(
 pub(super) fn show(view: &View<'_>) -> PageResult {
     let (model, requested) = (view.model, view.query.get("q").unwrap_or_default().trim());
     if requested.is_empty() {
-        let heading = Heading {
-            title: "Search".to_owned(),
-            line: "Enter any part of the name or id of an agent, task, framework or role.".to_owned(),
-            ..Heading::default()
-        };
+        let heading = Heading::new(
+            "Search",
+            "Enter any part of the name or id of an agent, task, framework or role.",
+        );
         return PageContent {
             heading,
             ..PageContent::default()
@@ -181,38 +180,25 @@ pub(super) fn show(view: &View<'_>) -> PageResult {
     if let Some(Cell::Link(link)) = only.and_then(|row| row.cells.get(1)).map(|placed| &placed.cell) {
         return PageResult::Redirect(link.href.clone());
     }
-    PageContent {
-        heading: Heading {
-            title,
-            line,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
-    .into()
+    PageContent::new(Heading::new(title, line), sections).into()
 }
 
 fn table(results: Vec<SearchResult>) -> Table {
     let row = |result: SearchResult| Row {
         key: result.link.href.clone(),
         cells: vec![
-            TableCell::new(
+            table_cell(
                 "",
                 result
                     .state
                     .map_or_else(Cell::none, |(shape, label)| Cell::State(shape, label.to_owned())),
             ),
-            TableCell::new("", Cell::Link(result.link)),
-            TableCell::new("long", Cell::Quiet(result.details)),
+            table_cell("", Cell::Link(result.link)),
+            table_cell("long", Cell::Quiet(result.details)),
         ],
     };
     Table {
-        headers: vec![
-            ColumnHeader::new("State", ""),
-            ColumnHeader::new("Name", ""),
-            ColumnHeader::new("Details", ""),
-        ],
+        headers: vec![header("State", ""), header("Name", ""), header("Details", "")],
         rows: results.into_iter().map(row).collect(),
         ..Table::default()
     }
@@ -232,14 +218,6 @@ pub(super) fn keys() -> PageContent {
     let pair = |(key, description): (&str, &str)| (key.to_owned(), Cell::Text(description.to_owned()));
     let pairs = Body::Pairs(keys.map(pair).into());
     let line = "Shortcuts are disabled while you type, and with Ctrl, Alt or Meta.".to_owned();
-    let heading = Heading {
-        title: "Keyboard shortcuts".to_owned(),
-        line,
-        ..Heading::default()
-    };
-    PageContent {
-        heading,
-        sections: vec![Section::new("keys", "", pairs)],
-        ..PageContent::default()
-    }
+    let heading = Heading::new("Keyboard shortcuts", line);
+    PageContent::new(heading, vec![Section::new("keys", "", pairs)])
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
-use crate::components::{Bar, Body, Cell, ColumnHeader, Link, Row, Section, Stat, Table, TableCell};
+use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, TableCell, header, table_cell};
 use crate::links;
 use crate::model::{Instance, SERVICE, Task, Workload};
 use crate::pagination::Key;
@@ -48,11 +48,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let table = workloads::table(columns, all, view.query);
     let empty_text = "No services. `proffer services --service web.yaml` starts the scheduler with one.";
     let table = with_empty_text(table, number, "services", empty_text, view.query);
-    PageContent {
-        heading,
-        sections: vec![Section::new("list", "", Body::Table(table))],
-        ..PageContent::default()
-    }
+    PageContent::table(heading, table)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -91,11 +87,10 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         ],
         false => Vec::new(),
     };
-    PageContent {
-        heading: workloads::heading(view, service, Link::new("Services", "/ui/services"), actions),
+    PageContent::new(
+        workloads::heading(view, service, Link::new("Services", "/ui/services"), actions),
         sections,
-        ..PageContent::default()
-    }
+    )
     .into()
 }
 
@@ -109,9 +104,9 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
             cells: [
                 instance_cells(view, service, instance, task),
                 vec![
-                    TableCell::new("", Cell::Text(ports)),
-                    TableCell::new("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
-                    TableCell::new("long", Cell::Text(plain(&instance.text))),
+                    table_cell("", Cell::Text(ports)),
+                    table_cell("num", Cell::time(task.and_then(|task| task.update_time()), view.now)),
+                    table_cell("long", Cell::Text(plain(&instance.text))),
                 ],
             ]
             .concat(),
@@ -119,13 +114,13 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
     });
     Table {
         headers: vec![
-            ColumnHeader::new("Instance", "num"),
-            ColumnHeader::new("State", ""),
-            ColumnHeader::new("Task", ""),
-            ColumnHeader::new("Agent", ""),
-            ColumnHeader::new("Endpoints", ""),
-            ColumnHeader::new("Since", "num"),
-            ColumnHeader::new("Message", ""),
+            header("Instance", "num"),
+            header("State", ""),
+            header("Task", ""),
+            header("Agent", ""),
+            header("Endpoints", ""),
+            header("Since", "num"),
+            header("Message", ""),
         ],
         rows: rows.collect(),
         empty: vec![Cell::Quiet("It has no instances.".to_owned())],
@@ -162,19 +157,19 @@ pub(super) fn instance_cells(
 ) -> Vec<TableCell> {
     let agent = task.and_then(|task| task.agent).map(|at| &view.model.agents[at]);
     vec![
-        TableCell::new("num", Cell::Text(name(&instance.name))),
-        TableCell::new(
+        table_cell("num", Cell::Text(name(&instance.name))),
+        table_cell(
             "",
             Cell::State(state_labels::condition(instance.condition), name(&instance.state)),
         ),
-        TableCell::new(
+        table_cell(
             "",
             match instance.task.as_str() {
                 "" => Cell::none(),
                 id => Cell::named(id, links::task(&workload.framework_id, id)),
             },
         ),
-        TableCell::new(
+        table_cell(
             "",
             agent.map_or_else(Cell::none, |agent| Cell::named(&agent.host, links::agent(&agent.id))),
         ),
@@ -193,7 +188,7 @@ fn versions(view: &View<'_>) -> Option<Section> {
     let response = match view.extras.versions.as_ref()? {
         Ok(response) => response,
         Err(error) => {
-            let words = Body::Words(vec![Cell::Quiet(plain(error))]);
+            let words = Body::note(error);
             return Some(Section::new("versions", "Versions", words));
         }
     };
@@ -214,11 +209,11 @@ fn versions(view: &View<'_>) -> Option<Section> {
         Row {
             key: number.to_string(),
             cells: vec![
-                TableCell::new("num", Cell::Text(count(number))),
-                TableCell::new("", Cell::Text(status.to_owned())),
-                TableCell::new("num", Cell::time(at, view.now)),
-                TableCell::new("", Cell::Text(text(&version["by"]))),
-                TableCell::new("long", Cell::Text(error)),
+                table_cell("num", Cell::Text(count(number))),
+                table_cell("", Cell::Text(status.to_owned())),
+                table_cell("num", Cell::time(at, view.now)),
+                table_cell("", Cell::Text(text(&version["by"]))),
+                table_cell("long", Cell::Text(error)),
             ],
         }
     };
@@ -226,11 +221,11 @@ fn versions(view: &View<'_>) -> Option<Section> {
     let earlier = history.iter().rev().map(|version| row(version, false));
     let table = Table {
         headers: vec![
-            ColumnHeader::new("Version", "num"),
-            ColumnHeader::new("", ""),
-            ColumnHeader::new("Created", "num"),
-            ColumnHeader::new("By", ""),
-            ColumnHeader::new("Description", ""),
+            header("Version", "num"),
+            header("", ""),
+            header("Created", "num"),
+            header("By", ""),
+            header("Description", ""),
         ],
         rows: std::iter::once(row(response, true)).chain(earlier).collect(),
         ..Table::default()

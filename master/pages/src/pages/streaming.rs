@@ -6,7 +6,7 @@ use super::services::{instance_cells, instance_tasks};
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::components::{Body, Cell, ColumnHeader, Link, Row, Section, Stat, Table, TableCell};
+use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, header, table_cell};
 use crate::dataflow::{Flow, Step};
 use crate::model::{JOB, Millis, Workload};
 use crate::text::{bytes, count, duration, name, plain};
@@ -43,11 +43,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let empty_text =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
     let table = with_empty_text(table, number, "jobs", empty_text, view.query);
-    PageContent {
-        heading,
-        sections: vec![Section::new("list", "", Body::Table(table))],
-        ..PageContent::default()
-    }
+    PageContent::table(heading, table)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -92,11 +88,10 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             ]);
         }
     }
-    PageContent {
-        heading: workloads::heading(view, job, Link::new("Streaming", "/ui/streaming"), actions),
+    PageContent::new(
+        workloads::heading(view, job, Link::new("Streaming", "/ui/streaming"), actions),
         sections,
-        ..PageContent::default()
-    }
+    )
     .into()
 }
 
@@ -215,37 +210,37 @@ fn table(steps: &[Value]) -> Table {
         Row {
             key: step["name"].as_str().map(plain).unwrap_or_default(),
             cells: vec![
-                TableCell::new("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
-                TableCell::new("", Cell::Quiet(input_steps.collect::<Vec<_>>().join(", "))),
-                TableCell::new("num", Cell::Text(number(step, "in"))),
-                TableCell::new("num", Cell::Text(number(step, "out"))),
-                TableCell::new("num", Cell::Text(format!("{} %", number(step, "busy")))),
-                TableCell::new("num", Cell::Text(format!("{} %", number(step, "held_back")))),
-                TableCell::new(
+                table_cell("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
+                table_cell("", Cell::Quiet(input_steps.collect::<Vec<_>>().join(", "))),
+                table_cell("num", Cell::Text(number(step, "in"))),
+                table_cell("num", Cell::Text(number(step, "out"))),
+                table_cell("num", Cell::Text(format!("{} %", number(step, "busy")))),
+                table_cell("num", Cell::Text(format!("{} %", number(step, "held_back")))),
+                table_cell(
                     "num",
                     lag.map_or_else(Cell::none, |lag| Cell::Text(duration(lag.max(0).saturating_mul(1000)))),
                 ),
-                TableCell::new(
+                table_cell(
                     "num",
                     Cell::Text(bytes(step["state_bytes"].as_u64().unwrap_or_default())),
                 ),
-                TableCell::new("num", Cell::Text(number(step, "late"))),
-                TableCell::new("num", Cell::Text(number(step, "rejected"))),
+                table_cell("num", Cell::Text(number(step, "late"))),
+                table_cell("num", Cell::Text(number(step, "rejected"))),
             ],
         }
     };
     Table {
         headers: vec![
-            ColumnHeader::new("Step", ""),
-            ColumnHeader::new("Inputs", ""),
-            ColumnHeader::new("In/s", "num"),
-            ColumnHeader::new("Out/s", "num"),
-            ColumnHeader::new("Busy", "num"),
-            ColumnHeader::new("Blocked", "num"),
-            ColumnHeader::new("Lag", "num"),
-            ColumnHeader::new("State", "num"),
-            ColumnHeader::new("Late", "num"),
-            ColumnHeader::new("Rejected", "num"),
+            header("Step", ""),
+            header("Inputs", ""),
+            header("In/s", "num"),
+            header("Out/s", "num"),
+            header("Busy", "num"),
+            header("Blocked", "num"),
+            header("Lag", "num"),
+            header("State", "num"),
+            header("Late", "num"),
+            header("Rejected", "num"),
         ],
         rows: steps.iter().map(row).collect(),
         ..Table::default()
@@ -257,7 +252,7 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
     let row = |part: &crate::model::Instance| {
         let task = tasks.get(part.task.as_str()).copied();
         let mut cells = instance_cells(view, job, part, task);
-        cells.push(TableCell::new("long", Cell::Text(plain(&part.text))));
+        cells.push(table_cell("long", Cell::Text(plain(&part.text))));
         Row {
             key: part.name.clone(),
             cells,
@@ -265,11 +260,11 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
     };
     Table {
         headers: vec![
-            ColumnHeader::new("Worker", "num"),
-            ColumnHeader::new("State", ""),
-            ColumnHeader::new("Task", ""),
-            ColumnHeader::new("Agent", ""),
-            ColumnHeader::new("Message", ""),
+            header("Worker", "num"),
+            header("State", ""),
+            header("Task", ""),
+            header("Agent", ""),
+            header("Message", ""),
         ],
         rows: job.instances.iter().map(row).collect(),
         empty: vec![Cell::Quiet("It has no workers.".to_owned())],

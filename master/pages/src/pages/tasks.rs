@@ -68,12 +68,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     chips.extend(removable_filter(query, "agent", "Agent"));
     chips.extend(removable_filter(query, "role", "Role"));
     let table = Table {
-        filter: Some(Filter {
-            action: query.path().to_owned(),
-            hint: "Name or id",
-            text: query.get("q").unwrap_or_default().to_owned(),
-            hidden_fields: query.preserved_params("q"),
-        }),
+        filter: Some(Filter::new(query, "Name or id")),
         choices: chips,
         ..table(view, rows, query, OmittedColumn::Nothing)
     };
@@ -94,15 +89,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             count(running)
         ),
     };
-    let sections = vec![Section::new("list", "", Body::Table(table))];
-    PageContent {
-        heading: Heading {
-            title,
-            ..Heading::default()
-        },
-        sections,
-        ..PageContent::default()
-    }
+    PageContent::table(Heading::new(title, ""), table)
 }
 
 /// The column to omit, because the page already shows it.
@@ -180,31 +167,18 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
             move |task| measured(&cell_usages, task).map_or_else(Cell::none, |amount| Cell::Text(shown(amount))),
         )
     };
-    columns.push(Col::number(
-        "cpus",
-        "cpus",
-        |task| task.resources.cpus.into(),
-        |task| Cell::Text(text::amount(task.resources.cpus)),
-    ));
+    columns.push(Col::amount("cpus", "cpus", text::amount, |task| task.resources.cpus));
     if is_measured {
         columns.push(in_use("cpus-in-use", UsageSample::cpus, text::amount));
     }
-    columns.push(Col::number(
-        "memory",
-        "memory",
-        |task| task.resources.mem.into(),
-        |task| Cell::Text(text::mebibytes(task.resources.mem)),
-    ));
+    columns.push(Col::amount("memory", "memory", text::mebibytes, |task| {
+        task.resources.mem
+    }));
     if is_measured {
         columns.push(in_use("memory-in-use", UsageSample::mem, text::mebibytes));
     }
     columns.extend([
-        Col::number(
-            "changed",
-            "Since",
-            |task| Key::Number(task.update_time().unwrap_or_default()),
-            move |task| Cell::time(task.update_time(), now),
-        ),
+        Col::time("changed", "Since", now, |task| task.update_time()),
         Col::text(
             "reason",
             "Reason",
@@ -264,19 +238,14 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             let content = Section::new("output", "Output", Body::Log(log.clone())).note(note);
             sections.push(content.more("All output", output));
         }
-        Some(Ok(_)) => sections.push(Section::new("output", "Output", note_body("It has no output yet."))),
-        Some(Err(error)) => sections.push(Section::new("output", "Output", note_body(&plain(error)))),
+        Some(Ok(_)) => sections.push(Section::new("output", "Output", Body::note("It has no output yet."))),
+        Some(Err(error)) => sections.push(Section::new("output", "Output", Body::note(error))),
         None => {}
     }
     let history = task.statuses.iter().map(|status| status_line(view, status)).collect();
     sections.push(Section::new("life", "Status history", Body::Feed(history)).wide("c5"));
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, task))).wide("c7"));
-    PageContent {
-        heading: heading(view, task),
-        sections,
-        ..PageContent::default()
-    }
-    .into()
+    PageContent::new(heading(view, task), sections).into()
 }
 
 /// Builds the usage charts of a running task.
@@ -289,10 +258,6 @@ fn history_charts(view: &View<'_>, task: &Task) -> Vec<Section> {
     let shown = titles.into_iter().zip(charts);
     let shown = shown.filter_map(|((id, title), chart)| Some(Section::new(id, title, Body::Chart(chart?)).wide("c6")));
     shown.collect()
-}
-
-fn note_body(text: &str) -> Body {
-    Body::Words(vec![Cell::Quiet(text.to_owned())])
 }
 
 fn heading(view: &View<'_>, task: &Task) -> Heading {

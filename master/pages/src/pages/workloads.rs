@@ -34,18 +34,8 @@ pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Col<'a>> {
 pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Col<'a>> {
     let now = view.now;
     vec![
-        Col::text(
-            "role",
-            "Role",
-            |workload| Key::Text(&workload.role),
-            |workload| Cell::named(&workload.role, links::role(&workload.role)),
-        ),
-        Col::number(
-            "since",
-            "Since",
-            |workload| Key::Number(workload.since.unwrap_or_default()),
-            move |workload| Cell::time(workload.since, now),
-        ),
+        Col::role("role", |workload| &workload.role),
+        Col::time("since", "Since", now, |workload| workload.since),
     ]
 }
 
@@ -85,12 +75,7 @@ pub(super) fn table<'a>(columns: Vec<Col<'a>>, rows: Vec<&'a Workload>, query: &
         order: "state",
     };
     Table {
-        filter: Some(Filter {
-            action: query.path().to_owned(),
-            hint: "Name",
-            text: query.get("q").unwrap_or_default().to_owned(),
-            hidden_fields: query.preserved_params("q"),
-        }),
+        filter: Some(Filter::new(query, "Name")),
         ..list.table(rows.into_iter().filter(matches_filter).collect(), query)
     }
 }
@@ -107,10 +92,7 @@ pub(super) fn headline(workloads: &[&Workload], noun: &str) -> Heading {
         (workloads, 1) => format!("1 of {} needs attention", pluralize(workloads, noun)),
         (workloads, unhealthy) => format!("{unhealthy} of {} need attention", pluralize(workloads, noun)),
     };
-    Heading {
-        title,
-        ..Heading::default()
-    }
+    Heading::new(title, "")
 }
 
 /// Finds a workload by name. Its framework may be given by id, id prefix or name.
@@ -191,12 +173,7 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
     let number = count(workloads.len() as u64);
     let mut columns = first_columns("Name");
     columns.extend([
-        Col::text(
-            "kind",
-            "Kind",
-            |workload| Key::Text(&workload.kind),
-            |workload| Cell::Text(name(&workload.kind)),
-        ),
+        Col::name("kind", "Kind", |workload| &workload.kind),
         Col::text(
             "text",
             "Summary",

@@ -8,7 +8,6 @@ use proffer_proto::registry::{Member, PutMember, RaiseLevel};
 
 use super::join::member_of;
 use crate::driver::Driver;
-use crate::peers::PROTOCOL;
 use crate::work_directory::AUTHENTICATION_LEVEL;
 
 /// Level 1 has no member records.
@@ -55,18 +54,7 @@ impl Driver {
             self.group.reconciler.announced.insert(member.id, member);
             self.reconcile_members();
         }
-        Introduction {
-            protocol: PROTOCOL,
-            member: self.me.member,
-            address: self.me.address.clone(),
-            level: self.me.level,
-            version: self.me.version.clone(),
-            cluster_id: Some(self.me.cluster_id.clone()),
-            cluster: Some(self.me.cluster.clone()),
-            leader: self.leader_address.borrow().clone(),
-            peers: Vec::new(),
-            pin: None,
-        }
+        self.me.introduction(self.leader_address.borrow().clone())
     }
 
     /// Proposes the changes that bring member records and the level up to date. One round runs at a time.

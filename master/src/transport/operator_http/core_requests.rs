@@ -12,21 +12,22 @@ use crate::driver::{Handle, Request};
 
 /// Sends an operator call to the core.
 pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<Answer, Refusal> {
-    let (reply, answered) = oneshot::channel();
-    let request = Request::Operator {
+    let request = |reply| Request::Operator {
         caller: context.caller.clone(),
         call: Box::new(call),
         reply,
     };
-    let answer = send(&context.handle, request, answered).await?;
+    let answer = send(&context.handle, request).await?;
     accepted(answer)
 }
 
 /// Sends a request to the driver and waits for the reply.
-pub(super) async fn send<T>(handle: &Handle, request: Request, answered: oneshot::Receiver<T>) -> Result<T, Refusal> {
+pub(super) async fn send<T>(
+    handle: &Handle,
+    request: impl FnOnce(oneshot::Sender<T>) -> Request,
+) -> Result<T, Refusal> {
     let stopping = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping");
-    handle.send(request).await.map_err(|_| stopping())?;
-    answered.await.map_err(|_| stopping())
+    handle.call(request).await.map_err(|_| stopping())
 }
 
 pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {

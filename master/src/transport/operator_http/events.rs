@@ -20,7 +20,6 @@ use proffer_proto::json::{self, Form};
 use proffer_proto::recordio;
 use proffer_proto::v1::master::Event;
 use proffer_proto::v1::master::event::{Subscribed, Type};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -56,14 +55,13 @@ pub(in crate::transport) async fn subscribe(
     let handle = context.handle.clone();
     let (outbox, reader) = outbox(BOUNDS, move || handle.end(ClosedStream::Operator(stream)));
     prepare(&outbox);
-    let (reply, answered) = oneshot::channel();
-    let request = Request::OperatorSubscribe {
+    let request = |reply| Request::OperatorSubscribe {
         caller: context.caller.clone(),
         stream,
         outbox,
         reply,
     };
-    let view = match core_requests::send(&context.handle, request, answered).await? {
+    let view = match core_requests::send(&context.handle, request).await? {
         Ok(view) => view,
         Err(answer) => {
             core_requests::accepted(answer)?;

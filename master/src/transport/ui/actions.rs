@@ -45,7 +45,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     match done {
         Ok(()) => {
             tracing::info!(path, deed = ?deed, "executed an action from the web UI");
-            Redirect::to(&deed.subject_page()).into_response()
+            Redirect::to(&deed.return_url()).into_response()
         }
         Err(Refusal { status, text }) => {
             let extras = Extras {

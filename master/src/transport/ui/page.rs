@@ -139,7 +139,7 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query:
             }
         }
         PageRoute::Agent(id) => {
-            if let Some(agent) = model.agents.iter().find(|agent| agent.id == *id) {
+            if let Some(agent) = model.agent(id) {
                 extras.usage = usage::fetch(&site.agents, agent, None).await;
             }
         }

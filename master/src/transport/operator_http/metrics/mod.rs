@@ -18,7 +18,7 @@ use proffer_master_core::access::Permissions;
 use proffer_master_core::view::Visibility;
 use proffer_proto::access::Right;
 use proffer_proto::v1::Metric;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 
 use super::{Context, core_requests, query, responses};
 use crate::driver::{MasterMetrics, Request};
@@ -38,8 +38,7 @@ impl Context {
         {
             return Ok(master_metrics.clone());
         }
-        let (reply, answered) = oneshot::channel();
-        let master_metrics = core_requests::send(&self.handle, Request::Metrics { reply }, answered).await?;
+        let master_metrics = core_requests::send(&self.handle, |reply| Request::Metrics { reply }).await?;
         let master_metrics = Arc::new(reader_permit().await.run(|| master_metrics.count()).await?);
         *latest = Some((Instant::now(), master_metrics.clone()));
         Ok(master_metrics)
