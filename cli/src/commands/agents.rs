@@ -10,7 +10,7 @@ use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Dual, OptionalText, columns, optional};
 use crate::times::format_time;
@@ -107,7 +107,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         | AgentsCommand::Gone { cluster, agent } => (cluster.clone(), agent),
     };
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(&cluster)?;
     let id = match &command {
         // Removal is permanent, so a host name must be unique among unreachable agents too.
         AgentsCommand::Gone { .. } => choose(all(&agents), agent),
@@ -123,7 +123,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         AgentsCommand::Reactivate { .. } => operator.reactivate_agent(id.clone()).await,
         AgentsCommand::Gone { .. } => operator.mark_agent_gone(id.clone()).await,
     };
-    result.map_err(|error| cluster.failure(error))?;
+    result.or_fail(&cluster)?;
     match command {
         AgentsCommand::Drain { .. } if is_unreachable => {
             eprintln!(
@@ -139,7 +139,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 /// Waits until an agent is drained or gone.
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     loop {
-        let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+        let agents = operator.get_agents().await.or_fail(cluster)?;
         let is_target = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
         let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
         match agents.agents.iter().find(is_target).map(|agent| agent.drain_info) {
@@ -224,7 +224,7 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
 
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let mut rows: Vec<AgentRow> = agents
         .agents
         .iter()

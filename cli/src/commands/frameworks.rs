@@ -8,7 +8,7 @@ use proffer_proto::v1::{FrameworkId, FrameworkInfo};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, all_tasks, is_active, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, all_tasks, is_active, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -56,14 +56,13 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
         yes,
     } = command;
     let mut operator = cluster.operator();
-    let frameworks = operator.get_frameworks().await;
-    let frameworks = frameworks.map_err(|error| cluster.failure(error))?;
+    let frameworks = operator.get_frameworks().await.or_fail(&cluster)?;
     let Some(id) = find(&frameworks, &framework)? else {
         let text = format!("no framework is named `{framework}`; `proffer frameworks` lists them");
         return Err(Failure::not_found(text));
     };
     if !yes {
-        let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
+        let tasks = operator.get_tasks().await.or_fail(&cluster)?;
         let tasks = all_tasks(tasks);
         let tasks = tasks.iter().filter(|task| task.framework_id == id && is_active(task));
         warn_incomplete(&operator);
@@ -72,7 +71,7 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
             tasks.count()
         ))?;
     }
-    operator.teardown(id).await.map_err(|error| cluster.failure(error))
+    operator.teardown(id).await.or_fail(&cluster)
 }
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.
@@ -118,8 +117,7 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
 
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs, all: bool) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let frameworks = operator.get_frameworks().await;
-    let frameworks = frameworks.map_err(|error| cluster.failure(error))?;
+    let frameworks = operator.get_frameworks().await.or_fail(cluster)?;
     let mut rows: Vec<FrameworkRow> = frameworks
         .frameworks
         .iter()

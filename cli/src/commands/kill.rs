@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::{DurationInfo, KillPolicy, master};
 
-use super::{ClusterArgs, all_tasks, find_task, is_active, state_name};
+use super::{ClusterArgs, OrFail, all_tasks, find_task, is_active, state_name};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -22,7 +22,7 @@ pub(crate) struct KillArgs {
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
+    let tasks = operator.get_tasks().await.or_fail(cluster)?;
     let task = find_task(&all_tasks(tasks), &args.task, args.framework.as_deref())?;
     if !is_active(&task) {
         let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
@@ -43,7 +43,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
         kill_task: Some(kill),
         ..master::Call::default()
     };
-    operator.submit(call).await.map_err(|error| cluster.failure(error))?;
+    operator.submit(call).await.or_fail(cluster)?;
     if args.no_wait {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient};
 
 use super::session::stdio::{Stream, WriteError, warn};
-use super::{ClusterArgs, agents, all_tasks, is_active, session};
+use super::{ClusterArgs, OrFail, agents, all_tasks, is_active, session};
 use crate::exit::{Failure, FailureKind};
 
 /// Size of one read.
@@ -276,7 +276,7 @@ pub(crate) async fn connect_to_agent(
     task: &Task,
     tokens: &AgentTokens,
 ) -> Result<AgentClient, Failure> {
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent = agents
         .agents
         .iter()

@@ -11,7 +11,7 @@ use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
 use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
-use super::{ClusterArgs, ListArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns, or_dash};
 
@@ -135,14 +135,16 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             Ok(())
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
-        MaintenanceCommand::Start { cluster, machines } => {
-            let result = cluster.operator().start_maintenance(parse_machines(&machines)).await;
-            result.map_err(|error| cluster.failure(error))
-        }
-        MaintenanceCommand::Stop { cluster, machines } => {
-            let result = cluster.operator().stop_maintenance(parse_machines(&machines)).await;
-            result.map_err(|error| cluster.failure(error))
-        }
+        MaintenanceCommand::Start { cluster, machines } => cluster
+            .operator()
+            .start_maintenance(parse_machines(&machines))
+            .await
+            .or_fail(&cluster),
+        MaintenanceCommand::Stop { cluster, machines } => cluster
+            .operator()
+            .stop_maintenance(parse_machines(&machines))
+            .await
+            .or_fail(&cluster),
     }
 }
 
@@ -188,8 +190,7 @@ async fn update_schedule(
     unavailability: Option<Unavailability>,
 ) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let schedule = operator.get_maintenance_schedule().await;
-    let mut windows = schedule.map_err(|error| cluster.failure(error))?.windows;
+    let mut windows = operator.get_maintenance_schedule().await.or_fail(cluster)?.windows;
     let machine_ids = parse_machines(machines);
     let is_scheduled = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
     if unavailability.is_none()
@@ -210,7 +211,7 @@ async fn update_schedule(
         unavailability,
     }));
     let result = operator.update_maintenance_schedule(Schedule { windows }).await;
-    result.map_err(|error| cluster.failure(error))
+    result.or_fail(cluster)
 }
 
 fn format_machine(machine: &MachineId) -> String {
@@ -223,10 +224,8 @@ fn format_machine(machine: &MachineId) -> String {
 
 async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let schedule = operator.get_maintenance_schedule().await;
-    let schedule = schedule.map_err(|error| cluster.failure(error))?;
-    let status = operator.get_maintenance_status().await;
-    let status = status.map_err(|error| cluster.failure(error))?;
+    let schedule = operator.get_maintenance_schedule().await.or_fail(cluster)?;
+    let status = operator.get_maintenance_status().await.or_fail(cluster)?;
     let mut rows = BTreeMap::new();
     for window in &schedule.windows {
         for machine in &window.machine_ids {

@@ -179,7 +179,7 @@ impl ClusterArgs {
 
     /// The caller's name and permissions.
     pub(crate) async fn whoami(&self) -> Result<Me, Failure> {
-        self.access().whoami().await.map_err(|error| self.failure(error))
+        self.access().whoami().await.or_fail(self)
     }
 
     /// Looks up a task by id or prefix, for a command that then calls the task's agent.
@@ -204,7 +204,7 @@ impl ClusterArgs {
     pub(crate) async fn wait_for_end(&self, task: &Task) -> Result<Option<Task>, Failure> {
         let mut operator = self.operator();
         loop {
-            let tasks = all_tasks(operator.get_tasks().await.map_err(|error| self.failure(error))?);
+            let tasks = all_tasks(operator.get_tasks().await.or_fail(self)?);
             let is_same = |other: &Task| other.task_id == task.task_id && other.framework_id == task.framework_id;
             match tasks.into_iter().find(is_same) {
                 Some(latest) if is_active(&latest) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -246,6 +246,17 @@ impl ClusterArgs {
                 false => "",
             }
         ))
+    }
+}
+
+/// Converts the error of a call to the masters to a failure with an exit code.
+pub(crate) trait OrFail<T> {
+    fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure>;
+}
+
+impl<T> OrFail<T> for Result<T, CallError> {
+    fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure> {
+        self.map_err(|error| cluster.failure(error))
     }
 }
 

@@ -4,7 +4,7 @@ use proffer_proto::v1::Offer;
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -30,8 +30,7 @@ columns!(row: OfferRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let frameworks = operator.get_frameworks().await;
-    let frameworks = frameworks.map_err(|error| cluster.failure(error))?;
+    let frameworks = operator.get_frameworks().await.or_fail(cluster)?;
     let rows: Vec<OfferRow> = frameworks
         .frameworks
         .iter()

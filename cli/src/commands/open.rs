@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use proffer_sdk::CallError;
 
 use super::ClusterArgs;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 use crate::{output, ui_url};
 
@@ -20,7 +21,7 @@ pub(crate) struct OpenArgs {
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    operator.get_master().await.map_err(|error| cluster.failure(error))?;
+    operator.get_master().await.or_fail(cluster)?;
     let leader = operator
         .leader()
         .ok_or_else(|| cluster.unreachable("no master is the leader"))?;
@@ -28,7 +29,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     let code = match access.page_code().await {
         // The token was accepted above, so this is an older master that issues no codes.
         Err(CallError::Rejected(_)) => None,
-        code => code.map_err(|error| cluster.failure(error))?,
+        code => code.or_fail(cluster)?,
     };
     let address = ui_url::address(access.leader().unwrap_or(leader), code.as_deref());
     output::text(&format!("{address}\n"))?;

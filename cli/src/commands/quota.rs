@@ -8,7 +8,7 @@ use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
 use proffer_proto::v1::value;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterArgs, ListArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns, dash_if_empty, yes_or_no};
 
@@ -161,7 +161,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
         QuotaCommand::Ls(ListArgs { cluster, output }) => {
             let mut operator = cluster.operator();
             let status = operator.get_quota().await;
-            let rows = rows(&status.map_err(|error| cluster.failure(error))?);
+            let rows = rows(&status.or_fail(&cluster)?);
             output::print(output.output, &rows)?;
             warn_incomplete(&operator);
             Ok(())
@@ -219,8 +219,7 @@ async fn merged_quota(
     if guarantee.is_none() && limit.is_none() {
         return Err(Failure::usage("one of --guarantee, --limit and --file is required"));
     }
-    let status = cluster.operator().get_quota().await;
-    let status = status.map_err(|error| cluster.failure(error))?;
+    let status = cluster.operator().get_quota().await.or_fail(cluster)?;
     let current = status.configs.into_iter().find(|config| config.role == role);
     let current = current.unwrap_or_default();
     Ok(QuotaConfig {
@@ -252,11 +251,9 @@ fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
 async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaConfig>) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     if !change.dry_run {
-        let result = operator.update_quota(configs, change.force).await;
-        return result.map_err(|error| cluster.failure(error));
+        return operator.update_quota(configs, change.force).await.or_fail(cluster);
     }
-    let violations = operator.check_quota(configs).await;
-    let violations = violations.map_err(|error| cluster.failure(error))?;
+    let violations = operator.check_quota(configs).await.or_fail(cluster)?;
     let row = |violation: &Violation| ViolationRow {
         role: violation.role.clone(),
         resource: violation.resource.clone(),

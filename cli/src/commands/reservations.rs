@@ -6,6 +6,7 @@ use proffer_proto::v1::master::{Call, response::get_agents::Agent};
 
 use super::ClusterArgs;
 use super::agents;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 
 /// Arguments of `proffer reserve`.
@@ -44,7 +45,7 @@ pub(crate) struct UnreserveArgs {
 /// Reserves free resources of an agent.
 pub(crate) async fn reserve(cluster: &ClusterArgs, args: &ReserveArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &args.agent)?;
     let label = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
@@ -69,14 +70,14 @@ pub(crate) async fn reserve(cluster: &ClusterArgs, args: &ReserveArgs) -> Result
         }),
         ..Call::default()
     };
-    operator.submit(call).await.map_err(|error| cluster.failure(error))?;
+    operator.submit(call).await.or_fail(cluster)?;
     Ok(())
 }
 
 /// Releases reserved resources of an agent.
 pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &args.agent)?;
     let agent = agents
         .agents
@@ -99,7 +100,7 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
         }),
         ..Call::default()
     };
-    operator.submit(call).await.map_err(|error| cluster.failure(error))?;
+    operator.submit(call).await.or_fail(cluster)?;
     Ok(())
 }
 

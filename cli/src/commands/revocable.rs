@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
 use super::why::seconds_until;
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns, or_dash};
 
@@ -52,8 +52,7 @@ fn row(agent: &Agent, loan: &Loan) -> RevocableRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let loans = operator.get_loans().await;
-    let loans = loans.map_err(|error| cluster.failure(error))?;
+    let loans = operator.get_loans().await.or_fail(cluster)?;
     let rows = loans
         .agents
         .iter()

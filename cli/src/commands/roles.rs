@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::quota::{Amounts, amounts_of, show_amounts};
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -33,8 +33,8 @@ columns!(row: RoleRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let roles = operator.get_roles().await.map_err(|error| cluster.failure(error))?;
-    let status = operator.get_quota().await.map_err(|error| cluster.failure(error))?;
+    let roles = operator.get_roles().await.or_fail(cluster)?;
+    let status = operator.get_quota().await.or_fail(cluster)?;
     let quotas: BTreeMap<&str, &QuotaConfig> = status
         .configs
         .iter()

@@ -12,7 +12,7 @@ use proffer_sdk::operator::{AgentClient, AgentTokens};
 use proffer_units::format_bytes;
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, is_active, session};
+use super::{ClusterArgs, OrFail, OutputArgs, agents, all_tasks, find_task, is_active, session};
 use crate::exit::Failure;
 use crate::output::{self, columns, or_dash};
 
@@ -79,13 +79,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let is_limited = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
     let mut tasks = Vec::new();
     if args.task.is_some() || is_limited {
-        tasks = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
+        tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     }
     let find = |text: &String| find_task(&tasks, text, args.framework.as_deref());
     let selected = args.task.as_ref().map(find).transpose()?;
     tasks.retain(is_active);
     let tasks = selected.clone().map_or(tasks, |task| vec![task]);
-    let all = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let all = operator.get_agents().await.or_fail(cluster)?;
     let mut requests = Vec::new();
     for agent in &all.agents {
         let id = agent.agent_info.id.clone().unwrap_or_default();

@@ -14,7 +14,7 @@ use proffer_sdk::operator::{GroupClient, OperatorClient};
 use proffer_units::unix_time;
 use serde::Serialize;
 
-use super::{ClusterArgs, FormatOrJsonArgs};
+use super::{ClusterArgs, FormatOrJsonArgs, OrFail};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::suggestion;
@@ -101,8 +101,8 @@ pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
         return Ok(Model::from_masters(at, &masters));
     }
     let mut operator = cluster.operator();
-    let mut responses = responses(&mut operator).await.map_err(|error| cluster.failure(error))?;
-    let mut state = operator.get_state().await.map_err(|error| cluster.failure(error))?;
+    let mut responses = responses(&mut operator).await.or_fail(cluster)?;
+    let mut state = operator.get_state().await.or_fail(cluster)?;
     responses.masters = masters;
     let tasks = state.get_tasks.take().unwrap_or_default();
     Ok(Model::read(at, &state, tasks, &responses))

@@ -8,7 +8,7 @@ use proffer_proto::v1::{AgentId, Task, TaskStatus};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, agents, all_tasks, is_active, state_name, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, agents, all_tasks, is_active, state_name, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, OptionalText, columns, optional};
 
@@ -46,13 +46,13 @@ columns!(row: TaskRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &TasksArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent = match &args.agent {
         Some(text) => Some(agents::find_any(&agents, text)?),
         None => None,
     };
     let hosts = hosts(&agents);
-    let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
+    let tasks = operator.get_tasks().await.or_fail(cluster)?;
     let rows: Vec<TaskRow> = all_tasks(tasks)
         .iter()
         .filter(|task| args.all || is_active(task))

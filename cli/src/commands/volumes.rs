@@ -9,7 +9,7 @@ use proffer_sdk::operations;
 use serde::Serialize;
 
 use super::reservations::reserved;
-use super::{ClusterArgs, ListArgs, OutputArgs, agents, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, agents, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -102,7 +102,7 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
         | VolumesCommand::Shrink { cluster, volume, .. } => (cluster, volume),
     };
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &target.agent)?;
     let agent = agents
         .agents
@@ -150,7 +150,7 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
         }
         VolumesCommand::Ls(_) => {}
     }
-    operator.submit(call).await.map_err(|error| cluster.failure(error))?;
+    operator.submit(call).await.or_fail(cluster)?;
     Ok(())
 }
 
@@ -205,7 +205,7 @@ fn find(agent: Option<&Agent>, target: &VolumeArgs) -> Result<Resource, Failure>
 
 async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
+    let agents = operator.get_agents().await.or_fail(cluster)?;
     let rows = agents.agents.iter().flat_map(|agent| {
         volumes(agent).map(|volume| {
             let is_in = |list: &[Resource]| {

@@ -3,7 +3,7 @@
 use proffer_proto::v1::WeightInfo;
 use serde::Serialize;
 
-use super::{ClusterArgs, ListArgs};
+use super::{ClusterArgs, ListArgs, OrFail};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -46,8 +46,7 @@ fn weight(text: &str) -> Result<WeightInfo, String> {
 pub(crate) async fn run(command: WeightsCommand) -> Result<(), Failure> {
     match command {
         WeightsCommand::Ls(ListArgs { cluster, output }) => {
-            let weights = cluster.operator().get_weights().await;
-            let weights = weights.map_err(|error| cluster.failure(error))?;
+            let weights = cluster.operator().get_weights().await.or_fail(&cluster)?;
             let rows: Vec<WeightRow> = weights
                 .into_iter()
                 .map(|info| WeightRow {
@@ -57,9 +56,6 @@ pub(crate) async fn run(command: WeightsCommand) -> Result<(), Failure> {
                 .collect();
             Ok(output::print(output.output, &rows)?)
         }
-        WeightsCommand::Set { cluster, weights } => {
-            let result = cluster.operator().update_weights(weights).await;
-            result.map_err(|error| cluster.failure(error))
-        }
+        WeightsCommand::Set { cluster, weights } => cluster.operator().update_weights(weights).await.or_fail(&cluster),
     }
 }

@@ -9,7 +9,7 @@ use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, frameworks, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::Failure;
 #[cfg(any(feature = "services", feature = "streaming"))]
 use crate::exit::FailureKind;
@@ -53,21 +53,19 @@ columns!(row: ReasonRow {
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let listed = operator.get_frameworks().await;
-    let listed = listed.map_err(|error| cluster.failure(error))?;
+    let listed = operator.get_frameworks().await.or_fail(cluster)?;
     let framework = frameworks::find(&listed, &args.target)?;
     let role = match &framework {
         Some(_) => args.role.clone(),
         None => Some(args.target.clone()),
     };
     if framework.is_none() {
-        let roles = operator.get_roles().await.map_err(|error| cluster.failure(error))?;
+        let roles = operator.get_roles().await.or_fail(cluster)?;
         if !roles.iter().any(|role| role.name == args.target) {
             return workload(cluster, output, &args.target).await;
         }
     }
-    let explained = operator.explain(framework, role).await;
-    let explained = explained.map_err(|error| cluster.failure(error))?;
+    let explained = operator.explain(framework, role).await.or_fail(cluster)?;
     let rows: Vec<ReasonRow> = explained.claims.iter().flat_map(rows).collect();
     output::print(output.output, &rows)?;
     warn_incomplete(&operator);

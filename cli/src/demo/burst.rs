@@ -7,7 +7,7 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task};
 
-use super::{failed, is_success, with_timeout};
+use super::{Step, is_success, with_timeout};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent launches.
@@ -35,11 +35,11 @@ pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Fail
     let options = Options::new(masters, framework);
     with_timeout("the short tasks", proffer_sdk::run(burst, options))
         .await?
-        .map_err(|error| failed("run the short tasks", error))?;
+        .step("run the short tasks")?;
     measured
         .into_iter()
         .collect::<Result<Vec<u64>, String>>()
-        .map_err(|end| failed("run a short task", end))
+        .step("run a short task")
 }
 
 impl Scheduler for Burst {

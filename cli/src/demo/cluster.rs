@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
-use super::{SERVICE, announce, failed, with_timeout};
+use super::{SERVICE, Step, announce, failed, with_timeout};
 use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all};
 
@@ -47,7 +47,7 @@ impl DemoCluster {
         // Tasks run as another user and must be able to execute the program, wherever it was built.
         let program = directory.join("bin").join("proffer");
         let copied = std::env::current_exe().and_then(|executable| copy_for_all(&executable, &program));
-        copied.map_err(|error| failed(&format!("copy the program to {}", program.display()), error))?;
+        copied.step(&format!("copy the program to {}", program.display()))?;
         let image = Image::build(program.clone(), &directory)?;
         let first_port = free_ports(AGENTS * PORTS_PER_AGENT)?;
         let agents = (0..AGENTS)
@@ -105,7 +105,7 @@ impl DemoCluster {
         config.program.user = Some(USER.to_owned());
         let handle = proffer_services::run(config)
             .await
-            .map_err(|error| failed("start the service framework", error))?;
+            .step("start the service framework")?;
         let mut spec = ServiceSpec::command(SERVICE, format!("exec '{}' example-web", self.program.display()));
         spec.instances = INSTANCES;
         spec.cpus = 0.2;
@@ -114,14 +114,11 @@ impl DemoCluster {
         spec.backoff.initial_ms = 100;
         let remote = handle.remote().clone();
         self.services = Some(handle);
-        remote
-            .put(spec)
-            .await
-            .map_err(|error| failed("deploy the service", error))?;
+        remote.put(spec).await.step("deploy the service")?;
         let settled = remote.wait_for(|catalogue| catalogue.services.get(SERVICE).is_some_and(|web| web.is_settled()));
         let catalogue = with_timeout("the service", settled)
             .await?
-            .map_err(|error| failed("wait for the service", error))?;
+            .step("wait for the service")?;
         announce(format!(
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")
@@ -175,10 +172,9 @@ impl DemoCluster {
         for index in 0..usize::from(AGENTS) {
             let sandboxes = self.cluster.agent_work_directory(index).join("sandboxes");
             for log in files_named(&sandboxes, "access.log") {
-                let text = std::fs::read_to_string(&log).map_err(|error| failed("read an access log", error))?;
+                let text = std::fs::read_to_string(&log).step("read an access log")?;
                 for line in text.lines() {
-                    let line: Line =
-                        serde_json::from_str(line).map_err(|error| failed("read a line of an access log", error))?;
+                    let line: Line = serde_json::from_str(line).step("read a line of an access log")?;
                     ids.push(line.id);
                 }
             }
@@ -189,20 +185,21 @@ impl DemoCluster {
     /// Stops everything, and returns any leaked processes and cgroups.
     pub(crate) async fn tear_down(mut self, remove: bool) -> Result<Vec<String>, Failure> {
         if let Some(streaming) = self.streaming.take() {
-            let torn_down = with_timeout("the streaming framework to stop", streaming.teardown()).await?;
-            torn_down.map_err(|error| failed("stop the streaming framework", error))?;
+            with_timeout("the streaming framework to stop", streaming.teardown())
+                .await?
+                .step("stop the streaming framework")?;
         }
         if let Some(services) = self.services.take() {
-            let torn_down = with_timeout("the service framework to stop", services.teardown()).await?;
-            torn_down.map_err(|error| failed("stop the service framework", error))?;
+            with_timeout("the service framework to stop", services.teardown())
+                .await?
+                .step("stop the service framework")?;
         }
         let (directory, program) = (self.directory.clone(), self.program.clone());
         let cgroups = self.cluster.cgroup_prefix();
         self.cluster.stop().await;
         let leaked = leaked_resources(&program, &cgroups);
         if remove && leaked.is_empty() {
-            std::fs::remove_dir_all(&directory)
-                .map_err(|error| failed(&format!("remove {}", directory.display()), error))?;
+            std::fs::remove_dir_all(&directory).step(&format!("remove {}", directory.display()))?;
         }
         Ok(leaked)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_http::client::Request;
 
-use super::failed;
+use super::Step;
 use crate::exit::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -15,9 +15,6 @@ pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Va
     let request = Request::get(address, path)
         .within(REQUEST_TIMEOUT)
         .body_limit(RESPONSE_BYTES_MAX);
-    let response = request.send().await;
-    let response = response.map_err(|error| failed(&format!("send a request to {address}"), error))?;
-    response
-        .json()
-        .map_err(|error| failed(&format!("read the response to {path}"), error))
+    let response = request.send().await.step(&format!("send a request to {address}"))?;
+    response.json().step(&format!("read the response to {path}"))
 }

@@ -8,7 +8,7 @@ use proffer_sdk::Masters;
 use proffer_streaming::scheduler::{Change, Config, JobPhase, JobSpec, JobStatus, Outcome, Remote};
 use serde::Deserialize;
 
-use super::{SERVICE, announce, failed, with_timeout};
+use super::{SERVICE, Step, announce, failed, with_timeout};
 use crate::exit::Failure;
 
 const NAME: &str = "access";
@@ -79,7 +79,7 @@ impl Job {
             let path = directory.join(name);
             let created = std::fs::create_dir_all(&path)
                 .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o1777)));
-            created.map_err(|error| failed(&format!("create {}", path.display()), error))?;
+            created.step(&format!("create {}", path.display()))?;
         }
         let spec = JobSpec {
             workers: WORKERS,
@@ -88,10 +88,11 @@ impl Job {
             ..JobSpec::sql(NAME, script(directory))
         };
         let started = std::time::Instant::now();
-        let accepted = remote.change(NAME, Change::Run(Box::new(spec))).await;
-        accepted
-            .map_err(|error| failed("start the streaming job", error))?
-            .map_err(|error| failed("start the streaming job", error))?;
+        remote
+            .change(NAME, Change::Run(Box::new(spec)))
+            .await
+            .step("start the streaming job")?
+            .step("start the streaming job")?;
         let job = Job {
             remote,
             directory: directory.to_owned(),
@@ -119,8 +120,7 @@ impl Job {
             let job = catalogue.jobs.get(NAME);
             job.is_some_and(|job| job.outcome.is_some() || condition(job))
         });
-        let found = with_timeout(what, waiting).await?;
-        found.map_err(|error| failed("wait for the streaming job", error))?;
+        with_timeout(what, waiting).await?.step("wait for the streaming job")?;
         let status = self
             .status()
             .ok_or_else(|| failed("find the streaming job", "the scheduler no longer lists it"))?;
@@ -158,10 +158,11 @@ impl Job {
 
     /// Drains the job and waits for it to finish.
     pub(super) async fn drain(&self) -> Result<JobResult, Failure> {
-        let requested = self.remote.change(NAME, Change::Drain).await;
-        requested
-            .map_err(|error| failed("drain the streaming job", error))?
-            .map_err(|error| failed("drain the streaming job", error))?;
+        self.remote
+            .change(NAME, Change::Drain)
+            .await
+            .step("drain the streaming job")?
+            .step("drain the streaming job")?;
         let rejected = self.status().and_then(|status| status.report);
         let rejected = rejected.map_or(0, |report| report.vertices.iter().map(|vertex| vertex.rejected).sum());
         let status = self.wait("the streaming job to end", |_| false).await?;
@@ -183,7 +184,7 @@ impl Job {
         let mut counted = JobTotals::default();
         let mut seconds = BTreeSet::new();
         for line in lines(&self.directory.join(WINDOWS))? {
-            let row: Row = serde_json::from_str(&line).map_err(|error| failed("read a row of a window", error))?;
+            let row: Row = serde_json::from_str(&line).step("read a row of a window")?;
             counted.requests += row.requests;
             seconds.insert(row.second);
         }

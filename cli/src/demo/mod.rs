@@ -231,15 +231,8 @@ async fn kill_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> 
 async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<(), Failure> {
     let mut operator = OperatorClient::new(demo.masters());
     for address in demo.agent_addresses() {
-        let mut agent = operator
-            .agent(&address)
-            .await
-            .map_err(|error| failed("connect to an agent", error))?;
-        let containers = agent
-            .get_containers()
-            .await
-            .map_err(|error| failed("list containers", error))?
-            .containers;
+        let mut agent = operator.agent(&address).await.step("connect to an agent")?;
+        let containers = agent.get_containers().await.step("list containers")?.containers;
         let container = containers
             .iter()
             .find(|item| item.executor_id.as_ref().is_some_and(|id| id.value == task_id));
@@ -249,8 +242,7 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
         if let Some(pid) = pid.and_then(|pid| rustix::process::Pid::from_raw(pid.cast_signed())) {
             let number = pid.as_raw_nonzero();
             announce(format!("kill -9 of {what} (task {task_id}, process {number})"));
-            return rustix::process::kill_process(pid, rustix::process::Signal::KILL)
-                .map_err(|error| failed("kill the process", error));
+            return rustix::process::kill_process(pid, rustix::process::Signal::KILL).step("kill the process");
         }
     }
     Err(Failure::failed(format!("no agent has a container of task {task_id}")))
@@ -267,7 +259,7 @@ async fn wait_for_replacement(demo: &DemoCluster, victim: &Victim) -> Result<f64
     });
     let catalogue = with_timeout("the instance to be replaced", replacement)
         .await?
-        .map_err(|error| failed("wait for the service", error))?;
+        .step("wait for the service")?;
     let instance = catalogue
         .services
         .get(SERVICE)
@@ -329,6 +321,17 @@ async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> Result<
     tokio::time::timeout(STEP_TIMEOUT, future)
         .await
         .map_err(|_| Failure::failed(format!("timed out after {STEP_TIMEOUT:?} waiting for {what}")))
+}
+
+/// Names the step of the demo that an error belongs to.
+trait Step<T> {
+    fn step(self, what: &str) -> Result<T, Failure>;
+}
+
+impl<T, E: std::fmt::Display> Step<T> for Result<T, E> {
+    fn step(self, what: &str) -> Result<T, Failure> {
+        self.map_err(|error| failed(what, error))
+    }
 }
 
 fn failed(what: &str, error: impl std::fmt::Display) -> Failure {

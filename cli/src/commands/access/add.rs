@@ -8,6 +8,7 @@ use proffer_settings::OrNever;
 
 use super::{ALL, grants};
 use crate::commands::ClusterArgs;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 use crate::output;
 
@@ -83,8 +84,11 @@ pub(super) async fn run(cluster: &ClusterArgs, args: &AddArgs) -> Result<(), Fai
         .ttl
         .unwrap_or((!args.runs_workloads() && !scrapes_metrics).then_some(DEFAULT_TTL));
     let grants = args.grants();
-    let added = cluster.access().add(&args.name, grants.clone(), ttl).await;
-    let token = added.map_err(|error| cluster.failure(error))?;
+    let token = cluster
+        .access()
+        .add(&args.name, grants.clone(), ttl)
+        .await
+        .or_fail(cluster)?;
     print_token(&args.name, &token)?;
     eprintln!("permissions of {}: {}", args.name, grants::show(&grants));
     Ok(())

@@ -4,6 +4,7 @@ use proffer_proto::access::{Grant, Grants, Right};
 
 use super::{ALL, grants};
 use crate::commands::ClusterArgs;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -45,11 +46,17 @@ impl ChangeArgs {
 }
 
 pub(super) async fn grant(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    let granted = cluster.access().grant(&args.name, args.grants()?).await;
-    granted.map_err(|error| cluster.failure(error))
+    cluster
+        .access()
+        .grant(&args.name, args.grants()?)
+        .await
+        .or_fail(cluster)
 }
 
 pub(super) async fn revoke(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    let revoked = cluster.access().revoke(&args.name, args.grants()?).await;
-    revoked.map_err(|error| cluster.failure(error))
+    cluster
+        .access()
+        .revoke(&args.name, args.grants()?)
+        .await
+        .or_fail(cluster)
 }

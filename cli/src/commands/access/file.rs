@@ -7,7 +7,7 @@ use proffer_sdk::{CallError, yaml};
 use serde_json::json;
 
 use super::grants::{PrincipalEntry, PrincipalsFile};
-use crate::commands::{ClusterArgs, FormatArgs, read_file_or_stdin};
+use crate::commands::{ClusterArgs, FormatArgs, OrFail, read_file_or_stdin};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -23,8 +23,7 @@ pub(crate) struct ApplyArgs {
 }
 
 pub(super) async fn export(cluster: &ClusterArgs, format: Format) -> Result<(), Failure> {
-    let state = cluster.access().show().await;
-    let state = state.map_err(|error| cluster.failure(error))?;
+    let state = cluster.access().show().await.or_fail(cluster)?;
     let entries = state.principals.iter();
     let entries: PrincipalsFile = entries
         .map(|principal| (principal.name.clone(), PrincipalEntry::from(&principal.grants)))

@@ -5,7 +5,7 @@ use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::grants;
-use crate::commands::{ClusterArgs, OutputArgs};
+use crate::commands::{ClusterArgs, OrFail, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, columns, dash_if_empty};
 
@@ -45,8 +45,7 @@ impl From<&Principal> for PrincipalRow {
 }
 
 pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
-    let state = cluster.access().show().await;
-    let state = state.map_err(|error| cluster.failure(error))?;
+    let state = cluster.access().show().await.or_fail(cluster)?;
     let rows: Vec<PrincipalRow> = state.principals.iter().map(PrincipalRow::from).collect();
     Ok(output::print(output.output, &rows)?)
 }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use proffer_identity::Authority;
 use proffer_proto::permissions::ALL;
 
-use super::{ClusterArgs, FormatArgs, ListArgs, OnCluster};
+use super::{ClusterArgs, FormatArgs, ListArgs, OnCluster, OrFail};
 use crate::exit::Failure;
 use crate::output;
 
@@ -104,10 +104,7 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
             let certificate = certificate.map_err(Failure::unreachable)?;
             Ok(output::text(&certificate)?)
         }
-        AccessCommand::Rm { cluster, name } => {
-            let removed = cluster.access().remove(&name).await;
-            removed.map_err(|error| cluster.failure(error))
-        }
+        AccessCommand::Rm { cluster, name } => cluster.access().remove(&name).await.or_fail(&cluster),
         AccessCommand::Grant(OnCluster { cluster, args }) => change::grant(&cluster, &args).await,
         AccessCommand::Revoke(OnCluster { cluster, args }) => change::revoke(&cluster, &args).await,
         AccessCommand::Renew(OnCluster { cluster, args }) => renew::run(&cluster, &args).await,
@@ -115,13 +112,9 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
         AccessCommand::Status(ListArgs { cluster, output }) => status::run(&cluster, &output).await,
         AccessCommand::Export { cluster, format } => file::export(&cluster, format.output).await,
         AccessCommand::Apply(OnCluster { cluster, args }) => file::apply(&cluster, &args).await,
-        AccessCommand::RequireAuth { cluster, force } => {
-            let closed = cluster.access().close(force).await;
-            closed.map_err(|error| cluster.failure(error))
-        }
+        AccessCommand::RequireAuth { cluster, force } => cluster.access().close(force).await.or_fail(&cluster),
         AccessCommand::AllowAnonymous(cluster) => {
-            let opened = cluster.access().open().await;
-            opened.map_err(|error| cluster.failure(error))?;
+            cluster.access().open().await.or_fail(&cluster)?;
             eprintln!("authentication is no longer required: unauthenticated callers have all permissions");
             Ok(())
         }

@@ -6,6 +6,7 @@ use proffer_settings::OrNever;
 
 use super::add::print_token;
 use crate::commands::ClusterArgs;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -25,7 +26,7 @@ pub(super) async fn run(cluster: &ClusterArgs, args: &RenewArgs) -> Result<(), F
     let lifetime = match args.ttl {
         Some(ttl) => ttl,
         None => {
-            let state = client.show().await.map_err(|error| cluster.failure(error))?;
+            let state = client.show().await.or_fail(cluster)?;
             let principal = state.principals.iter().find(|principal| principal.name == args.name);
             let latest = principal.and_then(|principal| principal.tokens.last());
             latest.and_then(|token| {
@@ -34,7 +35,6 @@ pub(super) async fn run(cluster: &ClusterArgs, args: &RenewArgs) -> Result<(), F
             })
         }
     };
-    let renewed = client.renew(&args.name, lifetime, args.grace).await;
-    let token = renewed.map_err(|error| cluster.failure(error))?;
+    let token = client.renew(&args.name, lifetime, args.grace).await.or_fail(cluster)?;
     print_token(&args.name, &token)
 }

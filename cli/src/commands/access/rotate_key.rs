@@ -3,6 +3,7 @@
 use proffer_sdk::CallError;
 
 use crate::commands::ClusterArgs;
+use crate::commands::OrFail;
 use crate::exit::Failure;
 use crate::{credentials, output, suggestion};
 
@@ -10,8 +11,7 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
     let masters = &cluster.master;
     let token = || masters.credential().ok().flatten().map(|credential| credential.token());
     let old = token();
-    let identity = cluster.access().whoami().await;
-    let pin = identity.map_err(|error| cluster.failure(error))?.pin;
+    let pin = cluster.access().whoami().await.or_fail(cluster)?.pin;
     let rotated = match cluster.access().rotate_key().await {
         Ok(rotated) => Ok(rotated),
         Err(error @ CallError::Rejected(_)) => Err(cluster.failure(error)),

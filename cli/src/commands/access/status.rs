@@ -4,7 +4,7 @@ use proffer_proto::access::{OutdatedAgent, UnknownCaller};
 use proffer_units::format_timestamp;
 use serde::Serialize;
 
-use crate::commands::{ClusterArgs, OutputArgs};
+use crate::commands::{ClusterArgs, OrFail, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format, columns, or_dash};
 use crate::suggestion;
@@ -57,8 +57,7 @@ impl From<UnknownCaller> for UnauthenticatedRow {
 }
 
 pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
-    let state = cluster.access().show().await;
-    let state = state.map_err(|error| cluster.failure(error))?;
+    let state = cluster.access().show().await.or_fail(cluster)?;
     let outdated = state.outdated.into_iter();
     let status = StatusObject {
         closed: state.closed,

@@ -107,8 +107,8 @@ columns!(row: InstanceRow<'_> {
 
 /// Prints the instances of a service and the status of its update.
 pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
-    let rows = service["instances"].as_array().into_iter().flatten().map(|instance| {
-        let ports = instance["ports"].as_array().into_iter().flatten();
+    let rows = items(&service["instances"]).map(|instance| {
+        let ports = items(&instance["ports"]);
         let numbers = ports.clone().map(|port| (text(&port["name"]), port["port"].as_u64()));
         let ports = ports.map(|port| format!("{}:{}", text(&port["name"]), port["port"]));
         let state = text(&instance["state"]);
@@ -168,7 +168,7 @@ fn role(service: &Value) -> Vec<String> {
 
 /// Describes the output of the last failed check, for the first few instances.
 fn check_outputs(service: &Value) -> Vec<String> {
-    let instances = service["instances"].as_array().into_iter().flatten();
+    let instances = items(&service["instances"]);
     let lines = instances.filter_map(|instance| {
         let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
         let output = printable(instance["check_output"].as_str()?);
@@ -191,7 +191,7 @@ fn outage(service: &Value) -> Option<String> {
 pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
     let id = text(&service["spec"]["id"]);
     let mut reasons: Vec<(String, Vec<String>)> = Vec::new();
-    for instance in service["instances"].as_array().into_iter().flatten() {
+    for instance in items(&service["instances"]) {
         let Some(why) = instance["waits_for"].as_str() else {
             continue;
         };
@@ -229,7 +229,7 @@ columns!(row: WaitReasonRow {
 /// Lists what the instances of a service wait for.
 pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let id = text(&service["spec"]["id"]);
-    let instances = service["instances"].as_array().into_iter().flatten();
+    let instances = items(&service["instances"]);
     let rows = instances.filter_map(|instance| {
         Some(WaitReasonRow {
             instance: format!("{id}.{}", instance["index"]),
@@ -273,7 +273,7 @@ fn ago(seconds: f64) -> String {
 /// Warns if instances of one version run different images, which happens when a tag moves during a rollout.
 fn images(service: &Value) -> Vec<String> {
     let mut versions: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
-    for instance in service["instances"].as_array().into_iter().flatten() {
+    for instance in items(&service["instances"]) {
         if let Some(image) = instance["image"].as_str() {
             let images = versions.entry(text(&instance["version"])).or_default();
             let short: String = image.chars().take("sha256:".len() + 12).collect();
@@ -294,7 +294,7 @@ fn images(service: &Value) -> Vec<String> {
 
 /// Describes the sidecars of each instance.
 fn sidecars(service: &Value) -> Vec<String> {
-    let instances = service["instances"].as_array().into_iter().flatten();
+    let instances = items(&service["instances"]);
     let lines = instances.filter_map(|instance| {
         let sidecars = instance["sidecars"].as_array()?.iter();
         let states = sidecars.map(|item| format!("{} {}", text(&item["name"]), text(&item["state"])));
@@ -307,17 +307,12 @@ fn sidecars(service: &Value) -> Vec<String> {
 
 /// Describes persistent volumes that no running instance uses.
 fn volumes(service: &Value) -> Vec<String> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let waiting = list(&service["instances"])
-        .into_iter()
-        .filter(|item| item["state"] == "missing");
-    let waiting = waiting.map(|item| ("waits for", item["volumes"].clone()));
-    let retained = list(&service["kept_volumes"])
-        .into_iter()
-        .map(|item| ("has left", item));
+    let waiting = items(&service["instances"]).filter(|item| item["state"] == "missing");
+    let waiting = waiting.map(|item| ("waits for", &item["volumes"]));
+    let retained = items(&service["kept_volumes"]).map(|item| ("has left", item));
     let lines = waiting.chain(retained).filter(|(_, volumes)| volumes.is_object());
     let lines = lines.map(|(verb, volumes)| {
-        let ids: Vec<_> = list(&volumes["volumes"]).iter().map(text).collect();
+        let ids: Vec<_> = items(&volumes["volumes"]).map(text).collect();
         let (id, index) = (text(&service["spec"]["id"]), &volumes["index"]);
         let (host, agent) = (text(&volumes["host"]), text(&volumes["agent_id"]));
         format!("{id}.{index} {verb} its volumes {} on {host} ({agent})", ids.join(", "))
@@ -349,7 +344,7 @@ columns!(row: VersionRow {
 /// Lists versions, newest first.
 pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Failure> {
     let number = |value: &Value| value.as_u64().unwrap_or_default();
-    let history = versions["history"].as_array().into_iter().flatten().rev();
+    let history = items(&versions["history"]).rev();
     let rows = std::iter::once(versions).chain(history).map(|version| VersionRow {
         version: number(&version["version"]),
         instance_version: number(&version["instance_version"]),
@@ -372,7 +367,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
         None => format!("{} is new", spec.id),
     }];
     text.extend(role(plan));
-    let differences = plan["differences"].as_array().into_iter().flatten();
+    let differences = items(&plan["differences"]);
     for difference in differences.filter(|difference| difference["field"] != "") {
         let (field, from, to) = (&difference["field"], &difference["from"], &difference["to"]);
         text.push(format!("  {}: {from} -> {to}", field.as_str().unwrap_or_default()));
@@ -383,7 +378,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
             plan["replaces"], plan["least_ready"]
         ));
     }
-    for start in plan["starts"].as_array().into_iter().flatten() {
+    for start in items(&plan["starts"]) {
         let (index, host, agent) = (&start["index"], &start["host"], &start["agent_id"]);
         let (host, agent) = (host.as_str().unwrap_or_default(), agent.as_str().unwrap_or_default());
         text.push(format!("starts {}.{index} on {host} ({agent})", spec.id));
@@ -396,7 +391,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
         text.push(format!("cannot place {} instances now{why}", plan["without_place"]));
     }
     text.extend(side_effects(plan));
-    for index in plan["ends"].as_array().into_iter().flatten() {
+    for index in items(&plan["ends"]) {
         text.push(format!("stops {}.{index}", spec.id));
     }
     lines(text)?;
@@ -406,7 +401,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
 /// Describes the effects of a change on quotas and on revocable tasks.
 fn side_effects(plan: &Value) -> Vec<String> {
     let mut effects = Vec::new();
-    for quota in plan["quota"].as_array().into_iter().flatten() {
+    for quota in items(&plan["quota"]) {
         let (role, resource) = (text(&quota["role"]), text(&quota["resource"]));
         let of_limit = quota["limit"].as_f64().map(|limit| format!(" of at most {limit}"));
         let (used, more) = (&quota["used"], &quota["more"]);
@@ -420,8 +415,8 @@ fn side_effects(plan: &Value) -> Vec<String> {
             "adds {more} {resource} to the role {role}, which uses {used}{of_limit}{over_limit}"
         ));
     }
-    for recall in plan["recalls"].as_array().into_iter().flatten() {
-        let tasks = recall["tasks"].as_array().into_iter().flatten().map(text);
+    for recall in items(&plan["recalls"]) {
+        let tasks = items(&recall["tasks"]).map(text);
         let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
         effects.push(match tasks.is_empty() {
             true => format!("preempts revocable resources on {host}"),
@@ -429,6 +424,11 @@ fn side_effects(plan: &Value) -> Vec<String> {
         });
     }
     effects
+}
+
+/// Iterates over a JSON array; any other value has no items.
+fn items(value: &Value) -> std::slice::Iter<'_, Value> {
+    value.as_array().map(Vec::as_slice).unwrap_or_default().iter()
 }
 
 /// Formats a JSON value for display; null becomes empty.

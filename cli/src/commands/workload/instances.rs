@@ -6,6 +6,7 @@ use std::str::FromStr;
 use proffer_proto::v1::Task;
 
 use super::{SchedulerArgs, scheduler_choice};
+use crate::commands::OrFail;
 use crate::commands::{all_tasks, is_active};
 use crate::exit::Failure;
 
@@ -54,8 +55,7 @@ pub(crate) async fn tasks(
 ) -> Result<BTreeMap<u32, Task>, Failure> {
     let cluster = &services.cluster;
     let mut operator = cluster.operator();
-    let frameworks = operator.get_frameworks().await;
-    let mut frameworks = frameworks.map_err(|error| cluster.failure(error))?.frameworks;
+    let mut frameworks = operator.get_frameworks().await.or_fail(cluster)?.frameworks;
     frameworks.retain(|framework| scheduler_choice::is_named(framework, &services.framework));
     let caller = match scheduler_choice::depends_on_caller(&frameworks) {
         true => Some(cluster.whoami().await?),
@@ -64,7 +64,7 @@ pub(crate) async fn tasks(
     // Any team can create a framework with this name and these task ids, so choose a trusted one.
     let choice = scheduler_choice::choose(&frameworks, &services.framework, caller.as_ref())?;
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
-    let existing = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
+    let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
     let found = latest(selector, member, existing);
     if found.is_empty() {
