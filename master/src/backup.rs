@@ -28,10 +28,10 @@ const MAGIC: &[u8; 8] = b"PROFBAK\x01";
 const CHECKSUM_LENGTH: usize = 4;
 
 /// Exceeds the number of elections since any useful backup.
-const TERMS_SKIPPED: u64 = 1_000_000;
+const TERM_JUMP: u64 = 1_000_000;
 /// Exceeds the number of changes since any useful backup. After 8,000 restores, versions still fit exactly in a JSON
 /// number.
-const VERSIONS_SKIPPED: u64 = 1 << 40;
+const VERSION_JUMP: u64 = 1 << 40;
 
 /// A decoded and verified backup.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,9 +82,9 @@ pub enum Error {
 }
 
 /// Encodes a backup file. This is slow for a large registry.
-pub fn encode(cluster_id: &str, cluster: &str, version: &str, kept: &RegistryBackup) -> Vec<u8> {
-    let registry = driver::snapshots::encode(&kept.image);
-    encode_file(&head(cluster_id, cluster, version, kept.position), &registry)
+pub fn encode(cluster_id: &str, cluster: &str, version: &str, backup: &RegistryBackup) -> Vec<u8> {
+    let registry = driver::snapshots::encode(&backup.image);
+    encode_file(&head(cluster_id, cluster, version, backup.position), &registry)
 }
 
 fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> BackupHead {
@@ -139,7 +139,7 @@ pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error>
         }
     }
     position.term = position.term.max(storage.recovered.hard_state.term);
-    let kept = RegistryBackup {
+    let backup = RegistryBackup {
         position,
         image: master.image(),
     };
@@ -147,7 +147,7 @@ pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error>
         &storage.identity.cluster_id,
         &storage.identity.cluster,
         version,
-        &kept,
+        &backup,
     ))
 }
 
@@ -216,8 +216,8 @@ impl Backup {
             version: version.to_owned(),
         }];
         let position = Position {
-            index: head.index + VERSIONS_SKIPPED,
-            term: head.term + TERMS_SKIPPED,
+            index: head.index + VERSION_JUMP,
+            term: head.term + TERM_JUMP,
         };
         directory.restore(&registry, position, &head.cluster_id, &head.cluster)?;
         Ok(())
@@ -226,13 +226,13 @@ impl Backup {
 
 /// Removes the state that applied only to the old group.
 fn reset_for_restore(registry: &mut Registry) {
-    let earlier = registry.members.iter().map(|member| member.id);
-    registry.removed_members.extend(earlier);
+    let old_members = registry.members.iter().map(|member| member.id);
+    registry.removed_members.extend(old_members);
     let excess = registry.removed_members.len().saturating_sub(REMOVED_MEMBERS_MAX);
     registry.removed_members.drain(..excess);
     for agent in &mut registry.agents {
         // An agent ignores a layout older than its own.
-        agent.layout.get_or_insert_with(Layout::default).version += VERSIONS_SKIPPED;
+        agent.layout.get_or_insert_with(Layout::default).version += VERSION_JUMP;
     }
     for framework in &mut registry.frameworks {
         // The framework may have reconnected after the backup, so its failover timeout restarts.

@@ -15,7 +15,7 @@ const SLEW_DIVISOR: u32 = 10;
 pub struct Clock {
     started: Instant,
     started_unix: Duration,
-    followed: Instant,
+    last_sync: Instant,
 }
 
 impl Clock {
@@ -24,11 +24,11 @@ impl Clock {
         Self::at(Instant::now(), unix_time::now())
     }
 
-    fn at(now: Instant, time_of_day: Duration) -> Self {
+    fn at(now: Instant, wall_clock: Duration) -> Self {
         Self {
             started: now,
-            started_unix: time_of_day,
-            followed: now,
+            started_unix: wall_clock,
+            last_sync: now,
         }
     }
 
@@ -42,27 +42,27 @@ impl Clock {
         self.started_unix + now.duration_since(self.started)
     }
 
-    /// Returns the time until `then`, or zero if it has passed.
-    pub fn until(&self, then: Timestamp) -> Duration {
-        Duration::from_millis(then.0).saturating_sub(self.unix(Instant::now()))
+    /// Returns the time until `deadline`, or zero if it has passed.
+    pub fn until(&self, deadline: Timestamp) -> Duration {
+        Duration::from_millis(deadline.0).saturating_sub(self.unix(Instant::now()))
     }
 
     /// Adjusts towards wall-clock time. Returns true if the clock was stepped, as after a large adjustment or a
     /// suspend.
-    pub fn follow(&mut self) -> bool {
-        self.follow_to(Instant::now(), unix_time::now())
+    pub fn sync(&mut self) -> bool {
+        self.sync_to(Instant::now(), unix_time::now())
     }
 
-    fn follow_to(&mut self, now: Instant, time_of_day: Duration) -> bool {
-        let own = self.unix(now);
-        let difference = own.abs_diff(time_of_day);
+    fn sync_to(&mut self, now: Instant, wall_clock: Duration) -> bool {
+        let current = self.unix(now);
+        let difference = current.abs_diff(wall_clock);
         if difference > STEP_THRESHOLD {
-            *self = Self::at(now, time_of_day);
+            *self = Self::at(now, wall_clock);
             return true;
         }
-        let step = difference.min(now.duration_since(self.followed) / SLEW_DIVISOR);
-        self.followed = now;
-        if own < time_of_day {
+        let step = difference.min(now.duration_since(self.last_sync) / SLEW_DIVISOR);
+        self.last_sync = now;
+        if current < wall_clock {
             self.started_unix += step;
         } else {
             self.started_unix = self.started_unix.saturating_sub(step);
@@ -85,10 +85,10 @@ mod tests {
         for (set_to, after_ten_seconds, in_the_end) in [(1030, 1011, 1330), (970, 1009, 1270)] {
             let mut clock = Clock::at(begin, seconds(1000));
             // The wall clock is stepped.
-            assert!(!clock.follow_to(begin, seconds(set_to)));
-            assert!(!clock.follow_to(begin + seconds(10), seconds(set_to + 10)));
+            assert!(!clock.sync_to(begin, seconds(set_to)));
+            assert!(!clock.sync_to(begin + seconds(10), seconds(set_to + 10)));
             assert_eq!(clock.unix(begin + seconds(10)), seconds(after_ten_seconds));
-            assert!(!clock.follow_to(begin + seconds(300), seconds(set_to + 300)));
+            assert!(!clock.sync_to(begin + seconds(300), seconds(set_to + 300)));
             assert_eq!(clock.unix(begin + seconds(300)), seconds(in_the_end));
         }
     }
@@ -97,10 +97,10 @@ mod tests {
     fn a_clock_that_was_far_off_is_set() {
         let begin = Instant::now();
         let mut clock = Clock::at(begin, seconds(0));
-        assert!(clock.follow_to(begin + seconds(5), seconds(1_700_000_000)));
-        assert!(!clock.follow_to(begin + seconds(6), seconds(1_700_000_001)));
+        assert!(clock.sync_to(begin + seconds(5), seconds(1_700_000_000)));
+        assert!(!clock.sync_to(begin + seconds(6), seconds(1_700_000_001)));
         assert_eq!(clock.unix(begin + seconds(6)), seconds(1_700_000_001));
-        assert!(clock.follow_to(begin + seconds(7), seconds(1_600_000_000)));
+        assert!(clock.sync_to(begin + seconds(7), seconds(1_600_000_000)));
         assert_eq!(clock.unix(begin + seconds(7)), seconds(1_600_000_000));
     }
 }

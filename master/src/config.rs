@@ -573,7 +573,7 @@ fn state_bytes(value: &str) -> Result<u64, String> {
 
 /// Parses `host:port`.
 pub(crate) fn host_and_port(value: &str) -> Result<String, String> {
-    let accepted = "expected a host and a port, such as master1.example.org:5050";
+    let hint = "expected a host and a port, such as master1.example.org:5050";
     let authority = http::uri::Authority::from_str(value).ok();
     let is_address = |authority: &http::uri::Authority| {
         let has_port = authority.port_u16().is_some_and(|port| port > 0);
@@ -582,35 +582,35 @@ pub(crate) fn host_and_port(value: &str) -> Result<String, String> {
     authority
         .filter(is_address)
         .map(|authority| authority.to_string())
-        .ok_or_else(|| accepted.to_owned())
+        .ok_or_else(|| hint.to_owned())
 }
 
 /// Parses and sorts a list of master addresses.
 fn addresses(value: &str) -> Result<Vec<String>, String> {
-    let accepted = "expected a list of distinct masters, such as master1:5050,master2:5050,master3:5050";
-    let addresses: Result<Vec<String>, String> = value.split(',').map(|one| host_and_port(one.trim())).collect();
-    let mut addresses = addresses.map_err(|_| accepted.to_owned())?;
+    let hint = "expected a list of distinct masters, such as master1:5050,master2:5050,master3:5050";
+    let addresses: Result<Vec<String>, String> = value.split(',').map(|item| host_and_port(item.trim())).collect();
+    let mut addresses = addresses.map_err(|_| hint.to_owned())?;
     addresses.sort();
     if addresses.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(accepted.to_owned());
+        return Err(hint.to_owned());
     }
     Ok(addresses)
 }
 
 /// Parses a list of host names with optional ports.
 fn hosts(value: &str) -> Result<Vec<String>, String> {
-    let accepted = "expected a list of host names, such as proffer.example.org,master1.example.org:5050";
-    let host = |one: &str| {
-        let authority = http::uri::Authority::from_str(one.trim()).ok();
+    let hint = "expected a list of host names, such as proffer.example.org,master1.example.org:5050";
+    let host = |item: &str| {
+        let authority = http::uri::Authority::from_str(item.trim()).ok();
         let is_host = |authority: &http::uri::Authority| {
             let rest = authority.as_str().strip_prefix(authority.host());
             let has_port = rest == Some("") || authority.port_u16().is_some_and(|port| port > 0);
-            has_port && !authority.host().is_empty() && !one.contains('@')
+            has_port && !authority.host().is_empty() && !item.contains('@')
         };
         authority.filter(is_host).map(|authority| authority.to_string())
     };
     let hosts: Option<Vec<String>> = value.split(',').map(host).collect();
-    hosts.ok_or_else(|| accepted.to_owned())
+    hosts.ok_or_else(|| hint.to_owned())
 }
 
 fn begin(peers: Option<Vec<String>>, join: Option<Vec<String>>) -> Result<Bootstrap, Error> {
@@ -631,9 +631,9 @@ fn region_and_zone(value: &str) -> Result<DomainInfo, String> {
 }
 
 fn level(value: &str) -> Result<u32, String> {
-    let accepted = || format!("expected a registry level from 1 to {LEVEL}");
-    let level = value.parse().map_err(|_| accepted())?;
-    (1..=LEVEL).contains(&level).then_some(level).ok_or_else(accepted)
+    let hint = || format!("expected a registry level from 1 to {LEVEL}");
+    let level = value.parse().map_err(|_| hint())?;
+    (1..=LEVEL).contains(&level).then_some(level).ok_or_else(hint)
 }
 
 #[cfg(test)]
@@ -725,7 +725,7 @@ mod tests {
 
     #[test]
     fn a_wrong_setting_is_named_with_what_would_be_accepted() {
-        for (flag, value, accepted) in [
+        for (flag, value, hint) in [
             ("listen", "localhost", "an IP address and a port"),
             ("agent-ping-interval", "-3s", "a duration longer than 0"),
             ("agent-ping-misses", "0", "at least 1"),
@@ -744,7 +744,7 @@ mod tests {
         ] {
             let refused = refusal(flag, value);
             assert!(
-                refused.contains(&format!("--{flag} ")) && refused.contains(accepted),
+                refused.contains(&format!("--{flag} ")) && refused.contains(hint),
                 "{refused}"
             );
         }

@@ -21,7 +21,7 @@ static LOG: OnceLock<Log> = OnceLock::new();
 struct Log {
     configured: String,
     filter: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
-    now: Mutex<CurrentLevel>,
+    current: Mutex<CurrentLevel>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -33,29 +33,29 @@ struct CurrentLevel {
 
 /// Starts logging to standard error.
 pub(crate) fn start(config: &Config) {
-    let lines = fmt()
+    let subscriber = fmt()
         .with_env_filter(EnvFilter::new(&config.log_level))
         .with_writer(io::stderr);
     // An embedding program keeps the logger that it installed.
     let filter: Option<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = match config.log_format {
         LogFormat::Text => {
-            let lines = lines.with_ansi(false).with_filter_reloading();
-            let handle = lines.reload_handle();
-            let is_ours = lines.try_init().is_ok();
-            is_ours.then(|| Box::new(move |filter| handle.reload(filter).is_ok()) as _)
+            let subscriber = subscriber.with_ansi(false).with_filter_reloading();
+            let handle = subscriber.reload_handle();
+            let is_installed = subscriber.try_init().is_ok();
+            is_installed.then(|| Box::new(move |filter| handle.reload(filter).is_ok()) as _)
         }
         LogFormat::Json => {
-            let lines = lines.json().flatten_event(true).with_filter_reloading();
-            let handle = lines.reload_handle();
-            let is_ours = lines.try_init().is_ok();
-            is_ours.then(|| Box::new(move |filter| handle.reload(filter).is_ok()) as _)
+            let subscriber = subscriber.json().flatten_event(true).with_filter_reloading();
+            let handle = subscriber.reload_handle();
+            let is_installed = subscriber.try_init().is_ok();
+            is_installed.then(|| Box::new(move |filter| handle.reload(filter).is_ok()) as _)
         }
     };
     if let Some(filter) = filter {
         let log = Log {
             configured: config.log_level.clone(),
             filter,
-            now: Mutex::default(),
+            current: Mutex::default(),
         };
         // Cannot fail: only the first logger of a process is installed.
         let _ = LOG.set(log);
@@ -64,7 +64,7 @@ pub(crate) fn start(config: &Config) {
 
 /// Returns the current level.
 pub(crate) fn level() -> u32 {
-    LOG.get().map_or(0, |log| log.now.lock().level)
+    LOG.get().map_or(0, |log| log.current.lock().level)
 }
 
 /// The master did not install the process's logger.
@@ -83,7 +83,7 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), ExternalLo
     if level > 0 {
         tokio::spawn(async move {
             tokio::time::sleep(duration).await;
-            if log.now.lock().changes == change {
+            if log.current.lock().changes == change {
                 log.change(0);
                 tracing::info!("restored the configured log level");
             }
@@ -95,15 +95,15 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), ExternalLo
 impl Log {
     /// Sets the level, and returns the number of the change.
     fn change(&self, level: u32) -> Option<u64> {
-        let mut now = self.now.lock();
+        let mut current = self.current.lock();
         if !(self.filter)(EnvFilter::new(directives(&self.configured, level))) {
             return None;
         }
-        *now = CurrentLevel {
+        *current = CurrentLevel {
             level,
-            changes: now.changes + 1,
+            changes: current.changes + 1,
         };
-        Some(now.changes)
+        Some(current.changes)
     }
 }
 

@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const ANSWER_BYTES: usize = 64;
 
 /// A call's number and its reply, which is `None` if the master stopped first.
-pub type Answered = (u64, Option<Answer>);
+pub type NumberedReply = (u64, Option<Answer>);
 
 /// The handle for replying to one call.
 #[derive(Debug)]
@@ -57,11 +57,11 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    answers: VecDeque<Answered>,
+    answers: VecDeque<NumberedReply>,
     /// True while a [`Flusher`] exists for the queued replies.
     is_flush_pending: bool,
     /// The number of outstanding tickets.
-    waiting: usize,
+    outstanding: usize,
     /// Set when no more calls will arrive. `Ok` ends the stream after the last reply, `Err` ends it immediately.
     end: Option<Result<(), Status>>,
     waker: Option<Waker>,
@@ -85,7 +85,7 @@ impl CallAdmission {
 
     /// Creates tickets for calls that have permits.
     pub fn tickets(&self, numbers: impl ExactSizeIterator<Item = u64>) -> Vec<Ticket> {
-        self.0.state.lock().waiting += numbers.len();
+        self.0.state.lock().outstanding += numbers.len();
         let ticket = |number| Ticket {
             stream: self.0.clone(),
             number,
@@ -144,10 +144,10 @@ impl Flusher {
 
 impl Shared {
     /// Queues a reply, and returns true if it starts a new batch.
-    fn push(&self, answered: Answered) -> bool {
+    fn push(&self, reply: NumberedReply) -> bool {
         let mut state = self.state.lock();
-        state.waiting -= 1;
-        state.answers.push_back(answered);
+        state.outstanding -= 1;
+        state.answers.push_back(reply);
         !std::mem::replace(&mut state.is_flush_pending, true)
     }
 
@@ -167,7 +167,7 @@ impl State {
 }
 
 impl Stream for ReplyStream {
-    type Item = Result<Vec<Answered>, Status>;
+    type Item = Result<Vec<NumberedReply>, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.0.state.lock();
@@ -178,24 +178,24 @@ impl Stream for ReplyStream {
             return Poll::Ready(Some(Err(status)));
         }
         if state.answers.is_empty() {
-            if state.end.is_some() && state.waiting == 0 {
+            if state.end.is_some() && state.outstanding == 0 {
                 return Poll::Ready(None);
             }
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
         let (mut count, mut bytes) = (0, 0);
-        for answered in &state.answers {
-            bytes += size(answered);
+        for reply in &state.answers {
+            bytes += size(reply);
             if count > 0 && bytes > BATCH_BYTES {
                 break;
             }
             count += 1;
         }
-        let taken = state.answers.drain(..count).collect();
+        let batch = state.answers.drain(..count).collect();
         drop(state);
         self.0.permits.add_permits(count);
-        Poll::Ready(Some(Ok(taken)))
+        Poll::Ready(Some(Ok(batch)))
     }
 }
 
@@ -206,7 +206,7 @@ impl Drop for ReplyStream {
     }
 }
 
-fn size((_, answer): &Answered) -> usize {
+fn size((_, answer): &NumberedReply) -> usize {
     let Some(Answer::State(answer)) = answer else {
         return ANSWER_BYTES;
     };
@@ -242,8 +242,8 @@ mod tests {
 
     /// Returns the call numbers of the next batch, with `?` after those without a reply.
     fn next(output: &mut ReplyStream) -> Option<String> {
-        let taken = output.next().now_or_never()??.ok()?;
-        let numbers = taken.iter().map(|(number, answer)| match answer {
+        let batch = output.next().now_or_never()??.ok()?;
+        let numbers = batch.iter().map(|(number, answer)| match answer {
             Some(_) => number.to_string(),
             None => format!("{number}?"),
         });
@@ -284,8 +284,8 @@ mod tests {
         for (number, bytes) in [(1, 100), (2, 600 << 10), (3, 600 << 10), (4, 3 << 20), (5, 100)] {
             let _ = intake.ticket(number).answer(got(bytes));
         }
-        let taken: Vec<_> = std::iter::from_fn(|| next(&mut output)).collect();
-        assert_eq!(taken, ["1 2", "3", "4", "5"]);
+        let batch: Vec<_> = std::iter::from_fn(|| next(&mut output)).collect();
+        assert_eq!(batch, ["1 2", "3", "4", "5"]);
     }
 
     #[test]

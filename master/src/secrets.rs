@@ -27,7 +27,7 @@ pub fn resolve_references(authorities: &[Arc<Authority>], master: &Master, messa
     let Some(Body::Launch(launch)) = &mut message.body else {
         return;
     };
-    each(launch, &mut |secret| {
+    for_each_secret(launch, &mut |secret| {
         let Some(name) = name_of(secret) else { return };
         let value = authorities.iter().find_map(|authority| {
             let sealed = master.secret(name)?.strip_prefix(SEALED)?;
@@ -40,9 +40,9 @@ pub fn resolve_references(authorities: &[Arc<Authority>], master: &Master, messa
     });
 }
 
-fn each(launch: &mut Launch, each: &mut dyn FnMut(&mut Secret)) {
+fn for_each_secret(launch: &mut Launch, visit: &mut dyn FnMut(&mut Secret)) {
     if let Some(executor) = launch.executor.as_deref_mut() {
-        in_executor(executor, each);
+        in_executor(executor, visit);
     }
-    launch.tasks.iter_mut().for_each(|task| in_task(task, each));
+    launch.tasks.iter_mut().for_each(|task| in_task(task, visit));
 }

@@ -98,7 +98,7 @@ impl Server {
         let known_hosts = [advertise.clone(), machine_name()];
         let hosts = Hosts::new(config.page_hosts.iter().chain(&known_hosts));
         let (certificates, current_certificates) = watch::channel(None);
-        let (leads, leads_now) = watch::channel(false);
+        let (leads, is_leader) = watch::channel(false);
         let key_file = config.cluster_key_file.clone();
         let key_file = key_file.unwrap_or_else(|| config.work_dir.join(keys::FILE));
         let host_certificate = config.tls_files.clone();
@@ -128,7 +128,7 @@ impl Server {
             routers: current,
             hosts,
             certificates: current_certificates,
-            leads: leads_now,
+            leads: is_leader,
         };
         let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
         if let Some(path) = &address_file {
@@ -189,10 +189,10 @@ impl Startup {
     async fn begin(
         mut self,
         directory: WorkDirectory,
-        ended: watch::Receiver<bool>,
+        stop: watch::Receiver<bool>,
     ) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
         let mut directory = self.read_key(directory).await?;
-        let way = match (directory.membership(), &self.config.begin) {
+        let method = match (directory.membership(), &self.config.begin) {
             (Some(Membership::Formed(identity)), begin) => {
                 if *begin != Bootstrap::Alone {
                     let cluster_id = &identity.cluster_id;
@@ -215,18 +215,18 @@ impl Startup {
                 None
             }
         };
-        let Some(way) = way else {
+        let Some(method) = method else {
             let running = self.open(directory, None).await?;
-            return Ok(tokio::spawn(supervise(running, ended)));
+            return Ok(tokio::spawn(supervise(running, stop)));
         };
         let (mut directory, member) = blocking(move || {
-            let member = directory.member(way);
+            let member = directory.member(method);
             member.map(|member| (directory, member))
         })
         .await??;
         if let Some(authority) = self.authority.clone() {
             self.enable_tls(authority, member).await?;
-        } else if way == BootstrapMethod::Peers {
+        } else if method == BootstrapMethod::Peers {
             let problem = format!(
                 "{} is missing, and the masters of a new group must share this key. Generate it once with \
                  `(umask 077; proffer access key > cluster.key)`, and copy it to each master before starting \
@@ -237,23 +237,23 @@ impl Startup {
             tracing::warn!("{problem}. Without it, this group will not use TLS");
         }
         let me = self.member(member);
-        let (asked, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
+        let (peer_call_sender, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
         let (waits_for, blockers) = watch::channel(Vec::new());
         let peers = match &self.config.begin {
             Bootstrap::Peers(peers) => peers.clone(),
             _ => Vec::new(),
         };
         let pin = self.authority.as_ref().map(|authority| authority.pin().to_string());
-        let exchange = Formation::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
+        let formation = Formation::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
         let forming = Forming {
-            introduction: exchange.introduction(),
-            asked: (way == BootstrapMethod::Peers).then_some(asked),
+            introduction: formation.introduction(),
+            peer_calls: (method == BootstrapMethod::Peers).then_some(peer_call_sender),
             waits_for: blockers,
         };
         drop(self.routers.send_replace(transport::forming(forming, self.about())));
         tracing::info!(member, "this master has no cluster yet");
-        let waiting = async move {
-            let mut founded = None;
+        let bootstrap = async move {
+            let mut founding_config = None;
             match self.config.begin.clone() {
                 Bootstrap::Join(addresses) => {
                     directory = self.fetch_key(directory, member, &addresses, waits_for.clone()).await?;
@@ -262,21 +262,21 @@ impl Startup {
                     directory = join.await?;
                 }
                 _ => {
-                    let forming = formation::form(directory, exchange, self.dial.clone(), peer_calls, waits_for);
+                    let forming = formation::form(directory, formation, self.dial.clone(), peer_calls, waits_for);
                     let (formed, founding, founder) = forming.await?;
                     directory = formed;
-                    founded = founder.then_some(founding);
+                    founding_config = founder.then_some(founding);
                 }
             }
-            self.open(directory, founded).await
+            self.open(directory, founding_config).await
         };
         Ok(tokio::spawn(async move {
-            let mut stopped = ended.clone();
+            let mut stopped = stop.clone();
             let running = tokio::select! {
-                running = waiting => running?,
+                running = bootstrap => running?,
                 () = signalled(&mut stopped) => return Ok(()),
             };
-            supervise(running, ended).await
+            supervise(running, stop).await
         }))
     }
 
@@ -287,7 +287,7 @@ impl Startup {
         let dial = self.dial.clone();
         let (directory, authority) = blocking(move || {
             let files = KeyFiles::beside(&path);
-            if let Some(new) = files.take()? {
+            if let Some(new) = files.install_committed()? {
                 directory.record_key(new.pin())?;
                 files.finish_rotation()?;
                 dial.expect_other_key();
@@ -323,8 +323,8 @@ impl Startup {
         let credential = authority.issue_credential(&Machine::Master { member });
         self.dial = self.dial.over_tls(client::settings(authority.pin(), Some(&credential)));
         let mut server = tls::Server::new(authority.clone(), member, self.hosts());
-        if let Some(own) = self.host_certificate.clone() {
-            server = server.with_host_certificate(own);
+        if let Some(certificate) = self.host_certificate.clone() {
+            server = server.with_host_certificate(certificate);
         }
         if let Some(path) = &self.config.ca_cert {
             let certified = || Ok::<_, anyhow::Error>(authority.certified(&std::fs::read_to_string(path)?)?);
@@ -358,12 +358,12 @@ impl Startup {
 
     /// Returns the host names and addresses for the certificate that browsers and third-party clients see.
     fn hosts(&self) -> Vec<String> {
-        let named = self.config.page_hosts.iter().chain([&self.advertise]);
-        let named = named.map(|name| name.rsplit_once(':').map_or(&**name, |(host, _)| host));
-        let named = named.map(|host| host.trim_matches(['[', ']']).to_owned());
-        let own = [self.address.ip().to_string(), machine_name()];
+        let configured = self.config.page_hosts.iter().chain([&self.advertise]);
+        let configured = configured.map(|name| name.rsplit_once(':').map_or(&**name, |(host, _)| host));
+        let configured = configured.map(|host| host.trim_matches(['[', ']']).to_owned());
+        let machine = [self.address.ip().to_string(), machine_name()];
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        let mut hosts: Vec<String> = named.chain(own).chain(local).collect();
+        let mut hosts: Vec<String> = configured.chain(machine).chain(local).collect();
         hosts.sort();
         hosts.dedup();
         hosts
@@ -406,7 +406,7 @@ impl Startup {
     async fn create_single_master_cluster(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
         let cluster = self.config.cluster.clone();
         let level = self.config.level;
-        let unnamed = Member {
+        let template = Member {
             // The key is generated below, so the level is not capped.
             level,
             ..self.member(0)
@@ -417,7 +417,7 @@ impl Startup {
             directory.record_key(authority.pin())?;
             let id = directory.member(BootstrapMethod::Peers)?;
             let cluster_id = new_cluster_id();
-            directory.found(&cluster_id, &cluster, &[Member { id, ..unnamed }])?;
+            directory.found(&cluster_id, &cluster, &[Member { id, ..template }])?;
             let access = match requires_authentication_at(level) {
                 true => "closed: every caller needs a credential",
                 false => "open: callers need no credential until `proffer access require-auth`",
@@ -444,8 +444,12 @@ impl Startup {
     }
 
     /// Starts the driver and serves all routes. A founder also announces the new group.
-    async fn open(self, directory: WorkDirectory, founded: Option<Founding>) -> anyhow::Result<driver::Running> {
-        let about = self.about();
+    async fn open(
+        self,
+        directory: WorkDirectory,
+        founding_config: Option<Founding>,
+    ) -> anyhow::Result<driver::Running> {
+        let description = self.about();
         let administrator = self.administrator();
         let bounds = self.config.stream_bounds;
         let storage = blocking(move || directory.into_storage()).await??;
@@ -453,15 +457,15 @@ impl Startup {
         let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
         let level = self.level();
         let keys = self.keys().await?;
-        let present = keys.iter().map(|keys| keys.present.clone());
-        let authorities = present
-            .chain(keys.iter().filter_map(|keys| keys.earlier.clone()))
+        let current = keys.iter().map(|keys| keys.current.clone());
+        let authorities = current
+            .chain(keys.iter().filter_map(|keys| keys.previous.clone()))
             .collect();
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
         let plain = config.plain;
         let codes = LoginCodes::new(config.page_code.as_deref());
-        let elsewhere = match &config.begin {
+        let other_addresses = match &config.begin {
             Bootstrap::Alone => Vec::new(),
             Bootstrap::Peers(others) | Bootstrap::Join(others) => {
                 others.iter().filter(|other| **other != advertise).cloned().collect()
@@ -490,7 +494,7 @@ impl Startup {
             running.handle.clone(),
             running.incoming.clone(),
             founders.clone(),
-            about,
+            description,
             bounds,
             self.dial,
             transport::Security {
@@ -503,10 +507,10 @@ impl Startup {
         );
         tracing::debug!(target: "proffer::routes", ?router, "serving routes");
         drop(routers.send_replace(router));
-        if !elsewhere.is_empty() {
-            running.incoming.seek(elsewhere);
+        if !other_addresses.is_empty() {
+            running.incoming.seek(other_addresses);
         }
-        if let Some(founding) = founded {
+        if let Some(founding) = founding_config {
             for (id, address) in founders.others(identity.member) {
                 founders.announce(id, address, founding.cluster_id.clone(), founding.cluster.clone());
             }
@@ -516,22 +520,22 @@ impl Startup {
 
     /// Loads the current, previous and staged keys, if this master has a key.
     async fn keys(&self) -> anyhow::Result<Option<Keys>> {
-        let Some(present) = self.authority.clone() else {
+        let Some(current) = self.authority.clone() else {
             return Ok(None);
         };
         let files = KeyFiles::beside(&self.key_file);
-        let beside = files.clone();
-        let (earlier, next) = blocking(move || (beside.old(), beside.next())).await?;
-        let earlier = earlier.unwrap_or_else(|error| {
+        let key_files = files.clone();
+        let (previous, next) = blocking(move || (key_files.old(), key_files.next())).await?;
+        let previous = previous.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to read the previous cluster key");
             None
         });
         Ok(Some(Keys {
-            earlier: earlier.filter(|earlier| earlier.pin() != present.pin()),
+            previous: previous.filter(|previous| previous.pin() != current.pin()),
             next: next?,
-            present,
+            current,
             files,
-            is_certified: self.config.ca_cert.is_some(),
+            has_external_ca: self.config.ca_cert.is_some(),
             restart: self.restart.clone(),
         }))
     }

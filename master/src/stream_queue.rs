@@ -74,7 +74,7 @@ struct State<T> {
     /// The messages with their sizes. Boxed, because events are large and a queue may be long.
     queue: VecDeque<(usize, Box<T>)>,
     bytes: usize,
-    bounds: QueueLimits,
+    limits: QueueLimits,
     end: Option<End>,
     reader_left: bool,
     waker: Option<Waker>,
@@ -100,11 +100,11 @@ enum End {
 }
 
 /// Creates a queue. `on_drop` runs when the reader is dropped.
-pub fn outbox<T>(bounds: QueueLimits, on_drop: impl FnOnce() + Send + 'static) -> (Outbox<T>, Reader<T>) {
+pub fn outbox<T>(limits: QueueLimits, on_drop: impl FnOnce() + Send + 'static) -> (Outbox<T>, Reader<T>) {
     let state = Arc::new(Mutex::new(State {
         queue: VecDeque::new(),
         bytes: 0,
-        bounds,
+        limits,
         end: None,
         reader_left: false,
         waker: None,
@@ -130,17 +130,17 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
             return Err(SendError::Left);
         }
         let size = message.weight();
-        let full = state.queue.len() >= state.bounds.messages
-            || (!state.queue.is_empty() && state.bytes + size > state.bounds.bytes);
+        let full = state.queue.len() >= state.limits.messages
+            || (!state.queue.is_empty() && state.bytes + size > state.limits.bytes);
         if full {
             drop_in_background(std::mem::take(&mut state.queue));
             state.bytes = 0;
             let message = "the stream was read too slowly and its queued messages were dropped; reconnect";
             finish(&mut state, End::Failed(Status::resource_exhausted(message)));
-            let then = state.on_overflow.take();
+            let callback = state.on_overflow.take();
             drop(state);
-            if let Some(then) = then {
-                then();
+            if let Some(callback) = callback {
+                callback();
             }
             return Err(SendError::TooSlow);
         }
@@ -170,21 +170,21 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Calls `then` once at most `low` messages are queued, unless the stream ends first.
-    pub fn when_low(&self, low: usize, then: impl FnOnce() + Send + 'static) {
+    /// Calls `callback` once at most `watermark` messages are queued, unless the stream ends first.
+    pub fn when_low(&self, watermark: usize, callback: impl FnOnce() + Send + 'static) {
         {
             let mut state = self.0.lock();
-            if state.queue.len() > low {
-                state.when_low = Some((low, Box::new(then)));
+            if state.queue.len() > watermark {
+                state.when_low = Some((watermark, Box::new(callback)));
                 return;
             }
         }
-        then();
+        callback();
     }
 
-    /// Calls `then` on overflow, because a stalled reader may never poll the stream's end.
-    pub fn on_overflow(&self, then: impl FnOnce() + Send + 'static) {
-        self.0.lock().on_overflow = Some(Box::new(then));
+    /// Calls `callback` on overflow, because a stalled reader may never poll the stream's end.
+    pub fn on_overflow(&self, callback: impl FnOnce() + Send + 'static) {
+        self.0.lock().on_overflow = Some(Box::new(callback));
     }
 
     /// Returns the queue length.
@@ -216,10 +216,10 @@ impl<T> Stream for Reader<T> {
                 state.queue.shrink_to(64);
             }
             let waiting = state.queue.len();
-            let then = state.when_low.take_if(|(low, _)| waiting <= *low);
+            let callback = state.when_low.take_if(|(watermark, _)| waiting <= *watermark);
             drop(state);
-            if let Some((_, then)) = then {
-                then();
+            if let Some((_, callback)) = callback {
+                callback();
             }
             return Poll::Ready(Some(Ok(*message)));
         }
@@ -323,10 +323,10 @@ mod tests {
     #[tokio::test]
     async fn who_waits_for_room_hears_of_it_once_the_reader_has_taken_most() {
         let (outbox, mut reader, _) = small(10, 1000);
-        let (low, is_low) = mpsc::channel();
+        let (watermark, is_low) = mpsc::channel();
         let tell = |what: &'static str| {
-            let low = low.clone();
-            move || low.send(what).unwrap()
+            let watermark = watermark.clone();
+            move || watermark.send(what).unwrap()
         };
         outbox.when_low(2, tell("empty"));
         assert_eq!(is_low.try_recv(), Ok("empty"));

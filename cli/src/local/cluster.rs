@@ -7,7 +7,7 @@ use proffer_files::atomic::write_private;
 use proffer_files::modes;
 use proffer_identity::{Authority, JoinToken, Kind, random};
 use proffer_master::access::keys;
-use proffer_master::access::welcome::AGENTS_JOIN_WITHIN;
+use proffer_master::access::welcome::AGENT_TOKEN_TTL;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
 use rustix::process::Signal;
@@ -312,7 +312,7 @@ fn join_token(options: &ClusterOptions) -> Result<Option<String>, LocalError> {
     let Some(authority) = authority(options)? else {
         return Ok(None);
     };
-    let expiry = SystemTime::now() + AGENTS_JOIN_WITHIN;
+    let expiry = SystemTime::now() + AGENT_TOKEN_TTL;
     let token = JoinToken::new(Kind::Agent, Some(expiry), None).sign(&authority);
     Ok(Some(token.to_string()))
 }

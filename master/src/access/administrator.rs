@@ -15,17 +15,17 @@ use crate::driver::Handle;
 pub const FILE: &str = "admin";
 /// How often the token's age is checked. Expiry uses wall-clock time, which jumps after a suspend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const RENEWED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Longer than the renewal period, so that a token read just before renewal is still usable.
-const VALID: Duration = Duration::from_secs(25 * 60 * 60);
+const TOKEN_TTL: Duration = Duration::from_secs(25 * 60 * 60);
 
 /// Writes a new token and returns its issue time. A failure is logged and is not fatal.
 pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTime> {
     let now = SystemTime::now();
-    let token = credentials::administrator(&authority, now + VALID).to_string();
+    let token = credentials::administrator(&authority, now + TOKEN_TTL).to_string();
     let file = path.clone();
-    let written = tokio::task::spawn_blocking(move || write_private(&file, format!("{token}\n"))).await;
-    if let Err(error) = written.ok()? {
+    let result = tokio::task::spawn_blocking(move || write_private(&file, format!("{token}\n"))).await;
+    if let Err(error) = result.ok()? {
         tracing::warn!(%error, path = %path.display(), "failed to write the administrator token");
         return None;
     }
@@ -35,8 +35,8 @@ pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTim
 /// Registers the file under this master's addresses, so that CLI commands of the same user find it.
 pub async fn publish(path: PathBuf, addresses: Vec<String>) {
     let file = path.clone();
-    let linked = tokio::task::spawn_blocking(move || administrators::link(&file, &addresses)).await;
-    if let Ok(Err(error)) = linked {
+    let result = tokio::task::spawn_blocking(move || administrators::link(&file, &addresses)).await;
+    if let Ok(Err(error)) = result {
         let path = path.display();
         tracing::debug!(%error, "failed to register the administrator token; local commands need PROFFER_CREDENTIAL=@{path}");
     }
@@ -63,7 +63,7 @@ pub async fn renew_periodically(
 /// Returns true if the token needs renewal. That includes one issued in the future, which would stay valid too long.
 fn is_due(issued: Option<SystemTime>, now: SystemTime) -> bool {
     let age = issued.and_then(|issued| now.duration_since(issued).ok());
-    age.is_none_or(|age| age >= RENEWED_AFTER)
+    age.is_none_or(|age| age >= RENEWAL_INTERVAL)
 }
 
 #[cfg(test)]
@@ -73,9 +73,9 @@ mod tests {
     #[test]
     fn the_token_is_renewed_by_the_time_of_day() {
         let issued = SystemTime::now();
-        assert!(!is_due(Some(issued), issued + RENEWED_AFTER - CHECK_INTERVAL));
-        assert!(is_due(Some(issued), issued + VALID), "the machine slept");
-        assert!(is_due(Some(issued), issued - VALID), "the clock was set back");
+        assert!(!is_due(Some(issued), issued + RENEWAL_INTERVAL - CHECK_INTERVAL));
+        assert!(is_due(Some(issued), issued + TOKEN_TTL), "the machine slept");
+        assert!(is_due(Some(issued), issued - TOKEN_TTL), "the clock was set back");
         assert!(is_due(None, issued), "the last write failed");
     }
 }

@@ -45,7 +45,7 @@ pub struct Audit(Arc<Mutex<State>>);
 struct State {
     file: Option<AuditFile>,
     /// Unauthenticated calls since the count was last logged.
-    strangers: u64,
+    unauthenticated_count: u64,
     last_logged: Option<Instant>,
 }
 
@@ -75,7 +75,7 @@ impl Audit {
     pub fn open(file: Option<&Path>) -> io::Result<Self> {
         let state = State {
             file: file.map(AuditFile::open).transpose()?,
-            strangers: 0,
+            unauthenticated_count: 0,
             last_logged: None,
         };
         Ok(Self(Arc::new(Mutex::new(state))))
@@ -83,23 +83,26 @@ impl Audit {
 
     /// Awaits the response to a request and logs its audit event. `path` names a call that was denied before it was
     /// decoded.
-    pub async fn watch(
+    pub async fn record_request(
         &self,
         caller: &Caller,
         address: impl FnOnce() -> String,
         path: &str,
-        answer: impl Future<Output = Response>,
+        handler: impl Future<Output = Response>,
     ) -> Response {
-        let mut request = OpenRequest {
+        let mut request = InFlightRequest {
             audit: self,
             caller,
             address: Some(address),
             recorder: Recorder::default(),
         };
-        let response = request.recorder.record(answer).await;
-        match (request.recorder.take(), refusal(&response)) {
-            (Some(recorded), refusal) => {
-                request.write(recorded, refusal.map_or_else(|| "ok".to_owned(), |(_, reason)| reason));
+        let response = request.recorder.record(handler).await;
+        match (request.recorder.take(), rejection_of(&response)) {
+            (Some(recorded), rejection) => {
+                request.write(
+                    recorded,
+                    rejection.map_or_else(|| "ok".to_owned(), |(_, reason)| reason),
+                );
             }
             (None, Some((true, reason))) if !caller.is_unknown() => {
                 self.write(caller.name(), request.address(), path, None, reason);
@@ -121,14 +124,14 @@ impl Audit {
     /// Counts an unauthenticated call.
     pub fn count_unauthenticated(&self) {
         let mut state = self.0.lock();
-        state.strangers += 1;
+        state.unauthenticated_count += 1;
         if state
             .last_logged
             .is_some_and(|last_logged| last_logged.elapsed() < UNAUTHENTICATED_LOG_INTERVAL)
         {
             return;
         }
-        let count = std::mem::take(&mut state.strangers);
+        let count = std::mem::take(&mut state.unauthenticated_count);
         state.last_logged = Some(Instant::now());
         drop(state);
         let answer = format!("{count} refused since the last such line");
@@ -150,9 +153,9 @@ impl Audit {
         let line = serde_json::to_string(&line).unwrap_or_default();
         match &mut self.0.lock().file {
             None => tracing::info!(target: "audit", "{line}"),
-            Some(records) => {
-                if let Err(error) = records.append(&line) {
-                    let path = records.path.display();
+            Some(audit_file) => {
+                if let Err(error) = audit_file.append(&line) {
+                    let path = audit_file.path.display();
                     tracing::error!(%error, %path, line, "failed to write to the audit file");
                 }
             }
@@ -161,14 +164,14 @@ impl Audit {
 }
 
 /// A request in flight. If it is cancelled after submitting a change, its event is logged on drop.
-struct OpenRequest<'a, A: FnOnce() -> String> {
+struct InFlightRequest<'a, A: FnOnce() -> String> {
     audit: &'a Audit,
     caller: &'a Caller,
     address: Option<A>,
     recorder: Recorder,
 }
 
-impl<A: FnOnce() -> String> OpenRequest<'_, A> {
+impl<A: FnOnce() -> String> InFlightRequest<'_, A> {
     fn address(&mut self) -> String {
         self.address.take().map(|address| address()).unwrap_or_default()
     }
@@ -189,7 +192,7 @@ impl<A: FnOnce() -> String> OpenRequest<'_, A> {
     }
 }
 
-impl<A: FnOnce() -> String> Drop for OpenRequest<'_, A> {
+impl<A: FnOnce() -> String> Drop for InFlightRequest<'_, A> {
     fn drop(&mut self) {
         if let Some(recorded) = self.recorder.take() {
             self.write(recorded, DISCONNECTED.to_owned());
@@ -198,15 +201,15 @@ impl<A: FnOnce() -> String> Drop for OpenRequest<'_, A> {
 }
 
 /// For an error response, returns whether access was denied, and the reason.
-fn refusal(response: &Response) -> Option<(bool, String)> {
+fn rejection_of(response: &Response) -> Option<(bool, String)> {
     if let Some(status) = Status::from_header_map(response.headers()) {
         let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
         return (status.code() != Code::Ok).then(|| (denied, status.message().to_owned()));
     }
     let status = response.status();
     let denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-    let is_refusal = status.is_client_error() || status.is_server_error();
-    is_refusal.then(|| {
+    let is_error = status.is_client_error() || status.is_server_error();
+    is_error.then(|| {
         let reason = response.extensions().get::<RejectionReason>();
         (
             denied,
@@ -277,14 +280,18 @@ mod tests {
         let anna = Caller::Principal("anna".into());
         let answer = async |body: Option<access::Body>, response: Response| {
             if let Some(body) = body {
-                audit_events::note(&mut call(body));
+                audit_events::record_request(&mut call(body));
             }
             response
         };
         let ok = || StatusCode::OK.into_response();
         let watch = async |caller: &Caller, body, response| {
             let address = || "10.0.0.7".to_owned();
-            drop(audit.watch(caller, address, "/metrics", answer(body, response)).await);
+            drop(
+                audit
+                    .record_request(caller, address, "/metrics", answer(body, response))
+                    .await,
+            );
         };
         watch(&anna, Some(access::Body::Whoami(Whoami {})), ok()).await;
         watch(&anna, None, ok()).await;
@@ -355,7 +362,7 @@ mod tests {
                 call: Box::new(call),
                 reply,
             };
-            audit_events::note(&mut request);
+            audit_events::record_request(&mut request);
             let (Request::Operator { reply, .. }, Some(status)) = (request, status) else {
                 return std::future::pending().await;
             };
@@ -372,7 +379,7 @@ mod tests {
             assert_eq!(answered.await.unwrap(), answer);
             StatusCode::OK.into_response()
         };
-        let watched = audit.watch(&caller, String::new, "/api/v1", handler);
+        let watched = audit.record_request(&caller, String::new, "/api/v1", handler);
         match status {
             Some(_) => drop(watched.await),
             None => assert!(watched.now_or_never().is_none()),
@@ -442,10 +449,10 @@ mod tests {
     fn the_file_never_grows_beyond_its_limit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
-        let mut records = AuditFile::open(&path).unwrap();
-        records.append("first").unwrap();
-        records.length = FILE_BYTES_MAX - 3;
-        records.append("second").unwrap();
+        let mut audit_file = AuditFile::open(&path).unwrap();
+        audit_file.append("first").unwrap();
+        audit_file.length = FILE_BYTES_MAX - 3;
+        audit_file.append("second").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "second\n");
         assert_eq!(fs::read_to_string(directory.path().join("audit.1")).unwrap(), "first\n");
     }

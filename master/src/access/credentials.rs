@@ -39,21 +39,21 @@ pub enum CredentialError {
 /// The token is unknown, revoked or expired.
 pub fn authenticate(
     token: &Token,
-    known: &Access,
+    access: &Access,
     authority: Option<&Authority>,
     now: SystemTime,
 ) -> Result<Owner, CredentialError> {
     let now_ms = milliseconds(now);
     match token.kind {
         Kind::Principal => {
-            let (principal, entry) = known.token(&token.id).ok_or(CredentialError::Unknown)?;
+            let (principal, entry) = access.token(&token.id).ok_or(CredentialError::Unknown)?;
             if !token.secret().has_hash(&entry.sha256) {
                 return Err(CredentialError::Unknown);
             }
-            if let Some(end) = entry.ends_ms.filter(|end| *end <= now_ms) {
+            if let Some(expiry) = entry.ends_ms.filter(|expiry| *expiry <= now_ms) {
                 return Err(CredentialError::Expired {
                     name: principal.name.clone(),
-                    on: day(end),
+                    on: format_date(expiry),
                 });
             }
             Ok(Owner {
@@ -64,11 +64,11 @@ pub fn authenticate(
         Kind::Administrator => {
             let authority = authority.ok_or(CredentialError::Unknown)?;
             let secret = authority.derive(Purpose::Administrators).secret(&token.id);
-            let end = token.id[..].try_into().map(i64::from_be_bytes);
-            match end {
-                Ok(end) if secret.is(token.secret()) && end > now_ms => Ok(Owner {
+            let expiry = token.id[..].try_into().map(i64::from_be_bytes);
+            match expiry {
+                Ok(expiry) if secret.is(token.secret()) && expiry > now_ms => Ok(Owner {
                     caller: Caller::Administrator,
-                    ends_ms: Some(end),
+                    ends_ms: Some(expiry),
                 }),
                 _ => Err(CredentialError::Unknown),
             }
@@ -83,8 +83,8 @@ pub fn authenticate(
 }
 
 /// Issues a local administrator token.
-pub(super) fn administrator(authority: &Authority, ends: SystemTime) -> Token {
-    let id = milliseconds(ends).to_be_bytes();
+pub(super) fn administrator(authority: &Authority, expiry: SystemTime) -> Token {
+    let id = milliseconds(expiry).to_be_bytes();
     let secret = authority.derive(Purpose::Administrators).secret(&id);
     Token::new(Kind::Administrator, authority.pin(), id, secret)
 }
@@ -93,7 +93,7 @@ pub(super) fn milliseconds(time: SystemTime) -> i64 {
     unix_time::milliseconds(unix_time::from_system_time(time))
 }
 
-fn day(ms: i64) -> String {
+fn format_date(ms: i64) -> String {
     let time = format_timestamp(ms.div_euclid(1000));
     time.split('T').next().unwrap_or_default().to_owned()
 }
@@ -146,15 +146,15 @@ mod tests {
         let authority = Authority::generate();
         let other = Authority::from_pem(&authority.to_pem()).unwrap();
         let now = SystemTime::now();
-        let known = Access::default();
+        let access = Access::default();
         let token = administrator(&authority, now + Duration::from_secs(60));
-        let owner = authenticate(&token, &known, Some(&other), now).unwrap();
+        let owner = authenticate(&token, &access, Some(&other), now).unwrap();
         assert_eq!(owner.caller, Caller::Administrator);
         let later = now + Duration::from_secs(61);
         for refused in [
-            authenticate(&token, &known, Some(&other), later),
-            authenticate(&token, &known, Some(&Authority::generate()), now),
-            authenticate(&token, &known, None, now),
+            authenticate(&token, &access, Some(&other), later),
+            authenticate(&token, &access, Some(&Authority::generate()), now),
+            authenticate(&token, &access, None, now),
         ] {
             assert_eq!(refused, Err(CredentialError::Unknown));
         }

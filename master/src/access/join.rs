@@ -28,7 +28,7 @@ pub enum JoinError {
     #[error("{0}")]
     Token(JoinRefusal),
     /// The token expired at this time.
-    #[error("this join token expired at {}; create a new one with `proffer access join`", show_time(.0))]
+    #[error("this join token expired at {}; create a new one with `proffer access join`", format_time(.0))]
     Ended(SystemTime),
     /// The token has reached its use limit, or was revoked.
     #[error("this join token is used up or revoked; create a new one with `proffer access join`")]
@@ -44,29 +44,29 @@ pub enum JoinError {
 /// The token or the public key is invalid.
 pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> Result<Admission, JoinError> {
     let token: Token = request.token.parse()?;
-    let wanted = match request.public_key {
+    let expected_kind = match request.public_key {
         Some(_) => Kind::Agent,
         None => Kind::Master,
     };
-    let joined = JoinToken::check(&token, authority, wanted, now).map_err(|refusal| match refusal {
+    let join_token = JoinToken::check(&token, authority, expected_kind, now).map_err(|error| match error {
         JoinRefusal::Ended(at) => JoinError::Ended(at),
         other => JoinError::Token(other),
     })?;
-    let answer = match &request.public_key {
+    let response = match &request.public_key {
         Some(public_key) => certify_agent(authority, public_key)?,
         None => JoinAnswer {
             certificates: Vec::new(),
             cluster_key: Some(authority.to_pem()),
         },
     };
-    let spend = joined.uses.map(|uses| SpendToken {
+    let spend = join_token.uses.map(|uses| SpendToken {
         id: token.id.clone().into(),
         uses_max: u32::from(uses),
         at_ms: milliseconds(now),
-        ends_ms: joined.ends.map(milliseconds),
+        ends_ms: join_token.ends.map(milliseconds),
     });
     Ok(Admission {
-        answer,
+        answer: response,
         spend,
         token: token.id,
     })
@@ -81,7 +81,7 @@ pub(super) fn certify_agent(authority: &Authority, public_key: &[u8]) -> Result<
     })
 }
 
-fn show_time(time: &SystemTime) -> String {
+fn format_time(time: &SystemTime) -> String {
     format_timestamp(seconds(*time))
 }
 

@@ -66,7 +66,7 @@ impl KeyFiles {
     ///
     /// # Errors
     /// The file system failed, or a file holds no key.
-    pub fn take(&self) -> Result<Option<Arc<Authority>>, Error> {
+    pub fn install_committed(&self) -> Result<Option<Arc<Authority>>, Error> {
         let Some(new) = keys::read(&self.path("new"))? else {
             return Ok(None);
         };
@@ -83,7 +83,7 @@ impl KeyFiles {
     /// # Errors
     /// The file system failed.
     pub fn finish_rotation(&self) -> Result<(), Error> {
-        for path in ["next", "new"].map(|ending| self.path(ending)) {
+        for path in ["next", "new"].map(|suffix| self.path(suffix)) {
             // The directory of an operator-provided key may be read-only.
             if path.exists() {
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
@@ -92,9 +92,9 @@ impl KeyFiles {
         Ok(())
     }
 
-    fn path(&self, ending: &str) -> PathBuf {
+    fn path(&self, suffix: &str) -> PathBuf {
         let mut name = OsString::from(&self.0);
-        name.push(format!(".{ending}"));
+        name.push(format!(".{suffix}"));
         name.into()
     }
 }

@@ -79,15 +79,15 @@ pub enum RotationError {
 #[derive(Debug)]
 pub struct Keys {
     /// The current cluster key.
-    pub present: Arc<Authority>,
+    pub current: Arc<Authority>,
     /// The previous key, if `cluster.key.old` exists.
-    pub earlier: Option<Arc<Authority>>,
+    pub previous: Option<Arc<Authority>>,
     /// The key that was staged before the master started.
     pub next: Option<Arc<Authority>>,
     /// The key files.
     pub files: KeyFiles,
     /// True if the master has `--ca-cert`.
-    pub is_certified: bool,
+    pub has_external_ca: bool,
     /// Set to request a restart of the master.
     pub restart: watch::Sender<bool>,
 }
@@ -98,10 +98,10 @@ pub struct Rotation {
     keys: Keys,
     next: watch::Sender<Option<Arc<Authority>>>,
     /// Held while this master leads a rotation, or changes its files.
-    busy: tokio::sync::Mutex<()>,
+    rotation_lock: tokio::sync::Mutex<()>,
     /// The agents that may still renew their certificate, by current certificate id. The value is true if the rotation
     /// waits for the agent.
-    uncertified: Mutex<HashMap<String, bool>>,
+    pending_renewals: Mutex<HashMap<String, bool>>,
     address: String,
     handle: Handle,
     dial: Dial,
@@ -110,24 +110,24 @@ pub struct Rotation {
 impl Rotation {
     /// Creates the state, and follows rotations led by other masters until the driver stops.
     pub fn start(keys: Keys, address: String, handle: Handle, dial: Dial) -> Arc<Self> {
-        let next = keys.next.clone().filter(|next| next.pin() != keys.present.pin());
-        if let Some(earlier) = keys.earlier.clone() {
-            tokio::spawn(reencryption::reencrypt(earlier, keys.present.clone(), handle.clone()));
+        let next = keys.next.clone().filter(|next| next.pin() != keys.current.pin());
+        if let Some(previous) = keys.previous.clone() {
+            tokio::spawn(reencryption::reencrypt(previous, keys.current.clone(), handle.clone()));
         }
         let rotation = Arc::new(Self {
             keys,
             next: watch::Sender::new(next),
-            busy: tokio::sync::Mutex::default(),
-            uncertified: Mutex::default(),
+            rotation_lock: tokio::sync::Mutex::default(),
+            pending_renewals: Mutex::default(),
             address,
             handle,
             dial,
         });
-        let following = Arc::clone(&rotation);
+        let follower = Arc::clone(&rotation);
         tokio::spawn(async move {
             tokio::select! {
-                () = following.follow() => {}
-                () = following.handle.stopped() => {}
+                () = follower.follow() => {}
+                () = follower.handle.stopped() => {}
             }
         });
         rotation
@@ -138,28 +138,28 @@ impl Rotation {
     /// # Errors
     /// The rotation was aborted, and the key is unchanged.
     pub async fn lead(&self) -> Result<KeyRotated, RotationError> {
-        let _busy = self.begin()?;
+        let _busy = self.lock_rotation()?;
         self.check_leading()?;
         // Only one previous key is kept.
-        if let Some(earlier) = &self.keys.earlier {
-            let resealed = reencryption::attempt(earlier, &self.keys.present, &self.handle).await;
-            resealed.ok_or(RotationError::NotLeading)?;
+        if let Some(previous) = &self.keys.previous {
+            let reencrypted = reencryption::reencrypt_once(previous, &self.keys.current, &self.handle).await;
+            reencrypted.ok_or(RotationError::NotLeading)?;
         }
-        let others = self.others().await?;
+        let others = self.peer_addresses().await?;
         // A master that leads a rotation itself rejects this, so concurrent rotations cannot overwrite each other's
         // keys.
-        self.stage_at(&others, None).await?;
+        self.stage_on_peers(&others, None).await?;
         let next = Arc::new(Authority::generate());
         self.stage_locally(next.clone()).await?;
-        self.stage_at(&others, Some(next.to_pem())).await?;
+        self.stage_on_peers(&others, Some(next.to_pem())).await?;
         let certified = self.certify_agents(next.pin()).await;
-        self.uncertified.lock().clear();
+        self.pending_renewals.lock().clear();
         let (certified, missed) = certified?;
         self.check_leading()?;
-        if self.others().await? != others {
+        if self.peer_addresses().await? != others {
             return Err(RotationError::GroupChanged);
         }
-        self.take(next.clone()).await?;
+        self.commit_and_restart(next.clone()).await?;
         Ok(KeyRotated {
             pin: next.pin().to_string(),
             certified,
@@ -172,19 +172,19 @@ impl Rotation {
     /// # Errors
     /// This master cannot accept a new key.
     pub async fn stage(&self, next: Option<Authority>) -> Result<(), RotationError> {
-        let _busy = self.begin()?;
+        let _busy = self.lock_rotation()?;
         match next {
             Some(next) => self.stage_locally(Arc::new(next)).await,
             None => Ok(()),
         }
     }
 
-    /// Waits for a staged key whose pin differs from `known`.
-    pub async fn next_pin(&self, known: Option<Pin>) -> Pin {
+    /// Waits for a staged key whose pin differs from `known_pin`.
+    pub async fn next_pin(&self, known_pin: Option<Pin>) -> Pin {
         let mut next = self.next.subscribe();
         loop {
             let pin = next.borrow_and_update().as_ref().map(|next| next.pin());
-            if let Some(pin) = pin.filter(|pin| Some(*pin) != known) {
+            if let Some(pin) = pin.filter(|pin| Some(*pin) != known_pin) {
                 return pin;
             }
             // Cannot fail: `self` owns the sender.
@@ -199,23 +199,24 @@ impl Rotation {
     /// No renewal is pending for the agent, or the public key is invalid.
     pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, RotationError> {
         let next = self.next.borrow().clone().ok_or(RotationError::NoCertificate)?;
-        if !self.uncertified.lock().contains_key(credential) {
+        if !self.pending_renewals.lock().contains_key(credential) {
             return Err(RotationError::NoCertificate);
         }
         let answer = join::certify_agent(&next, public_key)?;
-        self.uncertified
+        self.pending_renewals
             .lock()
             .remove(credential)
             .ok_or(RotationError::NoCertificate)?;
         Ok(answer)
     }
 
-    fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, RotationError> {
-        if self.keys.is_certified {
+    fn lock_rotation(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, RotationError> {
+        if self.keys.has_external_ca {
             return Err(RotationError::Certified);
         }
-        let busy = self.busy.try_lock().ok();
-        busy.filter(|_| !*self.keys.restart.borrow())
+        let rotation_lock = self.rotation_lock.try_lock().ok();
+        rotation_lock
+            .filter(|_| !*self.keys.restart.borrow())
             .ok_or(RotationError::InProgress)
     }
 
@@ -225,7 +226,7 @@ impl Rotation {
     }
 
     /// Returns the addresses of the other masters, including learners.
-    async fn others(&self) -> Result<BTreeSet<String>, RotationError> {
+    async fn peer_addresses(&self) -> Result<BTreeSet<String>, RotationError> {
         let call = MastersCall::List;
         let response = self.handle.call(|reply| Request::Masters { call, reply }).await;
         let masters = response
@@ -237,7 +238,11 @@ impl Rotation {
         Ok(addresses.filter(|address| *address != self.address).collect())
     }
 
-    async fn stage_at(&self, others: &BTreeSet<String>, cluster_key: Option<String>) -> Result<(), RotationError> {
+    async fn stage_on_peers(
+        &self,
+        others: &BTreeSet<String>,
+        cluster_key: Option<String>,
+    ) -> Result<(), RotationError> {
         let stage = async |address: &String| {
             let mut client = self.dial.connect_for_keys(address).await?;
             let cluster_key = cluster_key.clone();
@@ -245,16 +250,16 @@ impl Rotation {
             let staged = staged.map_err(|_| "request timed out".to_owned())?;
             staged.map_err(|status| reason_of(&status))
         };
-        let mut all = Vec::new();
+        let mut requests = Vec::new();
         for address in others {
-            let refused = |reason| RotationError::Master {
+            let peer_error = |reason| RotationError::Master {
                 address: address.clone(),
                 reason,
             };
             let staging = stage(address);
-            all.push(async move { staging.await.map_err(refused) });
+            requests.push(async move { staging.await.map_err(peer_error) });
         }
-        try_join_all(all).await.map(drop)
+        try_join_all(requests).await.map(drop)
     }
 
     async fn stage_locally(&self, next: Arc<Authority>) -> Result<(), RotationError> {
@@ -265,7 +270,7 @@ impl Rotation {
         Ok(())
     }
 
-    async fn take(&self, next: Arc<Authority>) -> Result<(), RotationError> {
+    async fn commit_and_restart(&self, next: Arc<Authority>) -> Result<(), RotationError> {
         self.write(move |files| files.commit(&next)).await?;
         self.dial.expect_other_key();
         tracing::info!("restarting with the new cluster key");
@@ -278,9 +283,9 @@ impl Rotation {
         write: impl FnOnce(&KeyFiles) -> Result<(), keys::Error> + Send + 'static,
     ) -> Result<(), RotationError> {
         let files = self.keys.files.clone();
-        let written = tokio::task::spawn_blocking(move || write(&files)).await;
-        let written = written.map_err(|error| RotationError::Files(error.to_string()))?;
-        written.map_err(|error| RotationError::Files(with_causes(&error)))
+        let result = tokio::task::spawn_blocking(move || write(&files)).await;
+        let result = result.map_err(|error| RotationError::Files(error.to_string()))?;
+        result.map_err(|error| RotationError::Files(with_causes(&error)))
     }
 
     /// Notifies agents until all connected ones have renewed. Returns the numbers of renewed and missed agents.
@@ -298,23 +303,23 @@ impl Rotation {
         });
         let agents: HashMap<String, bool> = agents.collect();
         drop(view);
-        let all = agents.len();
-        *self.uncertified.lock() = agents;
+        let total = agents.len();
+        *self.pending_renewals.lock() = agents;
         let body = Some(master_message::Body::NextKey(NextKey { pin: pin.to_string() }));
-        let (mut left, mut idle_rounds) = (all, 0);
+        let (mut remaining, mut idle_rounds) = (total, 0);
         loop {
             let message = Box::new(MasterMessage { body: body.clone() });
-            let told = self.handle.send(Request::BroadcastToAgents(message)).await;
-            told.map_err(|_| RotationError::NotLeading)?;
+            let sent = self.handle.send(Request::BroadcastToAgents(message)).await;
+            sent.map_err(|_| RotationError::NotLeading)?;
             sleep(NOTIFY_INTERVAL).await;
             self.check_leading()?;
-            let uncertified = self.uncertified.lock();
+            let pending_renewals = self.pending_renewals.lock();
             idle_rounds += 1;
-            if uncertified.len() < left {
-                (left, idle_rounds) = (uncertified.len(), 0);
+            if pending_renewals.len() < remaining {
+                (remaining, idle_rounds) = (pending_renewals.len(), 0);
             }
-            if !uncertified.values().any(|is_awaited| *is_awaited) || idle_rounds >= IDLE_ROUNDS_MAX {
-                return Ok(((all - left) as u64, left as u64));
+            if !pending_renewals.values().any(|is_awaited| *is_awaited) || idle_rounds >= IDLE_ROUNDS_MAX {
+                return Ok(((total - remaining) as u64, remaining as u64));
             }
         }
     }
@@ -327,24 +332,24 @@ impl Rotation {
         loop {
             let dial = self.dial.over_tls(client::settings(pin, None));
             // If the peers are unknown now, the next round tries again.
-            let others = self.others().await.unwrap_or_default();
+            let others = self.peer_addresses().await.unwrap_or_default();
             let connections = join_all(others.iter().map(|address| dial.connect_to_join(address))).await;
             if connections.iter().any(Result::is_ok) {
-                let _busy = self.busy.lock().await;
+                let _busy = self.rotation_lock.lock().await;
                 let next = self.next.borrow().clone().filter(|next| next.pin() == pin);
                 if let Some(next) = next {
-                    match self.take(next).await {
+                    match self.commit_and_restart(next).await {
                         Ok(()) => return,
                         Err(error) => tracing::error!(%error, "failed to install the new cluster key"),
                     }
                 }
             }
-            let pause = if staged.elapsed() < SLOW_PROBE_AFTER {
+            let interval = if staged.elapsed() < SLOW_PROBE_AFTER {
                 PROBE_INTERVAL
             } else {
                 SLOW_PROBE_INTERVAL
             };
-            if let Ok(other) = timeout(pause, self.next_pin(Some(pin))).await {
+            if let Ok(other) = timeout(interval, self.next_pin(Some(pin))).await {
                 (pin, staged) = (other, Instant::now());
             }
         }

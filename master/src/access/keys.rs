@@ -77,13 +77,13 @@ pub fn read(path: &Path) -> Result<Option<Arc<Authority>>, Error> {
 
 /// Sets mode 0600, which a file copied by hand often lacks.
 fn restrict_permissions(path: &Path) {
-    let is_open = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 != 0);
-    if !is_open {
+    let is_exposed = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 != 0);
+    if !is_exposed {
         return;
     }
-    let closed = fs::set_permissions(path, fs::Permissions::from_mode(OWNER_ONLY));
+    let result = fs::set_permissions(path, fs::Permissions::from_mode(OWNER_ONLY));
     let path = path.display();
-    match closed {
+    match result {
         Ok(()) => tracing::warn!(%path, "cluster key file was readable by other users; changed its mode to 600"),
         Err(error) => {
             tracing::warn!(%path, %error, "failed to restrict the cluster key file, which other users can read; run `chmod 600` on it")
@@ -95,11 +95,11 @@ fn restrict_permissions(path: &Path) {
 ///
 /// # Errors
 /// The key is missing or different.
-pub fn check(path: &Path, found: Option<&Authority>, known: Option<Pin>) -> Result<(), Error> {
+pub fn check(path: &Path, found: Option<&Authority>, expected_pin: Option<Pin>) -> Result<(), Error> {
     let path = path.to_path_buf();
-    match (found, known) {
+    match (found, expected_pin) {
         (None, Some(_)) => Err(Error::Missing { path }),
-        (Some(found), Some(known)) if found.pin() != known => Err(Error::Foreign { path }),
+        (Some(found), Some(expected_pin)) if found.pin() != expected_pin => Err(Error::Foreign { path }),
         _ => Ok(()),
     }
 }

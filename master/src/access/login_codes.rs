@@ -35,13 +35,13 @@ pub struct LoginCodes(Arc<Codes>);
 struct Codes {
     /// The reusable code from the `page-code` setting.
     reusable: Option<Hash>,
-    issued: Mutex<HashMap<Hash, Issued>>,
+    issued: Mutex<HashMap<Hash, IssuedCode>>,
 }
 
 #[derive(Debug)]
-struct Issued {
-    visitor: LoginUser,
-    ends: Instant,
+struct IssuedCode {
+    user: LoginUser,
+    expires_at: Instant,
 }
 
 impl LoginCodes {
@@ -54,12 +54,12 @@ impl LoginCodes {
     }
 
     /// Issues a single-use code that is valid for one minute.
-    pub fn issue(&self, visitor: LoginUser, now: Instant) -> String {
+    pub fn issue(&self, user: LoginUser, now: Instant) -> String {
         let code = URL_SAFE_NO_PAD.encode(random::<CODE_BYTES>());
-        let ends = now + CODE_TTL;
+        let expires_at = now + CODE_TTL;
         let mut issued = self.0.issued.lock();
-        issued.retain(|_, issued| issued.ends > now);
-        issued.insert(hash(&code), Issued { visitor, ends });
+        issued.retain(|_, issued| issued.expires_at > now);
+        issued.insert(hash(&code), IssuedCode { user, expires_at });
         code
     }
 
@@ -74,7 +74,7 @@ impl LoginCodes {
             });
         }
         let issued = self.0.issued.lock().remove(&hash)?;
-        (issued.ends > now).then_some(issued.visitor)
+        (issued.expires_at > now).then_some(issued.user)
     }
 }
 
@@ -109,8 +109,8 @@ mod tests {
     fn the_code_of_the_setting_works_as_long_as_the_master() {
         let codes = LoginCodes::new(Some("code"));
         for later in [Duration::ZERO, 1000 * CODE_TTL] {
-            let visitor = codes.redeem("code", Instant::now() + later);
-            assert_eq!(visitor.map(|visitor| visitor.owner.caller), Some(Caller::Administrator));
+            let user = codes.redeem("code", Instant::now() + later);
+            assert_eq!(user.map(|user| user.owner.caller), Some(Caller::Administrator));
         }
         assert_eq!(codes.redeem("other", Instant::now()), None);
     }

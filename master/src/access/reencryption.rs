@@ -16,9 +16,9 @@ use crate::driver::{Handle, Request};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Re-encrypts the secrets that use the previous key, until none are left.
-pub async fn reencrypt(earlier: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
+pub async fn reencrypt(previous: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
     loop {
-        match attempt(&earlier, &authority, &handle).await {
+        match reencrypt_once(&previous, &authority, &handle).await {
             Some(0) => {
                 return tracing::info!("no secret uses the previous cluster key; `cluster.key.old` can be removed");
             }
@@ -33,10 +33,10 @@ pub async fn reencrypt(earlier: Arc<Authority>, authority: Arc<Authority>, handl
 }
 
 /// Returns the number of secrets re-encrypted, or `None` if this master is not the leader.
-pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
-    let (old, new) = (earlier.derive(Purpose::Secrets), authority.derive(Purpose::Secrets));
+pub(super) async fn reencrypt_once(previous: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
+    let (old, new) = (previous.derive(Purpose::Secrets), authority.derive(Purpose::Secrets));
     let mut count = 0;
-    for Entry { key, value, version } in all(handle).await? {
+    for Entry { key, value, version } in list_secrets(handle).await? {
         let value = value.unwrap_or_default();
         let sealed = value.strip_prefix(SEALED)?;
         let Some(secret) = old.open(&key, sealed) else { continue };
@@ -47,21 +47,21 @@ pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: 
             // Guards against a concurrent update.
             expected_version: Some(version),
         };
-        ask(handle, call::Body::Put(put)).await?;
+        call_store(handle, call::Body::Put(put)).await?;
         count += 1;
     }
     Some(count)
 }
 
 /// Lists all stored secrets, page by page.
-async fn all(handle: &Handle) -> Option<Vec<Entry>> {
+async fn list_secrets(handle: &Handle) -> Option<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
         let list = List {
             after: entries.last().map(|entry| entry.key.clone()),
             ..List::default()
         };
-        let answer::Body::Listed(listed) = ask(handle, call::Body::List(list)).await? else {
+        let answer::Body::Listed(listed) = call_store(handle, call::Body::List(list)).await? else {
             return None;
         };
         entries.extend(listed.entries);
@@ -71,7 +71,7 @@ async fn all(handle: &Handle) -> Option<Vec<Entry>> {
     }
 }
 
-async fn ask(handle: &Handle, body: call::Body) -> Option<answer::Body> {
+async fn call_store(handle: &Handle, body: call::Body) -> Option<answer::Body> {
     let request = |reply| Request::State {
         caller: Caller::Administrator,
         call: Box::new(Call {

@@ -6,28 +6,28 @@ use proffer_identity::{Authority, ScopedToken};
 use proffer_proto::access::{PassAnswer, PassRequest};
 use proffer_units::unix_time;
 
-const VALID: Duration = Duration::from_secs(60);
+const TOKEN_TTL: Duration = Duration::from_secs(60);
 
-/// Signs the token that the core has authorized. Returns `None` if its ids are too long, and `answer` unchanged if no
+/// Signs the token that the core has authorized. Returns `None` if its ids are too long, and `response` unchanged if no
 /// token is needed.
 pub fn issue(
     authority: Option<&Authority>,
     caller: &str,
-    asked: &PassRequest,
-    answer: PassAnswer,
+    request: &PassRequest,
+    response: PassAnswer,
 ) -> Option<PassAnswer> {
-    let (Some(authority), Some(agent), Some(right)) = (authority, &answer.credential, asked.right) else {
-        return Some(answer);
+    let (Some(authority), Some(agent), Some(right)) = (authority, &response.credential, request.right) else {
+        return Some(response);
     };
-    let ends = unix_time::now() + VALID;
-    let pass = ScopedToken {
+    let expiry = unix_time::now() + TOKEN_TTL;
+    let scoped = ScopedToken {
         caller: caller.to_owned(),
         agent: agent.clone(),
         right: u8::try_from(right).ok()?,
-        framework: asked.framework_id.clone().unwrap_or_default(),
-        executor: asked.executor_id.clone().unwrap_or_default(),
-        ends_ms: i64::try_from(ends.as_millis()).unwrap_or(i64::MAX),
+        framework: request.framework_id.clone().unwrap_or_default(),
+        executor: request.executor_id.clone().unwrap_or_default(),
+        ends_ms: i64::try_from(expiry.as_millis()).unwrap_or(i64::MAX),
     };
-    let token = Some(pass.sign(authority)?);
-    Some(PassAnswer { token, ..answer })
+    let token = Some(scoped.sign(authority)?);
+    Some(PassAnswer { token, ..response })
 }

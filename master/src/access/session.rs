@@ -37,26 +37,26 @@ pub fn cookie(authority: &Authority) -> String {
 }
 
 /// Starts a session, and returns the cookie's value and lifetime. Tasks cannot log in.
-pub fn begin(authority: &Authority, visitor: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
-    let LoginUser { owner, token } = visitor;
+pub fn begin(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
+    let LoginUser { owner, token } = user;
     let name = match &owner.caller {
         Caller::Principal(name) => Some(name.to_string()),
         Caller::Administrator => None,
         Caller::Unknown(_) | Caller::Task(_) => return None,
     };
     let now_ms = milliseconds(now);
-    let last = now_ms.saturating_add(i64::try_from(SESSION_TTL.as_millis()).unwrap_or(i64::MAX));
-    let ends_ms = owner.ends_ms.map_or(last, |ends| ends.min(last));
+    let latest_expiry = now_ms.saturating_add(i64::try_from(SESSION_TTL.as_millis()).unwrap_or(i64::MAX));
+    let ends_ms = owner.ends_ms.map_or(latest_expiry, |expiry| expiry.min(latest_expiry));
     let session = Session { name, token, ends_ms };
     let payload = serde_json::to_vec(&session).ok()?;
     let mac = authority.derive(Purpose::Sessions).mac(&payload);
     let value = format!("{}.{}", URL_SAFE_NO_PAD.encode(payload), URL_SAFE_NO_PAD.encode(mac));
-    let lasts = u64::try_from(ends_ms - now_ms).unwrap_or_default();
-    Some((value, Duration::from_millis(lasts)))
+    let lifetime = u64::try_from(ends_ms - now_ms).unwrap_or_default();
+    Some((value, Duration::from_millis(lifetime)))
 }
 
 /// Authenticates a request by its session cookie.
-pub fn owner(authority: &Authority, known: &Access, headers: &HeaderMap, now: SystemTime) -> Option<Owner> {
+pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: SystemTime) -> Option<Owner> {
     let (payload, mac) = value(authority, headers)?.split_once('.')?;
     let (payload, mac) = (URL_SAFE_NO_PAD.decode(payload).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
     if !authority.derive(Purpose::Sessions).verify(&payload, &mac) {
@@ -70,8 +70,8 @@ pub fn owner(authority: &Authority, known: &Access, headers: &HeaderMap, now: Sy
     let caller = match session.name {
         None => Caller::Administrator,
         Some(name) => {
-            let (principal, token) = known.token(&session.token)?;
-            let is_valid = principal.name == name && token.ends_ms.is_none_or(|ends| ends > now_ms);
+            let (principal, token) = access.token(&session.token)?;
+            let is_valid = principal.name == name && token.ends_ms.is_none_or(|expiry| expiry > now_ms);
             is_valid.then(|| Caller::Principal(name.as_str().into()))?
         }
     };
@@ -88,7 +88,7 @@ fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
     let mut pairs = cookies
         .flat_map(|header| header.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    pairs.find_map(|(known, value)| (known == name).then_some(value))
+    pairs.find_map(|(access, value)| (access == name).then_some(value))
 }
 
 #[cfg(test)]
@@ -128,12 +128,12 @@ mod tests {
             caller: Caller::Principal("anna".into()),
             ends_ms: None,
         };
-        let visitor = LoginUser {
+        let user = LoginUser {
             owner: anna.clone(),
             token,
         };
-        let (value, lasts) = begin(&authority, visitor, now).unwrap();
-        assert_eq!(lasts, SESSION_TTL);
+        let (value, lifetime) = begin(&authority, user, now).unwrap();
+        assert_eq!(lifetime, SESSION_TTL);
         let headers = cookies(&authority, &value);
         let look = |master: &Master, now| owner(&authority, master.access(), &headers, now).map(|owner| owner.caller);
         assert_eq!(look(&master, now), Some(anna.caller.clone()));

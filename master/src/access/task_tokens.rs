@@ -15,8 +15,8 @@ pub fn issue(authority: &Authority, task: &TaskAccess) -> Option<Token> {
     let mut parts = vec![&*task.framework_id, &*task.namespace];
     parts.extend(task.keys.iter().map(String::as_str));
     let id = parts.join(&SEPARATOR.to_string());
-    let is_one = id.len() <= ID_MAX && parts.iter().all(|part| !part.contains(SEPARATOR));
-    is_one.then(|| {
+    let is_valid = id.len() <= ID_MAX && parts.iter().all(|part| !part.contains(SEPARATOR));
+    is_valid.then(|| {
         let secret = authority.derive(Purpose::Tasks).secret(id.as_bytes());
         Token::new(Kind::Task, authority.pin(), id, secret)
     })

@@ -18,26 +18,26 @@ pub struct UnauthenticatedCallers(Arc<Mutex<BTreeMap<(&'static str, IpAddr), i64
 
 impl UnauthenticatedCallers {
     /// Records a call.
-    pub fn note(&self, what: &'static str, address: IpAddr) {
+    pub fn note(&self, api: &'static str, address: IpAddr) {
         let now = now_ms();
-        let mut seen = self.0.lock();
-        if seen.len() >= CALLERS_MAX && !seen.contains_key(&(what, address)) {
-            let oldest = seen.iter().min_by_key(|(_, last)| **last).map(|(key, _)| *key);
+        let mut callers = self.0.lock();
+        if callers.len() >= CALLERS_MAX && !callers.contains_key(&(api, address)) {
+            let oldest = callers.iter().min_by_key(|(_, last)| **last).map(|(key, _)| *key);
             if let Some(oldest) = oldest {
-                seen.remove(&oldest);
+                callers.remove(&oldest);
             }
         }
-        seen.insert((what, address), now);
+        callers.insert((api, address), now);
     }
 
     /// Lists the callers of the last 24 hours.
     pub fn list(&self) -> Vec<UnknownCaller> {
         let since = now_ms() - RETENTION_MS;
-        let seen = self.0.lock();
-        let recent = seen.iter().filter(|(_, last)| **last > since);
+        let callers = self.0.lock();
+        let recent = callers.iter().filter(|(_, last)| **last > since);
         recent
-            .map(|((what, address), last)| UnknownCaller {
-                name: (*what).to_owned(),
+            .map(|((api, address), last)| UnknownCaller {
+                name: (*api).to_owned(),
                 address: Some(address.to_string()),
                 last_ms: *last,
                 connected: false,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_master_core::{Answer, Caller};
-use proffer_proto::access::answer::Body as Answered;
+use proffer_proto::access::answer::Body as AnswerBody;
 use proffer_proto::access::call::Body;
 use proffer_proto::access::{Call, ShowAccess};
 
@@ -13,23 +13,23 @@ use crate::driver::{Handle, Request};
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Logs the warnings every hour until the master stops.
-pub async fn warn_periodically(handle: Handle, strangers: UnauthenticatedCallers) {
+pub async fn warn_periodically(handle: Handle, callers: UnauthenticatedCallers) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => warn_once(&handle, &strangers).await,
+            () = tokio::time::sleep(INTERVAL) => warn_once(&handle, &callers).await,
             () = handle.stopped() => return,
         }
     }
 }
 
-async fn warn_once(handle: &Handle, strangers: &UnauthenticatedCallers) {
+async fn warn_once(handle: &Handle, callers: &UnauthenticatedCallers) {
     if handle.access().is_closed() {
         return;
     }
     let request = |reply| Request::Access {
         caller: Caller::Administrator,
         call: Box::new(Call {
-            body: Some(Body::Show(ShowAccess { seen: strangers.list() })),
+            body: Some(Body::Show(ShowAccess { seen: callers.list() })),
         }),
         reply,
     };
@@ -37,7 +37,7 @@ async fn warn_once(handle: &Handle, strangers: &UnauthenticatedCallers) {
     let Ok(Answer::Access(answer)) = handle.call(request).await else {
         return;
     };
-    let Some(Answered::State(state)) = answer.body else {
+    let Some(AnswerBody::State(state)) = answer.body else {
         return;
     };
     for caller in state.unknown {

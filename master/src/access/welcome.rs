@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use proffer_identity::{Authority, JoinToken, Kind};
 
 /// The default lifetime of an agent join token.
-pub const AGENTS_JOIN_WITHIN: Duration = Duration::from_secs(24 * 3600);
+pub const AGENT_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 /// The default lifetime of a master join token. It is short because the token gives access to the cluster key.
-pub const MASTER_JOINS_WITHIN: Duration = Duration::from_secs(3600);
+pub const MASTER_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
 /// Returns the command that joins an agent.
 pub fn agent_line(token: &str, masters: &str) -> String {
@@ -37,11 +37,11 @@ pub struct Cluster<'a> {
 /// Formats the message. It contains join tokens, so print it to a terminal and never log it.
 pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> String {
     let token = |kind, within: Duration, uses| {
-        let token = JoinToken::new(kind, Some(now + within), uses).sign(authority);
+        let token = JoinToken::new(kind, Some(now + ttl), uses).sign(authority);
         token.to_string()
     };
-    let agent = agent_line(&token(Kind::Agent, AGENTS_JOIN_WITHIN, None), cluster.address);
-    let master = master_line(&token(Kind::Master, MASTER_JOINS_WITHIN, Some(1)), cluster.address);
+    let agent = agent_line(&token(Kind::Agent, AGENT_TOKEN_TTL, None), cluster.address);
+    let master = master_line(&token(Kind::Master, MASTER_TOKEN_TTL, Some(1)), cluster.address);
     let mut text = match cluster.is_closed {
         true => format!("created cluster {}; authentication is required\n", cluster.name),
         false => format!(
@@ -49,9 +49,9 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
             cluster.name
         ),
     };
-    let mut line = |what: &str, how: &str| {
+    let mut line = |label: &str, how: &str| {
         // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "  {what:<14}  {how}");
+        let _ = writeln!(text, "  {label:<14}  {how}");
     };
     line(
         "add an agent",
@@ -62,11 +62,11 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
         &format!("{master}     (valid once, for 1 hour; then run `proffer masters add` to make it a voter)"),
     );
     let user = rustix::process::geteuid();
-    let you = if user.is_root() { "root" } else { "this user" };
+    let account = if user.is_root() { "root" } else { "this user" };
     line(
         "you",
         &format!(
-            "{you} is the administrator on this machine; elsewhere use proffer access add NAME, then proffer login"
+            "{account} is the administrator on this machine; elsewhere use proffer access add NAME, then proffer login"
         ),
     );
     line(

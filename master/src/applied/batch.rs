@@ -13,7 +13,7 @@ use proffer_proto::registry::{
 };
 use proffer_proto::v1;
 
-use super::{Error, keys, ordered, values};
+use super::{Error, keys, split_order, values};
 
 /// A pending write to a key.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn on(db: &'a sled::Db) -> Self {
+    pub(super) fn new(db: &'a sled::Db) -> Self {
         let writes = BTreeMap::new();
         Self { db, writes }
     }
@@ -43,14 +43,14 @@ impl<'a> Batch<'a> {
             Some(Body::AdmitAgent(admit)) => self.admit_agent(admit),
             Some(Body::UpdateAgent(update)) => self.update_agent(update),
             Some(Body::MarkUnreachable(mark)) => {
-                self.change_agent(&mark.agent_id, |agent| agent.unreachable_ms = Some(mark.at_ms))
+                self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = Some(mark.at_ms))
             }
-            Some(Body::MarkReachable(mark)) => self.change_agent(&mark.agent_id, |agent| agent.unreachable_ms = None),
+            Some(Body::MarkReachable(mark)) => self.modify_agent(&mark.agent_id, |agent| agent.unreachable_ms = None),
             Some(Body::SetStanding(set)) => {
-                self.change_agent(&set.agent_id, |agent| agent.standing = Some(set.standing))
+                self.modify_agent(&set.agent_id, |agent| agent.standing = Some(set.standing))
             }
             Some(Body::SetLayout(set)) => {
-                self.change_agent(&set.agent_id, |agent| agent.layout = Some(set.layout.clone()))
+                self.modify_agent(&set.agent_id, |agent| agent.layout = Some(set.layout.clone()))
             }
             Some(Body::SetMaintenance(set)) => {
                 self.set_maintenance(&set.maintenance);
@@ -83,8 +83,10 @@ impl<'a> Batch<'a> {
                 Ok(())
             }
             Some(Body::PutFramework(put)) => self.put_framework(put),
-            Some(Body::FrameworkDisconnected(away)) => self.set_deadline(&away.framework_id, Some(away.deadline_ms)),
-            Some(Body::FrameworkConnected(back)) => self.set_deadline(&back.framework_id, None),
+            Some(Body::FrameworkDisconnected(disconnect)) => {
+                self.set_deadline(&disconnect.framework_id, Some(disconnect.deadline_ms))
+            }
+            Some(Body::FrameworkConnected(reconnect)) => self.set_deadline(&reconnect.framework_id, None),
             Some(Body::RemoveFramework(remove)) => self.remove_framework(index, remove),
             Some(Body::ForgetCompleted(forget)) => {
                 forget
@@ -104,8 +106,8 @@ impl<'a> Batch<'a> {
 
     fn admit_agent(&mut self, admit: &AdmitAgent) -> Result<(), Error> {
         if let Some(id) = &admit.agent.id
-            && !self.has(&keys::gone(id))?
-            && !self.has(&keys::agent(id))?
+            && !self.contains(&keys::gone(id))?
+            && !self.contains(&keys::agent(id))?
         {
             let agent = Agent {
                 info: admit.agent.clone(),
@@ -120,7 +122,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    fn change_agent(&mut self, id: &v1::AgentId, change: impl FnOnce(&mut Agent)) -> Result<(), Error> {
+    fn modify_agent(&mut self, id: &v1::AgentId, change: impl FnOnce(&mut Agent)) -> Result<(), Error> {
         let key = keys::agent(id);
         if let Some(mut agent) = self.get::<Agent>(&key)? {
             change(&mut agent);
@@ -132,7 +134,7 @@ impl<'a> Batch<'a> {
     fn update_agent(&mut self, update: &UpdateAgent) -> Result<(), Error> {
         let Some(id) = &update.agent.id else { return Ok(()) };
         let mut old = None;
-        self.change_agent(id, |agent| {
+        self.modify_agent(id, |agent| {
             agent.info = update.agent.clone();
             if update.credential.is_some() && update.credential != agent.credential {
                 old = std::mem::replace(&mut agent.credential, update.credential.clone());
@@ -164,9 +166,9 @@ impl<'a> Batch<'a> {
     }
 
     fn spend_token(&mut self, change: &SpendToken) -> Result<(), Error> {
-        for key in self.with_prefix(&[keys::SPENT])? {
-            let known = self.get::<SpentToken>(&key)?;
-            if known.is_some_and(|token| is_forgotten(&token, change.at_ms)) {
+        for key in self.keys_with_prefix(&[keys::SPENT])? {
+            let existing = self.get::<SpentToken>(&key)?;
+            if existing.is_some_and(|token| is_forgotten(&token, change.at_ms)) {
                 self.delete(key);
             }
         }
@@ -183,7 +185,7 @@ impl<'a> Batch<'a> {
         self.revoke(credential.as_deref().filter(|_| !mark.may_return()));
         self.delete(keys::agent(&mark.agent_id));
         let key = keys::gone(&mark.agent_id);
-        if !self.has(&key)? {
+        if !self.contains(&key)? {
             let gone = Gone {
                 agent_id: mark.agent_id.clone(),
                 at_ms: mark.at_ms,
@@ -221,13 +223,13 @@ impl<'a> Batch<'a> {
 
     fn put_framework(&mut self, put: &PutFramework) -> Result<(), Error> {
         if let Some(id) = &put.framework.id
-            && !self.has(&keys::completed(id))?
+            && !self.contains(&keys::completed(id))?
         {
             let key = keys::framework(id);
-            let known = self.get::<Framework>(&key)?;
+            let existing = self.get::<Framework>(&key)?;
             let framework = Framework {
                 info: put.framework.clone(),
-                registered_ms: known.map_or(put.at_ms, |known| known.registered_ms),
+                registered_ms: existing.map_or(put.at_ms, |existing| existing.registered_ms),
                 failover_deadline_ms: None,
             };
             self.put(key, &framework);
@@ -256,14 +258,14 @@ impl<'a> Batch<'a> {
             removed_ms: remove.at_ms,
         };
         self.put_ordered(keys::completed(id), index, &completed);
-        for key in self.with_prefix(&keys::namespace_prefix(&format!("{OWNED_PREFIX}{id}")))? {
+        for key in self.keys_with_prefix(&keys::namespace_prefix(&format!("{OWNED_PREFIX}{id}")))? {
             self.delete(key);
         }
         Ok(())
     }
 
     fn put_member(&mut self, member: &Member) -> Result<(), Error> {
-        if !self.has(&keys::removed(member.id))? {
+        if !self.contains(&keys::removed(member.id))? {
             self.put(keys::member(member.id), member);
         }
         Ok(())
@@ -272,13 +274,13 @@ impl<'a> Batch<'a> {
     fn remove_member(&mut self, index: u64, id: u64) -> Result<(), Error> {
         self.delete(keys::member(id));
         let key = keys::removed(id);
-        if self.has(&key)? {
+        if self.contains(&key)? {
             return Ok(());
         }
         let mut removed = Vec::new();
-        for key in self.with_prefix(&[keys::REMOVED])? {
+        for key in self.keys_with_prefix(&[keys::REMOVED])? {
             if let Some(record) = self.record(&key)? {
-                removed.push((ordered(&record)?.0, key));
+                removed.push((split_order(&record)?.0, key));
             }
         }
         if removed.len() >= REMOVED_MEMBERS_MAX
@@ -291,9 +293,9 @@ impl<'a> Batch<'a> {
     }
 
     fn raise_level(&mut self, raise: &RaiseLevel) -> Result<(), Error> {
-        let present = self.record(keys::LEVEL)?;
+        let current = self.record(keys::LEVEL)?;
         // Level 0 is what a registry without a level has.
-        if present.map_or(raise.level > 0, |present| present[..] < raise.level.to_be_bytes()[..]) {
+        if current.map_or(raise.level > 0, |current| current[..] < raise.level.to_be_bytes()[..]) {
             let record = raise.level.to_be_bytes().to_vec();
             self.writes.insert(keys::LEVEL.to_vec(), Write::Record(record));
         }
@@ -302,7 +304,7 @@ impl<'a> Batch<'a> {
 
     fn write_state(&mut self, index: u64, write: &WriteState) -> Result<(), Error> {
         if let Some(id) = write.namespace.strip_prefix(OWNED_PREFIX)
-            && !self.has(&keys::framework(&v1::FrameworkId::from(id)))?
+            && !self.contains(&keys::framework(&v1::FrameworkId::from(id)))?
         {
             return Ok(());
         }
@@ -342,7 +344,7 @@ impl<'a> Batch<'a> {
         self.writes.insert(key, Write::Delete);
     }
 
-    fn has(&self, key: &[u8]) -> Result<bool, Error> {
+    fn contains(&self, key: &[u8]) -> Result<bool, Error> {
         match self.writes.get(key) {
             Some(Write::Delete) => Ok(false),
             Some(_) => Ok(true),
@@ -364,19 +366,19 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the keys with this prefix, including pending writes.
-    fn with_prefix(&self, prefix: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
-        let mut found = BTreeSet::new();
+    fn keys_with_prefix(&self, prefix: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
+        let mut matching = BTreeSet::new();
         for key in self.db.scan_prefix(prefix).keys() {
-            found.insert(key?.to_vec());
+            matching.insert(key?.to_vec());
         }
-        let written = self.writes.range(prefix.to_vec()..);
-        for (key, write) in written.take_while(|(key, _)| key.starts_with(prefix)) {
+        let pending = self.writes.range(prefix.to_vec()..);
+        for (key, write) in pending.take_while(|(key, _)| key.starts_with(prefix)) {
             match write {
-                Write::Delete => found.remove(key),
-                Write::Record(_) | Write::Value(..) => found.insert(key.clone()),
+                Write::Delete => matching.remove(key),
+                Write::Record(_) | Write::Value(..) => matching.insert(key.clone()),
             };
         }
-        Ok(found)
+        Ok(matching)
     }
 }
 

@@ -20,47 +20,47 @@ pub(super) const SPENT: u8 = b't';
 pub(super) const REVOKED: u8 = b'v';
 
 pub(super) fn agent(id: &v1::AgentId) -> Vec<u8> {
-    of(AGENT, id.value.as_bytes())
+    encode(AGENT, id.value.as_bytes())
 }
 
 pub(super) fn framework(id: &v1::FrameworkId) -> Vec<u8> {
-    of(FRAMEWORK, id.value.as_bytes())
+    encode(FRAMEWORK, id.value.as_bytes())
 }
 
 pub(super) fn completed(id: &v1::FrameworkId) -> Vec<u8> {
-    of(COMPLETED, id.value.as_bytes())
+    encode(COMPLETED, id.value.as_bytes())
 }
 
 pub(super) fn gone(id: &v1::AgentId) -> Vec<u8> {
-    of(GONE, id.value.as_bytes())
+    encode(GONE, id.value.as_bytes())
 }
 
 pub(super) fn member(id: u64) -> Vec<u8> {
-    of(MEMBER, &id.to_be_bytes())
+    encode(MEMBER, &id.to_be_bytes())
 }
 
 pub(super) fn removed(id: u64) -> Vec<u8> {
-    of(REMOVED, &id.to_be_bytes())
+    encode(REMOVED, &id.to_be_bytes())
 }
 
 pub(super) fn quota(role: &str) -> Vec<u8> {
-    of(QUOTA, role.as_bytes())
+    encode(QUOTA, role.as_bytes())
 }
 
 pub(super) fn weight(role: &str) -> Vec<u8> {
-    of(WEIGHT, role.as_bytes())
+    encode(WEIGHT, role.as_bytes())
 }
 
 pub(super) fn principal(name: &str) -> Vec<u8> {
-    of(PRINCIPAL, name.as_bytes())
+    encode(PRINCIPAL, name.as_bytes())
 }
 
 pub(super) fn spent(token: &[u8]) -> Vec<u8> {
-    of(SPENT, token)
+    encode(SPENT, token)
 }
 
 pub(super) fn revoked(credential: &str) -> Vec<u8> {
-    of(REVOKED, credential.as_bytes())
+    encode(REVOKED, credential.as_bytes())
 }
 
 /// Returns the id in a key, as text.
@@ -76,13 +76,13 @@ pub(super) fn state(namespace: &str, name: &str) -> Vec<u8> {
 }
 
 pub(super) fn namespace_prefix(namespace: &str) -> Vec<u8> {
-    let mut key = of(STATE, namespace.as_bytes());
+    let mut key = encode(STATE, namespace.as_bytes());
     key.push(0);
     key
 }
 
 /// Splits a state key into namespace and name.
-pub(super) fn names_of_state(key: &[u8]) -> Option<(&str, &str)> {
+pub(super) fn split_state_key(key: &[u8]) -> Option<(&str, &str)> {
     std::str::from_utf8(key.get(1..)?).ok()?.split_once('\0')
 }
 
@@ -91,7 +91,7 @@ pub(super) fn number(key: &[u8]) -> Option<u64> {
     key.get(1..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-fn of(kind: u8, id: &[u8]) -> Vec<u8> {
+fn encode(kind: u8, id: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(id.len() + 1);
     key.push(kind);
     key.extend_from_slice(id);

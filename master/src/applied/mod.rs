@@ -90,20 +90,20 @@ impl AppliedRegistry {
     /// # Errors
     /// The cache is missing, corrupt or incomplete.
     pub fn open(directory: &Path) -> Result<(Self, Registry, u64), Error> {
-        let mark = marker_path(directory);
-        if mark.exists() {
+        let marker = marker_path(directory);
+        if marker.exists() {
             return Err(Error::Unusable("the process crashed while opening it last time"));
         }
         if !directory.exists() {
             return Err(Error::Unusable("it does not exist yet"));
         }
-        std::fs::write(&mark, "")?;
+        std::fs::write(&marker, "")?;
         let opened = catch_panic(|| {
             let (applied, registry) = Self::read(open_sled(directory)?, ValueStore::of(directory))?;
             let index = applied.summary.applied;
             Ok((applied, registry, index))
         });
-        std::fs::remove_file(&mark)?;
+        std::fs::remove_file(&marker)?;
         opened
     }
 
@@ -120,15 +120,15 @@ impl AppliedRegistry {
                 summary: Summary::default(),
             };
             // The summary is written last, so an interrupted rebuild is detected.
-            let mut part = BTreeMap::new();
+            let mut chunk = BTreeMap::new();
             for (key, write) in all_records(registry) {
-                part.insert(key, write);
-                if part.len() >= REBUILD_RECORDS {
-                    let records = applied.records(std::mem::take(&mut part))?;
+                chunk.insert(key, write);
+                if chunk.len() >= REBUILD_RECORDS {
+                    let records = applied.records(std::mem::take(&mut chunk))?;
                     applied.db.apply_batch(records)?;
                 }
             }
-            applied.write(index, part)?;
+            applied.write(index, chunk)?;
             Ok(applied)
         })
     }
@@ -151,7 +151,7 @@ impl AppliedRegistry {
 
     fn apply_each<'a>(&mut self, changes: impl Iterator<Item = (u64, &'a Change)>) -> Result<(), Error> {
         catch_panic(|| {
-            let mut batch = Batch::on(&self.db);
+            let mut batch = Batch::new(&self.db);
             let mut last = self.summary.applied;
             for (index, change) in changes {
                 batch.apply(index, change)?;
@@ -184,43 +184,43 @@ impl AppliedRegistry {
     }
 
     fn read(db: sled::Db, values: ValueStore) -> Result<(Self, Registry), Error> {
-        let mut found = Summary::default();
-        let mut written = None;
+        let mut computed = Summary::default();
+        let mut stored = None;
         let mut contents = Contents::default();
         let mut bytes = 0;
         for record in db.iter() {
             let (key, value) = record?;
             bytes += (key.len() + value.len()) as u64;
             if key == keys::SUMMARY {
-                written = Some(Summary::decode(&value)?);
+                stored = Some(Summary::decode(&value)?);
                 continue;
             }
-            found.add(&key, &value);
+            computed.add(&key, &value);
             contents.take(&key, &value, &values)?;
         }
-        let summary = written.ok_or(Error::Unusable("its summary is missing"))?;
-        found.applied = summary.applied;
-        if found != summary {
+        let summary = stored.ok_or(Error::Unusable("its summary is missing"))?;
+        computed.applied = summary.applied;
+        if computed != summary {
             return Err(Error::Unusable("its records do not match its checksum"));
         }
         if db.size_on_disk()? > GROWTH_BYTES.max(bytes * GROWTH_MAX) {
             return Err(Error::Unusable("its files are much larger than its data"));
         }
-        values.keep_only(&contents.files)?;
+        values.retain_files(&contents.files)?;
         let applied = Self { db, values, summary };
         Ok((applied, contents.into_registry()))
     }
 
     /// Writes a batch with the updated summary. `writes` must not contain the summary key.
     fn write(&mut self, index: u64, writes: BTreeMap<Vec<u8>, Write>) -> Result<(), Error> {
-        let before = self.summary;
+        let previous = self.summary;
         self.summary.applied = index;
         let written = self.records(writes).and_then(|mut batch| {
             batch.insert(keys::SUMMARY, self.summary.encode());
             Ok(self.db.apply_batch(batch)?)
         });
         if written.is_err() {
-            self.summary = before;
+            self.summary = previous;
         }
         written
     }
@@ -276,20 +276,20 @@ impl Contents {
             Some(&keys::AGENT) => self.registry.agents.push(decode::<Agent>(value)?),
             Some(&keys::FRAMEWORK) => self.registry.frameworks.push(decode::<Framework>(value)?),
             Some(&keys::COMPLETED) => {
-                let (order, body) = ordered(value)?;
+                let (order, body) = split_order(value)?;
                 self.completed.push((order, decode(body)?));
             }
             Some(&keys::GONE) => {
-                let (order, body) = ordered(value)?;
+                let (order, body) = split_order(value)?;
                 self.gone.push((order, decode(body)?));
             }
             Some(&keys::MEMBER) => self.registry.members.push(decode::<Member>(value)?),
             Some(&keys::REMOVED) => {
-                let (order, _) = ordered(value)?;
+                let (order, _) = split_order(value)?;
                 self.removed.push((order, keys::number(key).ok_or(bad_key)?));
             }
             Some(&keys::STATE) => {
-                let (namespace, name) = keys::names_of_state(key).ok_or(bad_key)?;
+                let (namespace, name) = keys::split_state_key(key).ok_or(bad_key)?;
                 let (version, bytes) = values.read(value)?;
                 if values::is_in_file(value) {
                     self.files.insert(version);
@@ -373,7 +373,7 @@ fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
     let level = registry.level.iter();
     let level = level.map(move |level| (keys::LEVEL.to_vec(), record(level.to_be_bytes().to_vec())));
     let maintenance = registry.maintenance.iter();
-    let maintenance = maintenance.map(move |plan| (keys::MAINTENANCE.to_vec(), record(plan.encoded())));
+    let maintenance = maintenance.map(move |schedule| (keys::MAINTENANCE.to_vec(), record(schedule.encoded())));
     let quotas = registry.quotas.iter();
     let quotas = quotas.map(move |quota| (keys::quota(&quota.role), record(quota.encoded())));
     let weights = registry.weights.iter();
@@ -407,7 +407,7 @@ fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
         .chain(state)
 }
 
-fn ordered(value: &[u8]) -> Result<(u64, &[u8]), Error> {
+fn split_order(value: &[u8]) -> Result<(u64, &[u8]), Error> {
     let (order, body) = value
         .split_first_chunk::<8>()
         .ok_or(Error::Unusable("a record is truncated"))?;
@@ -429,12 +429,12 @@ fn open_sled(directory: &Path) -> Result<sled::Db, Error> {
         .segment_size(SEGMENT_BYTES)
         .mode(sled::Mode::LowSpace)
         .flush_every_ms(None);
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         match config.open() {
             // sled holds its file lock until its background threads drop the previous handle in this process. No other
             // process can hold it, because the work directory is locked.
-            Err(sled::Error::Io(error)) if error.kind() == ErrorKind::Other && began.elapsed() < LOCK_WAIT_MAX => {
+            Err(sled::Error::Io(error)) if error.kind() == ErrorKind::Other && started.elapsed() < LOCK_WAIT_MAX => {
                 tracing::debug!(%error, "failed to open sled; retrying");
                 std::thread::sleep(LOCK_RETRY);
             }

@@ -115,14 +115,14 @@ impl ValueStore {
     }
 
     /// Removes all files except those of the given versions.
-    pub(super) fn keep_only(&self, named: &BTreeSet<u64>) -> Result<(), Error> {
+    pub(super) fn retain_files(&self, referenced: &BTreeSet<u64>) -> Result<(), Error> {
         if !self.directory.exists() {
             return Ok(());
         }
         for file in std::fs::read_dir(&self.directory)? {
             let file = file?;
             let version = file.file_name().to_str().and_then(|name| name.parse().ok());
-            if version.is_none_or(|version| !named.contains(&version)) {
+            if version.is_none_or(|version| !referenced.contains(&version)) {
                 remove_file(&file.path())?;
             }
         }

@@ -61,9 +61,9 @@ impl AuditAction {
     pub(super) fn new(call: &str, mut object: Value) -> Self {
         let is_large = |object: &Value| object.to_string().len() > OBJECT_BYTES_MAX;
         if is_large(&object) {
-            let mut shorter = [16, 4, 1].into_iter().map(|items| shortened(&object, items));
-            let fitting = shorter.find(|shorter| !is_large(shorter));
-            object = fitting.unwrap_or_else(|| shortened(&object, 0));
+            let mut candidates = [16, 4, 1].into_iter().map(|items| shorten(&object, items));
+            let small_enough = candidates.find(|candidates| !is_large(candidates));
+            object = small_enough.unwrap_or_else(|| shorten(&object, 0));
         }
         Self {
             call: call.to_owned(),
@@ -96,7 +96,7 @@ impl Recorder {
     }
 
     /// Records a request that is proxied to a scheduler, and intercepts the response to record its status.
-    fn follow(&self, ask: &Ask, reply: &mut Reply) {
+    fn record_proxied(&self, ask: &Ask, reply: &mut Reply) {
         let (action, is_read) = (describe_proxied(ask), matches!(&*ask.method, "GET" | "HEAD"));
         if !is_read {
             self.put(action.clone(), None, false);
@@ -121,11 +121,11 @@ impl Recorder {
 }
 
 /// Records a request to the driver, if it changes something. Outside of a handler it does nothing.
-pub fn note(request: &mut Request) {
+pub fn record_request(request: &mut Request) {
     let _ = RECORDER.try_with(|recorder| {
         let action = match request {
             Request::Operator { call, reply, .. } => match &call.ask {
-                Some(ask) if call.r#type() == Type::Ask => return recorder.follow(ask, reply),
+                Some(ask) if call.r#type() == Type::Ask => return recorder.record_proxied(ask, reply),
                 _ => describe_operator_call(call),
             },
             Request::Access { call, .. } => call.body.as_ref().and_then(describe_access_call),
@@ -165,10 +165,10 @@ pub fn record_call_name(call: &str) {
 fn describe_proxied(ask: &Ask) -> AuditAction {
     let (path, query) = ask.path.split_once('?').unwrap_or((&ask.path, ""));
     let mut object = json!({ "framework_id": ask.framework_id.value, "method": ask.method, "path": path });
-    let is_switch = |pair: &&str| matches!(pair.split_once('='), Some((_, "true" | "false")));
-    let switches: Vec<&str> = query.split('&').filter(is_switch).collect();
-    if !switches.is_empty() {
-        object["query"] = json!(switches.join("&"));
+    let is_flag = |pair: &&str| matches!(pair.split_once('='), Some((_, "true" | "false")));
+    let flags: Vec<&str> = query.split('&').filter(is_flag).collect();
+    if !flags.is_empty() {
+        object["query"] = json!(flags.join("&"));
     }
     AuditAction::new("ASK", object)
 }
@@ -176,12 +176,12 @@ fn describe_proxied(ask: &Ask) -> AuditAction {
 fn describe_operator_call(call: &Call) -> Option<AuditAction> {
     let kind = call.r#type();
     let name = kind.as_str_name();
-    let only_reads = match kind {
+    let is_read_only = match kind {
         Type::Unknown | Type::ListFiles | Type::ReadFile | Type::Explain | Type::Subscribe | Type::Ask => true,
         Type::UpdateQuota => call.update_quota.as_ref().is_some_and(|update| update.dry_run()),
         _ => name.starts_with("GET_"),
     };
-    (!only_reads).then(|| {
+    (!is_read_only).then(|| {
         let mut object = serde_json::from_slice(&call.encoded_as_json()).unwrap_or_default();
         if let Value::Object(fields) = &mut object {
             fields.retain(|field, _| field.eq_ignore_ascii_case(name));
@@ -204,20 +204,20 @@ fn remove_volume_sources(value: &mut Value) {
 }
 
 /// Truncates strings, and limits each list to `items_max` items.
-fn shortened(value: &Value, items_max: usize) -> Value {
-    let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+fn shorten(value: &Value, items_max: usize) -> Value {
+    let truncate = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
     let omitted = |count: usize, max: usize| (count > max).then(|| json!(format!("and {} more", count - max)));
     match value {
-        Value::String(text) => cut(text).into(),
+        Value::String(text) => truncate(text).into(),
         Value::Array(items) => {
-            let kept = items.iter().take(items_max).map(|item| shortened(item, items_max));
-            kept.chain(omitted(items.len(), items_max)).collect()
+            let retained = items.iter().take(items_max).map(|item| shorten(item, items_max));
+            retained.chain(omitted(items.len(), items_max)).collect()
         }
         Value::Object(fields) => {
-            let kept = fields.iter().take(ENTRIES_MAX);
-            let kept = kept.map(|(name, value)| (cut(name), shortened(value, items_max)));
+            let retained = fields.iter().take(ENTRIES_MAX);
+            let retained = retained.map(|(name, value)| (truncate(name), shorten(value, items_max)));
             let rest = omitted(fields.len(), ENTRIES_MAX).map(|rest| ("...".to_owned(), rest));
-            Value::Object(kept.chain(rest).collect())
+            Value::Object(retained.chain(rest).collect())
         }
         other => other.clone(),
     }
@@ -230,21 +230,24 @@ fn describe_access_call(body: &access::Body) -> Option<AuditAction> {
         Body::Whoami(_) | Body::Show(_) | Body::Task(_) => return None,
         Body::Add(add) => (
             "ADD_PRINCIPAL",
-            json!({ "name": add.name, "grants": show(&add.grants) }),
+            json!({ "name": add.name, "grants": grants_json(&add.grants) }),
         ),
         Body::Remove(remove) => ("REMOVE_PRINCIPAL", json!({ "name": remove.name })),
         Body::Change(change) => {
-            let (more, less) = (change.add.as_ref().map(show), change.remove.as_ref().map(show));
+            let (added, removed) = (
+                change.add.as_ref().map(grants_json),
+                change.remove.as_ref().map(grants_json),
+            );
             (
                 "CHANGE_GRANTS",
-                json!({ "name": change.name, "add": more, "remove": less }),
+                json!({ "name": change.name, "add": added, "remove": removed }),
             )
         }
         Body::Renew(renew) => ("RENEW_TOKEN", json!({ "name": renew.name })),
         Body::Apply(apply) if apply.dry_run() => return None,
         Body::Apply(apply) => {
             let all = apply.principals.iter();
-            let all: BTreeMap<&str, Value> = all.map(|named| (&*named.name, show(&named.grants))).collect();
+            let all: BTreeMap<&str, Value> = all.map(|named| (&*named.name, grants_json(&named.grants))).collect();
             ("APPLY_GRANTS", json!(all))
         }
         Body::Switch(switch) if switch.closed => ("CLOSE_CLUSTER", json!({ "force": switch.force() })),
@@ -266,7 +269,7 @@ fn describe_access_call(body: &access::Body) -> Option<AuditAction> {
 }
 
 /// Formats grants as in a permissions file.
-fn show(grants: &Grants) -> Value {
+fn grants_json(grants: &Grants) -> Value {
     let rights = grants.rights.iter();
     let mut all: BTreeMap<String, &[String]> = rights
         .map(|grant| (right_name(grant.right()), &grant.roles[..]))

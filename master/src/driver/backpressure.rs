@@ -51,7 +51,7 @@ impl Driver {
 
     /// Pauses offers to a scheduler whose queue is too long.
     pub(super) fn check_queue_length(&mut self, stream: StreamId, waiting: usize) {
-        if waiting >= HIGH_WATERMARK && self.behind.insert(stream) {
+        if waiting >= HIGH_WATERMARK && self.lagging_streams.insert(stream) {
             tracing::info!(%stream, waiting, "scheduler is reading events too slowly; offers are paused until it catches up");
             self.inputs.push_back(Input::Behind { stream });
             self.resume_when_drained(stream);
@@ -60,7 +60,7 @@ impl Driver {
 
     pub(super) fn resume_drained_streams(&mut self) {
         for stream in self.drained.take() {
-            self.behind.remove(&stream);
+            self.lagging_streams.remove(&stream);
             self.inputs.push_back(Input::Continue { stream });
         }
     }

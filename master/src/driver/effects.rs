@@ -31,7 +31,7 @@ impl Driver {
             Effect::SendOperator { stream, event } => self.send_operator(stream, event),
             Effect::Read { read } => self.member.read(read.0),
             Effect::Answer { request, answer } => self.answer(request, answer),
-            Effect::Wake { at } => self.wake = Some(at),
+            Effect::Wake { at } => self.wake_at = Some(at),
         }
     }
 
@@ -40,15 +40,15 @@ impl Driver {
         let mut proposals = std::mem::take(&mut self.proposals).into_iter().peekable();
         while proposals.peek().is_some() {
             let mut bytes = 0;
-            let together: Vec<_> = std::iter::from_fn(|| {
+            let batch: Vec<_> = std::iter::from_fn(|| {
                 let fits = |(_, data): &(u64, Vec<u8>)| bytes == 0 || bytes + data.len() <= PROPOSAL_BATCH_BYTES;
                 let next = proposals.next_if(fits)?;
                 bytes += next.1.len();
                 Some(next)
             })
             .collect();
-            let numbers: Vec<_> = together.iter().map(|(number, _)| *number).collect();
-            if !self.member.propose_all(together) {
+            let numbers: Vec<_> = batch.iter().map(|(number, _)| *number).collect();
+            if !self.member.propose_all(batch) {
                 let dropped = |number| Input::ProposalDropped {
                     proposal: ProposalId(number),
                 };
@@ -59,11 +59,11 @@ impl Driver {
 
     fn answer(&mut self, request: RequestId, answer: Answer) {
         self.secret_writes.answered(request, &answer);
-        let Some(waiting) = self.waiting.remove(&request) else {
+        let Some(pending) = self.pending_replies.remove(&request) else {
             return;
         };
         faults::BEFORE_ANSWER.pass();
-        let reply = match waiting {
+        let reply = match pending {
             PendingReply::Batched(ticket) => {
                 self.flushers.extend(ticket.answer(answer));
                 return;
@@ -122,8 +122,8 @@ impl Driver {
         self.launches.note(&self.master, &message);
         secrets::resolve_references(&self.authorities, &self.master, &mut message);
         let sent = outbox.send(message);
-        if let Err(gone) = self.wake_later(sent) {
-            if gone == SendError::TooSlow {
+        if let Err(error) = self.wake_later(sent) {
+            if error == SendError::TooSlow {
                 tracing::warn!(%connection, "disconnecting an agent that reads its stream too slowly");
             }
             self.agents.remove(&connection);
@@ -148,8 +148,8 @@ impl Driver {
             return;
         };
         let sent = subscriber.send(event);
-        if let Some(waiting) = self.finish_send(stream, "a scheduler that reads its stream", sent) {
-            self.check_queue_length(stream, waiting);
+        if let Some(pending) = self.finish_send(stream, "a scheduler that reads its stream", sent) {
+            self.check_queue_length(stream, pending);
         }
     }
 

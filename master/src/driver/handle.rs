@@ -176,14 +176,14 @@ pub enum Request {
     /// Another master's introduction.
     Introduce {
         /// The other master.
-        who: raft::Introduction,
+        peer: raft::Introduction,
         /// Receives this master's introduction.
         reply: oneshot::Sender<raft::Introduction>,
     },
     /// A new master's request to join as a learner.
     Join {
         /// The new master.
-        newcomer: raft::Introduction,
+        new_member: raft::Introduction,
         /// The reply channel.
         reply: oneshot::Sender<raft::JoinAnswer>,
     },
@@ -287,7 +287,7 @@ impl Handle {
     /// # Errors
     /// The driver has stopped.
     pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
-        audit_events::note(&mut request);
+        audit_events::record_request(&mut request);
         self.requests.send(request).await.map_err(|_| Stopped)
     }
 

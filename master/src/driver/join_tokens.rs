@@ -44,7 +44,7 @@ impl Driver {
             let _ = reply.send(Err(SpendError::Level));
             return;
         }
-        match self.propose_own(Body::SpendToken(spend)) {
+        match self.propose_change(Body::SpendToken(spend)) {
             Some(number) => drop(self.pending_spends.0.insert(number, reply)),
             None => drop(reply.send(Err(SpendError::NotLeading))),
         }

@@ -25,15 +25,15 @@ type Write = dyn Fn(&str, &AuditAction, String) + Send + Sync;
 #[derive(Clone)]
 pub struct AuditSink {
     write: Arc<Write>,
-    takes_launches: bool,
+    logs_launches: bool,
 }
 
 impl AuditSink {
     /// Creates a sink that calls `write` for each event.
-    pub fn new(takes_launches: bool, write: impl Fn(&str, &AuditAction, String) + Send + Sync + 'static) -> Self {
+    pub fn new(logs_launches: bool, write: impl Fn(&str, &AuditAction, String) + Send + Sync + 'static) -> Self {
         Self {
             write: Arc::new(write),
-            takes_launches,
+            logs_launches,
         }
     }
 
@@ -52,11 +52,11 @@ impl fmt::Debug for AuditSink {
 #[derive(Debug)]
 pub(super) struct LaunchAudit {
     log: Option<AuditSink>,
-    launched: BTreeMap<(FrameworkId, AgentId), Launched>,
+    launched: BTreeMap<(FrameworkId, AgentId), LaunchRecord>,
 }
 
 #[derive(Debug)]
-struct Launched {
+struct LaunchRecord {
     caller: Caller,
     /// The framework's name.
     framework: String,
@@ -67,7 +67,7 @@ struct Launched {
 impl LaunchAudit {
     pub(super) fn new(log: Option<AuditSink>) -> Self {
         Self {
-            log: log.filter(|log| log.takes_launches),
+            log: log.filter(|log| log.logs_launches),
             launched: BTreeMap::new(),
         }
     }
@@ -83,7 +83,7 @@ impl LaunchAudit {
         };
         // With executors, one offer produces several messages.
         let launched = self.launched.entry((id.clone(), first.agent_id.clone()));
-        let launched = launched.or_insert_with(|| Launched {
+        let launched = launched.or_insert_with(|| LaunchRecord {
             caller: master.caller_of(id).cloned().unwrap_or_default(),
             framework: framework.name.clone(),
             tasks: BTreeMap::new(),

@@ -103,14 +103,14 @@ pub enum Error {
     },
     /// The registry's level is higher than this master supports.
     #[error(
-        "the registry is at level {level}, but this master supports only level {understood}: upgrade it, raise \
+        "the registry is at level {level}, but this master supports only level {supported}: upgrade it, raise \
          --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
     )]
     Level {
         /// The registry's level.
         level: u32,
         /// The highest level that this master supports.
-        understood: u32,
+        supported: u32,
     },
     /// The log has lost acknowledged entries.
     #[error("the raft log ends at entry {last}, but previously reached entry {known}: its end is lost. {ADVICE}")]
@@ -230,16 +230,16 @@ struct Driver {
     /// None without a transport.
     prober: Option<Prober>,
     /// Changes up to this index were restored, and are not applied again.
-    restored: u64,
+    restored_index: u64,
     clock: Clock,
     inputs: VecDeque<Input>,
     effects: Effects,
     outcomes: Vec<Outcome>,
     /// The core's encoded proposals, submitted before the raft member is driven.
     proposals: Vec<(u64, Vec<u8>)>,
-    wake: Option<Timestamp>,
+    wake_at: Option<Timestamp>,
     next_request: u64,
-    waiting: HashMap<RequestId, PendingReply>,
+    pending_replies: HashMap<RequestId, PendingReply>,
     /// The batched streams that have replies to flush.
     flushers: Vec<Flusher>,
     /// The readers of streams with new messages. They are woken together, so that the output of one iteration is
@@ -253,7 +253,7 @@ struct Driver {
     notify: Arc<Notify>,
     drained: DrainedStreams,
     /// The streams of schedulers that have fallen behind.
-    behind: HashSet<StreamId>,
+    lagging_streams: HashSet<StreamId>,
     /// Set during shutdown.
     stopping: Option<Stopping>,
     /// The work directory's lock, dropped last.

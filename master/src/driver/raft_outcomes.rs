@@ -17,8 +17,8 @@ impl Driver {
             Outcome::Write(write) => self.writer.write(write),
             Outcome::Compact(snapshot) => self.writer.compact(snapshot),
             Outcome::SnapshotWanted => self.snapshots.is_wanted = true,
-            Outcome::Committed { index, proposal, data } => self.committed(index, proposal, data)?,
-            Outcome::Dropped { proposal } => match group::own(proposal) {
+            Outcome::Committed { index, proposal, data } => self.apply_committed(index, proposal, data)?,
+            Outcome::Dropped { proposal } => match group::driver_proposal_number(proposal) {
                 Some(number) => {
                     self.token_proposal_dropped(number);
                     self.group_proposal_dropped(number);
@@ -35,7 +35,7 @@ impl Driver {
                 let incarnation = format!("{cluster}-{term}");
                 self.step(Input::BecameLeader { incarnation });
                 self.publish_leader();
-                self.note_election();
+                self.record_election();
                 self.reconcile_members();
             }
             Outcome::LostLeadership => {
@@ -56,7 +56,7 @@ impl Driver {
                 self.publish_leader();
                 self.group_leader_changed();
             }
-            Outcome::Restored { index, data } => self.restored(index, data)?,
+            Outcome::Restored { index, data } => self.restore_snapshot(index, data)?,
             Outcome::Readable { read } => self.inputs.push_back(Input::Readable { read: ReadId(read) }),
             Outcome::Unreadable { read } => self.inputs.push_back(Input::Unreadable { read: ReadId(read) }),
             Outcome::GroupChanged { index, joint } => {
@@ -76,17 +76,17 @@ impl Driver {
         Ok(())
     }
 
-    fn committed(&mut self, index: u64, proposal: Option<u64>, data: Bytes) -> Result<(), Error> {
+    fn apply_committed(&mut self, index: u64, proposal: Option<u64>, data: Bytes) -> Result<(), Error> {
         let change = log_entry::decode(index, &data)?;
         faults::COMMITTED.pass();
-        if index <= self.restored {
+        if index <= self.restored_index {
             self.master.recall(index, &change);
             return Ok(());
         }
         self.registry_writer.apply(index, data);
-        let own = proposal.and_then(group::own);
-        let proposal = proposal.filter(|_| own.is_none()).map(ProposalId);
-        let is_of_group = matches!(
+        let driver_proposal = proposal.and_then(group::driver_proposal_number);
+        let proposal = proposal.filter(|_| driver_proposal.is_none()).map(ProposalId);
+        let changes_membership = matches!(
             change.body,
             Some(Body::PutMember(_) | Body::RemoveMember(_) | Body::RaiseLevel(_))
         );
@@ -100,24 +100,24 @@ impl Driver {
             proposal,
             change,
         });
-        if is_of_group {
+        if changes_membership {
             self.check_level()?;
             self.group_changed();
         }
         self.publish_access();
-        if let Some(number) = own {
+        if let Some(number) = driver_proposal {
             if let Some((id, uses)) = token {
                 self.token_spent(number, self.uses_of_token(&id) > uses);
             }
             self.group_proposal_committed(number);
         }
-        if is_of_group {
+        if changes_membership {
             self.reconcile_members();
         }
         Ok(())
     }
 
-    fn restored(&mut self, index: u64, data: Bytes) -> Result<(), Error> {
+    fn restore_snapshot(&mut self, index: u64, data: Bytes) -> Result<(), Error> {
         tracing::info!(
             index,
             bytes = data.len(),
@@ -125,7 +125,7 @@ impl Driver {
         );
         self.snapshots.last_bytes = data.len() as u64;
         let registry = log_entry::decode_registry(data)?;
-        self.restored = index;
+        self.restored_index = index;
         self.master.restore(registry);
         self.registry_writer.rebuild(index, self.master.image());
         self.check_level()?;
@@ -138,19 +138,19 @@ impl Driver {
     pub(super) fn publish_access(&self) {
         let access = self.master.access();
         self.access.send_if_modified(|current| {
-            let is_other = !Arc::ptr_eq(current, access);
-            if is_other {
+            let has_changed = !Arc::ptr_eq(current, access);
+            if has_changed {
                 *current = access.clone();
             }
-            is_other
+            has_changed
         });
     }
 
     /// Fails if the registry's level is unsupported, or if this master was removed from the group.
     pub(super) fn check_level(&self) -> Result<(), Error> {
-        let (level, understood) = (self.master.level(), self.me.level);
-        if level > understood {
-            return Err(Error::Level { level, understood });
+        let (level, supported) = (self.master.level(), self.me.level);
+        if level > supported {
+            return Err(Error::Level { level, supported });
         }
         let member = self.me.member;
         if self.master.removed_members().contains(&member) {
@@ -166,13 +166,13 @@ impl Driver {
             Some(id) => self.master.members().get(&id).map(|member| member.address.clone()),
             None => None,
         };
-        let leads = address.as_ref() == Some(&self.me.address);
+        let is_leader = address.as_ref() == Some(&self.me.address);
         self.leads
-            .send_if_modified(|current| std::mem::replace(current, leads) != leads);
+            .send_if_modified(|current| std::mem::replace(current, is_leader) != is_leader);
         self.leader_address.send_if_modified(|current| {
-            let is_other = *current != address;
+            let has_changed = *current != address;
             *current = address;
-            is_other
+            has_changed
         });
     }
 }

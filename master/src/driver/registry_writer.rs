@@ -27,7 +27,7 @@ const BATCH_DELAY_MAX: Duration = Duration::from_secs(10);
 const BATCH_DELAY_FACTOR: u32 = 10;
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
 /// If more bytes are queued, the cache is discarded.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// A cache that fell behind is rebuilt at the first snapshot after this delay.
 const REBUILD_DELAY: Duration = Duration::from_secs(60);
 /// The maximum number of rebuilds after failures. Each leaks the memory of the failed sled handle.
@@ -54,7 +54,7 @@ enum Job {
 
 #[derive(Debug)]
 struct Shared {
-    waiting_bytes: AtomicUsize,
+    queued_bytes: AtomicUsize,
     failed: AtomicBool,
     /// Notified on failure.
     notify: Arc<Notify>,
@@ -83,7 +83,7 @@ impl RegistryWriter {
     ) -> std::io::Result<Self> {
         let (jobs, receiver) = channel();
         let shared = Arc::new(Shared {
-            waiting_bytes: AtomicUsize::new(0),
+            queued_bytes: AtomicUsize::new(0),
             failed: AtomicBool::new(false),
             notify,
         });
@@ -92,7 +92,7 @@ impl RegistryWriter {
             path,
             registry,
             index,
-            unflushed: None,
+            unflushed_since: None,
             shared: shared.clone(),
         };
         let thread = thread::Builder::new().name("registry".to_owned()).spawn(move || {
@@ -126,10 +126,10 @@ impl RegistryWriter {
         }
         let changes = std::mem::take(&mut self.batch);
         let bytes = std::mem::take(&mut self.batch_bytes);
-        let waiting = self.shared.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if waiting > WAITING_BYTES_MAX {
+        let waiting = self.shared.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if waiting > QUEUED_BYTES_MAX {
             tracing::info!("registry cache fell behind the log; discarding it, to be rebuilt later");
-            self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.behind_since = Some(Instant::now());
             self.send(Job::Discard);
             return;
@@ -212,29 +212,29 @@ struct Worker {
     /// The applied index.
     index: u64,
     /// The time of the oldest unflushed write.
-    unflushed: Option<Instant>,
+    unflushed_since: Option<Instant>,
     shared: Arc<Shared>,
 }
 
 impl Worker {
     fn run(&mut self) {
         let mut changes = Vec::new();
-        let mut batch = BATCH_DELAY_MIN;
+        let mut delay = BATCH_DELAY_MIN;
         while let Some(first) = self.receive() {
             if matches!(first, Job::Apply(_)) {
-                thread::park_timeout(batch);
+                thread::park_timeout(delay);
             }
-            let began = Instant::now();
+            let started = Instant::now();
             let mut next = Some(first);
             while let Some(job) = next {
                 match job {
-                    Job::Apply(more) => changes.extend(more),
+                    Job::Apply(received) => changes.extend(received),
                     Job::Rebuild { index, registry } => {
-                        self.forget(&mut changes);
+                        self.drop_changes(&mut changes);
                         self.rebuild(index, &registry);
                     }
                     Job::Discard => {
-                        self.forget(&mut changes);
+                        self.drop_changes(&mut changes);
                         self.discard();
                     }
                     #[cfg(test)]
@@ -251,16 +251,16 @@ impl Worker {
                 next = self.jobs.try_recv().ok();
             }
             self.apply(&mut changes);
-            if self.unflushed.is_some_and(|since| since.elapsed() >= FLUSH_AFTER) {
+            if self.unflushed_since.is_some_and(|since| since.elapsed() >= FLUSH_AFTER) {
                 self.flush();
             }
-            batch = (began.elapsed() * BATCH_DELAY_FACTOR).clamp(BATCH_DELAY_MIN, BATCH_DELAY_MAX);
+            delay = (started.elapsed() * BATCH_DELAY_FACTOR).clamp(BATCH_DELAY_MIN, BATCH_DELAY_MAX);
         }
     }
 
     /// Waits for the next job, and flushes when idle.
     fn receive(&mut self) -> Option<Job> {
-        if let Some(since) = self.unflushed {
+        if let Some(since) = self.unflushed_since {
             match self.jobs.recv_timeout(FLUSH_AFTER.saturating_sub(since.elapsed())) {
                 Err(RecvTimeoutError::Timeout) => self.flush(),
                 received => return received.ok(),
@@ -274,11 +274,11 @@ impl Worker {
         let index = self.index;
         let decoded: Vec<_> = changes
             .drain(..)
-            .filter(|(at, _)| *at > index)
+            .filter(|(entry_index, _)| *entry_index > index)
             // The driver has already decoded them successfully.
-            .filter_map(|(at, data)| Some((at, log_entry::decode(at, &data).ok()?)))
+            .filter_map(|(entry_index, data)| Some((entry_index, log_entry::decode(entry_index, &data).ok()?)))
             .collect();
-        self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let (Some(registry), Some((last, _))) = (&mut self.registry, decoded.last()) else {
             return;
         };
@@ -286,21 +286,21 @@ impl Worker {
         faults::KEEPER_BEFORE_BATCH.pass();
         match registry.apply_all(&decoded) {
             Ok(()) => {
-                self.unflushed.get_or_insert_with(Instant::now);
+                self.unflushed_since.get_or_insert_with(Instant::now);
             }
-            Err(error) => self.failed(&error),
+            Err(error) => self.handle_failure(&error),
         }
     }
 
-    fn forget(&self, changes: &mut Vec<(u64, Bytes)>) {
+    fn drop_changes(&self, changes: &mut Vec<(u64, Bytes)>) {
         let bytes: usize = changes.drain(..).map(|(_, data)| data.len()).sum();
-        self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn rebuild(&mut self, index: u64, registry: &RegistrySnapshot) {
         // sled must release the files before they are reopened.
         self.registry = None;
-        self.unflushed = Some(Instant::now());
+        self.unflushed_since = Some(Instant::now());
         self.index = index;
         match AppliedRegistry::rebuild(&self.path, &registry.to_wire(), index) {
             Ok(rebuilt) => {
@@ -312,16 +312,16 @@ impl Worker {
     }
 
     fn flush(&mut self) {
-        self.unflushed = None;
+        self.unflushed_since = None;
         let Some(registry) = &mut self.registry else { return };
         faults::KEEPER_BEFORE_FLUSH.pass();
         if let Err(error) = registry.flush() {
-            self.failed(&error);
+            self.handle_failure(&error);
         }
         faults::KEEPER_FLUSHED.pass();
     }
 
-    fn failed(&mut self, error: &applied::Error) {
+    fn handle_failure(&mut self, error: &applied::Error) {
         tracing::warn!(%error, "registry cache failed; discarding it");
         self.discard();
         self.shared.failed.store(true, Ordering::Relaxed);

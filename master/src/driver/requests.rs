@@ -14,15 +14,15 @@ impl Driver {
             Request::Subscribe {
                 caller,
                 stream,
-                text,
+                text: stream_id,
                 dialect,
                 call,
                 subscriber,
                 reply,
             } => {
-                let request = self.wait(PendingReply::ForStream(reply, stream));
-                self.stream_ids.insert(text.clone(), (stream, caller.clone()));
-                self.streams.insert(stream, Stream::Scheduler(subscriber, text));
+                let request = self.register_reply(PendingReply::ForStream(reply, stream));
+                self.stream_ids.insert(stream_id.clone(), (stream, caller.clone()));
+                self.streams.insert(stream, Stream::Scheduler(subscriber, stream_id));
                 self.inputs.push_back(Input::Subscribe {
                     request,
                     stream,
@@ -38,14 +38,14 @@ impl Driver {
                 call,
                 reply,
             } => {
-                let request = self.wait(PendingReply::Single(reply));
-                let stream = self.stream_of(stream, &caller);
+                let request = self.register_reply(PendingReply::Single(reply));
+                let stream = self.resolve_stream(stream, &caller);
                 self.inputs.push_back(Input::SchedulerCall { request, stream, call });
             }
             Request::SchedulerCalls { caller, stream, calls } => {
-                let stream = self.stream_of(stream, &caller);
+                let stream = self.resolve_stream(stream, &caller);
                 for (ticket, call) in calls {
-                    let request = self.wait(PendingReply::Batched(ticket));
+                    let request = self.register_reply(PendingReply::Batched(ticket));
                     self.inputs.push_back(Input::SchedulerCall { request, stream, call });
                 }
             }
@@ -55,7 +55,7 @@ impl Driver {
                 outbox,
                 reply,
             } => {
-                let request = self.wait(PendingReply::ForEvents(reply, stream));
+                let request = self.register_reply(PendingReply::ForEvents(reply, stream));
                 self.streams.insert(stream, Stream::Operator(outbox));
                 self.inputs.push_back(Input::OperatorSubscribe {
                     request,
@@ -65,7 +65,7 @@ impl Driver {
                 self.handle_early_close(stream);
             }
             Request::Operator { caller, call, reply } => {
-                let request = self.wait(PendingReply::Single(reply));
+                let request = self.register_reply(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Operator { request, caller, call });
             }
             Request::AgentRegister {
@@ -97,17 +97,17 @@ impl Driver {
                 }
             }
             Request::Access { caller, call, reply } => {
-                let request = self.wait(PendingReply::Single(reply));
+                let request = self.register_reply(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Access { request, caller, call });
             }
             Request::State { caller, call, reply } => {
-                let request = self.wait(PendingReply::Single(reply));
+                let request = self.register_reply(PendingReply::Single(reply));
                 self.secret_writes.note(request, &caller, &call);
                 self.inputs.push_back(Input::State { request, caller, call });
             }
             Request::StateCalls { caller, calls } => {
                 for (ticket, call) in calls {
-                    let request = self.wait(PendingReply::Batched(ticket));
+                    let request = self.register_reply(PendingReply::Batched(ticket));
                     self.secret_writes.note(request, &caller, &call);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
@@ -120,7 +120,7 @@ impl Driver {
                 outbox,
                 reply,
             } => {
-                let request = self.wait(PendingReply::ForStream(reply, stream));
+                let request = self.register_reply(PendingReply::ForStream(reply, stream));
                 self.streams.insert(stream, Stream::Watch(outbox));
                 self.inputs.push_back(Input::Watch {
                     request,
@@ -140,11 +140,11 @@ impl Driver {
                 // The caller may have disconnected.
                 let _ = reply.send(self.backup());
             }
-            Request::Introduce { who, reply } => {
+            Request::Introduce { peer, reply } => {
                 // The caller may have disconnected.
-                let _ = reply.send(self.introduced(who));
+                let _ = reply.send(self.handle_introduction(peer));
             }
-            Request::Join { newcomer, reply } => self.join(newcomer, reply),
+            Request::Join { new_member, reply } => self.join(new_member, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
             Request::BroadcastToAgents(message) => self.broadcast_to_agents(&message),
             Request::Probe => {
@@ -156,8 +156,8 @@ impl Driver {
     }
 
     /// Handles a stream that its peer closed.
-    pub(super) fn ended(&mut self, end: ClosedStream) {
-        match end {
+    pub(super) fn handle_closed_stream(&mut self, closed: ClosedStream) {
+        match closed {
             ClosedStream::Agent(connection) => {
                 if self.agents.remove(&connection).is_some() {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
@@ -170,16 +170,16 @@ impl Driver {
     }
 
     /// Resolves a scheduler's stream id, if the stream belongs to the caller.
-    fn stream_of(&self, text: Option<String>, caller: &Caller) -> Option<StreamId> {
-        let (stream, owner) = self.stream_ids.get(&text?)?;
+    fn resolve_stream(&self, stream_id: Option<String>, caller: &Caller) -> Option<StreamId> {
+        let (stream, owner) = self.stream_ids.get(&stream_id?)?;
         owner.is_same(caller).then_some(*stream)
     }
 
     pub(super) fn remove_stream(&mut self, stream: StreamId) -> Option<Stream> {
         let removed = self.streams.remove(&stream);
-        self.behind.remove(&stream);
-        if let Some(Stream::Scheduler(_, text)) = &removed {
-            self.stream_ids.remove(text);
+        self.lagging_streams.remove(&stream);
+        if let Some(Stream::Scheduler(_, stream_id)) = &removed {
+            self.stream_ids.remove(stream_id);
         }
         removed
     }
@@ -208,10 +208,10 @@ impl Driver {
         }
     }
 
-    fn wait(&mut self, waiting: PendingReply) -> RequestId {
+    fn register_reply(&mut self, waiting: PendingReply) -> RequestId {
         let request = RequestId(self.next_request);
         self.next_request += 1;
-        self.waiting.insert(request, waiting);
+        self.pending_replies.insert(request, waiting);
         request
     }
 }

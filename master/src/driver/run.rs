@@ -33,25 +33,25 @@ impl Driver {
     /// Runs until stopped or a fatal error occurs. Signals `ready` once the registry is restored and, in a group of
     /// one, this master is the leader.
     pub(super) async fn run(mut self, mut inbox: Inbox, ready: blocking::Sender<()>) -> Result<(), Error> {
-        let mut taken = Vec::with_capacity(BATCH_MAX);
+        let mut requests = Vec::with_capacity(BATCH_MAX);
         let mut events = Vec::with_capacity(BATCH_MAX);
-        let mut ends = Vec::new();
+        let mut closed_streams = Vec::new();
         // Declared last and so dropped first: after a panic, no stream is closed and nothing is written.
         let _fatal = fatal::OnPanic(fatal::abort);
         self.begin().await?;
         // The caller may have given up.
         let _ = ready.send(());
         loop {
-            let wake = self.wake.map(|at| self.clock.until(at));
+            let wake = self.wake_at.map(|at| self.clock.until(at));
             let (must_tick, next_tick) = (self.must_tick(), self.ticks.next());
             tokio::select! {
-                count = inbox.requests.recv_many(&mut taken, BATCH_MAX) => {
+                count = inbox.requests.recv_many(&mut requests, BATCH_MAX) => {
                     if count == 0 {
                         break;
                     }
                 }
                 Some(event) = inbox.peers.recv() => events.push(event),
-                Some(end) = inbox.ended.recv() => ends.push(end),
+                Some(closed) = inbox.ended.recv() => closed_streams.push(closed),
                 () = self.notify.notified() => {}
                 () = sleep(wake.unwrap_or_default()), if wake.is_some() => {}
                 () = sleep_until(next_tick), if must_tick => {}
@@ -61,18 +61,18 @@ impl Driver {
             {
                 events.push(event);
             }
-            while taken.len() < BATCH_MAX
+            while requests.len() < BATCH_MAX
                 && let Ok(request) = inbox.requests.try_recv()
             {
-                taken.push(request);
+                requests.push(request);
             }
-            while let Ok(end) = inbox.ended.try_recv() {
-                ends.push(end);
+            while let Ok(closed) = inbox.ended.try_recv() {
+                closed_streams.push(closed);
             }
-            if !ends.is_empty() {
+            if !closed_streams.is_empty() {
                 // Handle the messages that were queued before the stream closed, but none that arrive meanwhile.
                 let waiting = inbox.requests.len();
-                inbox.requests.recv_many(&mut taken, waiting).await;
+                inbox.requests.recv_many(&mut requests, waiting).await;
             }
             self.poll_writer()?;
             self.resume_drained_streams();
@@ -80,21 +80,21 @@ impl Driver {
                 self.handle_peer_event(event)?;
             }
             self.tick();
-            self.follow_clock();
+            self.sync_clock();
             if self
-                .wake
+                .wake_at
                 .is_some_and(|at| self.clock.now().since(at) >= PAUSE_THRESHOLD)
             {
                 self.inputs.push_back(Input::Resumed);
             }
-            for request in taken.drain(..) {
+            for request in requests.drain(..) {
                 self.accept(request);
             }
-            for end in ends.drain(..) {
-                self.ended(end);
+            for closed in closed_streams.drain(..) {
+                self.handle_closed_stream(closed);
             }
-            if self.wake.is_some_and(|at| at <= self.clock.now()) {
-                self.wake = None;
+            if self.wake_at.is_some_and(|at| at <= self.clock.now()) {
+                self.wake_at = None;
                 self.inputs.push_back(Input::Tick);
             }
             self.run_until_idle()?;
@@ -137,8 +137,8 @@ impl Driver {
                 if self.leader == Some(from) && from != self.me.member {
                     self.leads.send_replace(false);
                 }
-                if let Err(refusal) = self.member.receive(*message) {
-                    tracing::debug!(from, %refusal, "ignoring a message from another master");
+                if let Err(error) = self.member.receive(*message) {
+                    tracing::debug!(from, refusal = %error, "ignoring a message from another master");
                 }
             }
             Event::Unreachable(id) => self.member.unreachable(id),
@@ -165,11 +165,11 @@ impl Driver {
     }
 
     /// Adjusts the clock towards wall-clock time.
-    fn follow_clock(&mut self) {
-        if !self.clock.follow() {
+    fn sync_clock(&mut self) {
+        if !self.clock.sync() {
             return;
         }
-        self.wake = None;
+        self.wake_at = None;
         if self.master.is_leader() {
             tracing::warn!("system clock jumped; agents and frameworks must resubscribe");
             self.step(Input::ClockSet);
@@ -195,12 +195,12 @@ impl Driver {
             self.propose();
             let mut outcomes = std::mem::take(&mut self.outcomes);
             self.member.drive(&mut outcomes)?;
-            let is_settled = outcomes.is_empty();
+            let is_idle = outcomes.is_empty();
             for outcome in outcomes.drain(..) {
                 self.handle_raft_outcome(outcome)?;
             }
             self.outcomes = outcomes;
-            if is_settled && self.inputs.is_empty() && !self.take_snapshot() {
+            if is_idle && self.inputs.is_empty() && !self.take_snapshot() {
                 break;
             }
         }
@@ -227,7 +227,7 @@ impl Driver {
             leads: self.master.is_leader(),
         };
         self.latest
-            .send_if_modified(|known| std::mem::replace(known, latest) != latest);
+            .send_if_modified(|current| std::mem::replace(current, latest) != latest);
         if self.views.is_empty() {
             return;
         }
@@ -271,17 +271,17 @@ impl Driver {
 
     fn may_stop(&self) -> bool {
         let Some(stopping) = &self.stopping else { return false };
-        let is_over = if stopping.transfers_leadership {
+        let is_done = if stopping.transfers_leadership {
             self.leader.is_some_and(|leader| leader != self.me.member)
         } else {
             let status = self.member.status();
             status.role != Role::Leader || status.committed == status.last
         };
-        is_over || Instant::now() >= stopping.at
+        is_done || Instant::now() >= stopping.at
     }
 
     pub(super) fn stop(&mut self) -> Result<(), Error> {
-        self.waiting.clear();
+        self.pending_replies.clear();
         self.agents.clear();
         self.streams.clear();
         self.registry_writer.stop();

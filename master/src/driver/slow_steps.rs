@@ -5,27 +5,27 @@ use std::time::{Duration, Instant};
 use proffer_master_core::Input;
 
 /// Slower steps put the leader at risk of an election timeout.
-const SLOW: Duration = Duration::from_millis(100);
+const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// Times one step, including its effects.
 #[derive(Debug)]
 pub(super) struct StepTimer {
     pub(super) kind: &'static str,
-    began: Instant,
+    started: Instant,
 }
 
 impl StepTimer {
     pub(super) fn begin(input: &Input) -> Self {
         StepTimer {
             kind: kind(input),
-            began: Instant::now(),
+            started: Instant::now(),
         }
     }
 
     pub(super) fn end(self, effects: usize) {
-        let spent = self.began.elapsed();
-        if spent >= SLOW {
-            let (input, spent_ms) = (self.kind, spent.as_millis() as u64);
+        let elapsed = self.started.elapsed();
+        if elapsed >= SLOW_STEP_THRESHOLD {
+            let (input, spent_ms) = (self.kind, elapsed.as_millis() as u64);
             tracing::warn!(input, spent_ms, effects, "slow step");
         }
     }

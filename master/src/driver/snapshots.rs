@@ -65,8 +65,8 @@ impl Driver {
     pub(super) fn take_snapshot(&mut self) -> bool {
         let is_done = self.finish_snapshot();
         let (entries, bytes) = self.member.since_snapshot();
-        let is_time = self.snapshots.is_due(entries, bytes) || self.snapshots.is_wanted;
-        if is_time && self.snapshots.pending.is_none() {
+        let is_needed = self.snapshots.is_due(entries, bytes) || self.snapshots.is_wanted;
+        if is_needed && self.snapshots.pending.is_none() {
             self.begin_snapshot();
         }
         is_done

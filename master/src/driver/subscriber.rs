@@ -14,8 +14,8 @@ pub trait Subscriber: fmt::Debug + Send {
     /// The reader disconnected or was too slow.
     fn send(&self, event: Box<Event>) -> Result<Sent, SendError>;
 
-    /// Calls `then` once at most `low` events are queued, unless the stream closes first.
-    fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>);
+    /// Calls `callback` once at most `watermark` events are queued, unless the stream closes first.
+    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>);
 
     /// Returns the queue length.
     fn waiting(&self) -> usize;
@@ -29,8 +29,8 @@ impl Subscriber for Outbox<Event> {
         Outbox::send(self, event)
     }
 
-    fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>) {
-        Outbox::when_low(self, low, then);
+    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
+        Outbox::when_low(self, watermark, callback);
     }
 
     fn waiting(&self) -> usize {

@@ -321,19 +321,10 @@ async fn a_registry_beyond_the_masters_level_is_refused_at_once_and_at_the_next_
     let directory = tempfile::tempdir().unwrap();
     let mut driver_of_two = driver(directory.path(), 2).await.unwrap();
     driver_of_two
-        .propose_own(Body::RaiseLevel(RaiseLevel { level: 3 }))
+        .propose_change(Body::RaiseLevel(RaiseLevel { level: 3 }))
         .unwrap();
     let refusal = settled(&mut driver_of_two).await.unwrap_err();
-    assert!(
-        matches!(
-            refusal,
-            Error::Level {
-                level: 3,
-                understood: 2
-            }
-        ),
-        "{refusal}"
-    );
+    assert!(matches!(refusal, Error::Level { level: 3, supported: 2 }), "{refusal}");
     driver_of_two.stop().unwrap();
     drop(driver_of_two);
     let refusal = driver(directory.path(), 2).await.map(drop).unwrap_err();

@@ -47,14 +47,14 @@ pub enum Blocker {
     },
     /// A peer advertises an address other than the one in the peer list.
     #[error(
-        "the master at {peer} advertises the address {says}: --peers must list each master by its \
+        "the master at {peer} advertises the address {advertised}: --peers must list each master by its \
          --advertise address"
     )]
     Misnamed {
         /// The address in the list.
         peer: String,
         /// The address that it advertises.
-        says: String,
+        advertised: String,
     },
     /// Two masters have the same id.
     #[error(

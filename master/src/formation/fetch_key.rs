@@ -32,12 +32,12 @@ pub async fn fetch_key(
     addresses: Vec<String>,
     token: String,
     pin: Pin,
-    waits_for: watch::Sender<Vec<String>>,
+    blockers: watch::Sender<Vec<String>>,
 ) -> Result<Authority, Refused> {
     let mut search = LeaderSearch::new(addresses, SearchPolicy::LOW_LOAD);
     loop {
         let address = search.next_candidate();
-        let (delay, problem) = match ask(&dial, &address, &token, pin).await {
+        let (delay, problem) = match request_key(&dial, &address, &token, pin).await {
             Ok(authority) => return Ok(authority),
             Err(FetchError::Refused(reason)) => return Err(Refused { address, reason }),
             Err(FetchError::Redirect(leader)) => {
@@ -53,8 +53,8 @@ pub async fn fetch_key(
                 format!("failed to fetch the cluster key from the master at {address}: {problem}"),
             ),
         };
-        let is_news = waits_for.send_replace(vec![problem.clone()]) != [problem.clone()];
-        if is_news {
+        let is_new = blockers.send_replace(vec![problem.clone()]) != [problem.clone()];
+        if is_new {
             tracing::warn!(problem, "this master has no `cluster.key` yet; retrying");
         }
         tokio::time::sleep(delay).await;
@@ -67,22 +67,22 @@ enum FetchError {
     Transient(String),
 }
 
-async fn ask(dial: &Dial, address: &str, token: &str, pin: Pin) -> Result<Authority, FetchError> {
+async fn request_key(dial: &Dial, address: &str, token: &str, pin: Pin) -> Result<Authority, FetchError> {
     let mut client = dial.connect_to_join(address).await.map_err(FetchError::Transient)?;
     let request = JoinRequest {
         token: token.to_owned(),
         public_key: None,
     };
-    let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
-    let answer = answer.map_err(|_| FetchError::Transient("request timed out".to_owned()))?;
-    let answer = answer.map_err(|status| problem(&status))?.into_inner();
-    let authority = answer.cluster_key.and_then(|key| Authority::from_pem(&key).ok());
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
+    let response = response.map_err(|_| FetchError::Transient("request timed out".to_owned()))?;
+    let response = response.map_err(|status| classify_error(&status))?.into_inner();
+    let authority = response.cluster_key.and_then(|key| Authority::from_pem(&key).ok());
     authority
         .filter(|authority| authority.pin() == pin)
         .ok_or_else(|| FetchError::Refused("its response does not contain the expected key".to_owned()))
 }
 
-fn problem(status: &Status) -> FetchError {
+fn classify_error(status: &Status) -> FetchError {
     let leader = status.metadata().get(LEADER).and_then(|leader| leader.to_str().ok());
     match (status.code(), leader) {
         (_, Some(leader)) if !leader.is_empty() => FetchError::Redirect(leader.to_owned()),

@@ -37,7 +37,7 @@ pub struct Forming {
     /// This master's introduction.
     pub introduction: Introduction,
     /// The channel for peer calls, if the master forms a group with `--peers`.
-    pub asked: Option<mpsc::Sender<PeerCall>>,
+    pub peer_calls: Option<mpsc::Sender<PeerCall>>,
     /// The current blockers, for display.
     pub waits_for: watch::Receiver<Vec<String>>,
 }
@@ -49,43 +49,48 @@ pub struct Forming {
 /// The work directory cannot be written.
 pub async fn form(
     mut directory: WorkDirectory,
-    mut exchange: Formation,
+    mut formation: Formation,
     dial: Dial,
-    mut asked: mpsc::Receiver<PeerCall>,
+    mut peer_calls: mpsc::Receiver<PeerCall>,
     waits_for: watch::Sender<Vec<String>>,
 ) -> Result<(WorkDirectory, Founding, bool), work_directory::Error> {
-    let (heard, mut inputs) = mpsc::channel(64);
-    let mut asking = JoinSet::new();
-    for peer in exchange.others() {
-        let poll_peer = poll_peer(dial.clone(), peer.clone(), exchange.introduction(), heard.clone());
-        asking.spawn(poll_peer);
+    let (input_sender, mut inputs) = mpsc::channel(64);
+    let mut pollers = JoinSet::new();
+    for peer in formation.others() {
+        let poll_peer = poll_peer(
+            dial.clone(),
+            peer.clone(),
+            formation.introduction(),
+            input_sender.clone(),
+        );
+        pollers.spawn(poll_peer);
     }
     let mut replies = BTreeMap::new();
-    let mut tickets = 0;
+    let mut last_ticket = 0;
     let mut reminder = tokio::time::interval(REMINDER_INTERVAL);
     loop {
         let input = tokio::select! {
             biased;
             _ = reminder.tick() => Input::Remind,
             Some(input) = inputs.recv() => input,
-            Some(asked) = asked.recv() => match asked {
-                PeerCall::Introduced(introduction) => Input::Introduced { asked: None, introduction },
+            Some(call) = peer_calls.recv() => match call {
+                PeerCall::Introduced(introduction) => Input::Introduced { dialed: None, introduction },
                 PeerCall::Founded { founding, reply } => {
-                    tickets += 1;
-                    replies.insert(tickets, reply);
-                    Input::Founding { founding, ticket: tickets }
+                    last_ticket += 1;
+                    replies.insert(last_ticket, reply);
+                    Input::Founding { founding, ticket: last_ticket }
                 }
             },
         };
         let mut effects = Vec::new();
         let mut formed = None;
-        exchange.step(input, &mut effects);
+        formation.step(input, &mut effects);
         while !effects.is_empty() {
             for effect in std::mem::take(&mut effects) {
                 match effect {
                     Effect::Write(founding) => {
                         directory = write(directory, founding).await?;
-                        exchange.step(Input::Written, &mut effects);
+                        formation.step(Input::Written, &mut effects);
                     }
                     Effect::Answer { ticket, refusal } => answer(replies.remove(&ticket), refusal),
                     Effect::Report(blocker) if blocker.is_error() => tracing::error!("{blocker}"),
@@ -99,10 +104,10 @@ pub async fn form(
             tracing::info!(cluster_id, members, founder, "formed the group of masters");
             return Ok((directory, founding, founder));
         }
-        let texts = exchange.blockers().iter().map(ToString::to_string).collect();
-        waits_for.send_if_modified(|now| {
-            let changed = *now != texts;
-            *now = texts;
+        let texts = formation.blockers().iter().map(ToString::to_string).collect();
+        waits_for.send_if_modified(|current| {
+            let changed = *current != texts;
+            *current = texts;
             changed
         });
     }
@@ -130,7 +135,7 @@ fn answer(reply: Option<oneshot::Sender<Founded>>, refusal: Option<String>) {
 }
 
 /// Polls one peer for its introduction.
-async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, heard: mpsc::Sender<Input>) {
+async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_sender: mpsc::Sender<Input>) {
     let mut client = None;
     loop {
         if client.is_none() {
@@ -140,30 +145,32 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, heard: 
                 connected => connected.ok(),
             };
         }
-        let asked = Some(peer.clone());
+        let dialed = Some(peer.clone());
         let input = match &mut client {
             None => Input::Unreachable { peer: peer.clone() },
-            Some(open) => match tokio::time::timeout(REQUEST_TIMEOUT, open.introduce(introduction.clone())).await {
-                Ok(Ok(answer)) => Input::Introduced {
-                    asked,
-                    introduction: answer.into_inner(),
-                },
-                Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => Input::Foreign {
-                    peer: peer.clone(),
-                    answer: status.message().to_owned(),
-                },
-                failed => {
-                    let problem = match failed {
-                        Ok(Err(status)) => reason_of(&status),
-                        _ => "request timed out".to_owned(),
-                    };
-                    tracing::debug!(peer, problem, "failed to get a peer's introduction");
-                    client = None;
-                    Input::Unreachable { peer: peer.clone() }
+            Some(connection) => {
+                match tokio::time::timeout(REQUEST_TIMEOUT, connection.introduce(introduction.clone())).await {
+                    Ok(Ok(answer)) => Input::Introduced {
+                        dialed,
+                        introduction: answer.into_inner(),
+                    },
+                    Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => Input::Foreign {
+                        peer: peer.clone(),
+                        answer: status.message().to_owned(),
+                    },
+                    failed => {
+                        let problem = match failed {
+                            Ok(Err(status)) => reason_of(&status),
+                            _ => "request timed out".to_owned(),
+                        };
+                        tracing::debug!(peer, problem, "failed to get a peer's introduction");
+                        client = None;
+                        Input::Unreachable { peer: peer.clone() }
+                    }
                 }
-            },
+            }
         };
-        if heard.send(input).await.is_err() {
+        if input_sender.send(input).await.is_err() {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

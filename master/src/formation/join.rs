@@ -21,13 +21,13 @@ pub async fn join(
     me: Introduction,
     addresses: Vec<String>,
     dial: Dial,
-    waits_for: watch::Sender<Vec<String>>,
+    blockers: watch::Sender<Vec<String>>,
 ) -> Result<WorkDirectory, work_directory::Error> {
     let others: Vec<String> = addresses.into_iter().filter(|address| *address != me.address).collect();
     let mut search = LeaderSearch::new(others, SearchPolicy::LOW_LOAD);
     let joined = loop {
         let address = search.next_candidate();
-        let (failure, problem) = match ask(&dial, &address, &me).await {
+        let (failure, problem) = match request_join(&dial, &address, &me).await {
             Ok(join_answer::Body::Joined(joined)) => break joined,
             Ok(join_answer::Body::Leader(leader)) => {
                 let problem = format!(
@@ -50,14 +50,14 @@ pub async fn join(
         if is_redirect && delay.is_zero() {
             continue;
         }
-        let news = waits_for.send_if_modified(|now| {
-            let news = !now.contains(&problem);
-            if news {
-                *now = vec![problem.clone()];
+        let is_new = blockers.send_if_modified(|current| {
+            let is_new = !current.contains(&problem);
+            if is_new {
+                *current = vec![problem.clone()];
             }
-            news
+            is_new
         });
-        if news {
+        if is_new {
             tracing::warn!(problem, "this master has not joined yet; retrying");
         }
         tokio::time::sleep(delay).await;
@@ -81,12 +81,12 @@ pub async fn join(
     }
 }
 
-async fn ask(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answer::Body, String> {
+async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answer::Body, String> {
     let mut client = dial.connect(address).await?;
     let request = JoinRequest { newcomer: me.clone() };
-    let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
-    let answer = answer.map_err(|_| "request timed out".to_owned())?;
-    let JoinAnswer { body } = answer.map_err(|status| reason_of(&status))?.into_inner();
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
+    let response = response.map_err(|_| "request timed out".to_owned())?;
+    let JoinAnswer { body } = response.map_err(|status| reason_of(&status))?.into_inner();
     body.ok_or_else(|| "its response is empty".to_owned())
 }
 

@@ -18,7 +18,7 @@ pub enum Input {
     /// A master introduced itself.
     Introduced {
         /// The address that was dialled, if this master asked.
-        asked: Option<String>,
+        dialed: Option<String>,
         /// The introduction.
         introduction: Introduction,
     },
@@ -96,7 +96,7 @@ pub struct Formation {
     introductions: BTreeMap<String, Introduction>,
     /// The misconfigurations found, by address.
     misconfigured: BTreeMap<String, Blocker>,
-    told: BTreeSet<Blocker>,
+    reported: BTreeSet<Blocker>,
     state: State,
 }
 
@@ -112,7 +112,7 @@ impl Formation {
             pin: None,
             introductions: BTreeMap::new(),
             misconfigured: BTreeMap::new(),
-            told: BTreeSet::new(),
+            reported: BTreeSet::new(),
             state: State::Waiting,
         }
     }
@@ -142,7 +142,7 @@ impl Formation {
         let mut blockers: BTreeSet<Blocker> = self.misconfigured.values().cloned().collect();
         for peer in self.others() {
             match self.introductions.get(peer) {
-                Some(introductions) => blockers.extend(self.disagreement(peer, introductions)),
+                Some(info) => blockers.extend(self.disagreement(peer, info)),
                 None if self.misconfigured.contains_key(peer) => {}
                 None => drop(blockers.insert(Blocker::Missing { peer: peer.clone() })),
             }
@@ -153,7 +153,7 @@ impl Formation {
     /// Applies one input.
     pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Introduced { asked, introduction } => self.handle_introduction(asked, introduction),
+            Input::Introduced { dialed, introduction } => self.handle_introduction(dialed, introduction),
             Input::Unreachable { peer } => {
                 self.introductions.remove(&peer);
                 self.misconfigured.remove(&peer);
@@ -167,7 +167,7 @@ impl Formation {
             Input::Written => self.written(effects),
             Input::Remind => {
                 self.misconfigured.retain(|peer, _| self.peers.contains(peer));
-                self.told.clear();
+                self.reported.clear();
             }
         }
         if matches!(self.state, State::Waiting) {
@@ -175,18 +175,18 @@ impl Formation {
         }
     }
 
-    fn handle_introduction(&mut self, asked: Option<String>, introduction: Introduction) {
+    fn handle_introduction(&mut self, dialed: Option<String>, introduction: Introduction) {
         let peer = introduction.address.clone();
         if introduction.member == self.me.id && peer == self.me.address {
             return;
         }
-        if let Some(asked) = asked.filter(|asked| *asked != peer) {
-            self.introductions.remove(&asked);
+        if let Some(dialed) = dialed.filter(|dialed| *dialed != peer) {
+            self.introductions.remove(&dialed);
             let misnamed = Blocker::Misnamed {
-                peer: asked.clone(),
-                says: peer,
+                peer: dialed.clone(),
+                advertised: peer,
             };
-            self.misconfigured.insert(asked, misnamed);
+            self.misconfigured.insert(dialed, misnamed);
             return;
         }
         if self.peers.contains(&peer) {
@@ -199,70 +199,63 @@ impl Formation {
         }
     }
 
-    fn list(&self, peer: &str, introductions: &Introduction) -> Blocker {
+    fn list(&self, peer: &str, info: &Introduction) -> Blocker {
         Blocker::List {
             peer: peer.to_owned(),
-            theirs: introductions.peers.clone(),
+            theirs: info.peers.clone(),
             ours: self.peers.clone(),
         }
     }
 
     /// Checks a peer's introduction against this master's configuration.
-    fn disagreement(&self, peer: &str, introductions: &Introduction) -> Option<Blocker> {
+    fn disagreement(&self, peer: &str, info: &Introduction) -> Option<Blocker> {
         let peer = peer.to_owned();
-        if introductions.protocol != PROTOCOL {
-            let theirs = introductions.protocol;
+        if info.protocol != PROTOCOL {
+            let theirs = info.protocol;
             return Some(Blocker::Protocol { peer, theirs });
         }
-        if let Some(cluster_id) = introductions.cluster_id.clone() {
+        if let Some(cluster_id) = info.cluster_id.clone() {
             return Some(Blocker::Formed { peer, cluster_id });
         }
-        if introductions.peers != self.peers {
-            return Some(self.list(&peer, introductions));
+        if info.peers != self.peers {
+            return Some(self.list(&peer, info));
         }
-        if introductions
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| *cluster != self.cluster)
-        {
+        if info.cluster.as_ref().is_some_and(|cluster| *cluster != self.cluster) {
             return Some(Blocker::Name {
                 peer,
-                theirs: introductions.cluster.clone().unwrap_or_default(),
+                theirs: info.cluster.clone().unwrap_or_default(),
                 ours: self.cluster.clone(),
             });
         }
-        if introductions.pin != self.pin {
-            let (theirs, ours) = (introductions.pin.is_some(), self.pin.is_some());
+        if info.pin != self.pin {
+            let (theirs, ours) = (info.pin.is_some(), self.pin.is_some());
             return Some(Blocker::Key { peer, theirs, ours });
         }
-        let mine = (self.me.id == introductions.member).then(|| self.me.address.clone());
-        let twin = mine.or_else(|| {
-            let earlier = self
-                .introductions
-                .iter()
-                .find(|(_, other)| other.member == introductions.member);
+        let own_address = (self.me.id == info.member).then(|| self.me.address.clone());
+        let duplicate = own_address.or_else(|| {
+            let earlier = self.introductions.iter().find(|(_, other)| other.member == info.member);
             earlier.map(|(address, _)| address.clone())
         });
-        twin.filter(|other| *other != peer).map(|other| Blocker::SameId {
+        duplicate.filter(|other| *other != peer).map(|other| Blocker::SameId {
             peer,
             other,
-            member: introductions.member,
+            member: info.member,
         })
     }
 
     fn decide(&mut self, effects: &mut Vec<Effect>) {
         let blockers = self.blockers();
         for blocker in &blockers {
-            if !self.told.contains(blocker) {
+            if !self.reported.contains(blocker) {
                 effects.push(Effect::Report(blocker.clone()));
             }
         }
         // Masters outside the peer list do not block formation.
-        let clear = blockers
+        let is_unblocked = blockers
             .iter()
             .all(|blocker| matches!(blocker, Blocker::List { peer, .. } if !self.peers.contains(peer)));
-        self.told = blockers;
-        if !clear || self.peers.first() != Some(&self.me.address) {
+        self.reported = blockers;
+        if !is_unblocked || self.peers.first() != Some(&self.me.address) {
             return;
         }
         let founding = self.founding();
@@ -275,11 +268,11 @@ impl Formation {
     }
 
     fn founding(&self) -> Founding {
-        let others = self.introductions.values().map(|introductions| Member {
-            id: introductions.member,
-            address: introductions.address.clone(),
-            level: introductions.level,
-            version: introductions.version.clone(),
+        let others = self.introductions.values().map(|info| Member {
+            id: info.member,
+            address: info.address.clone(),
+            level: info.level,
+            version: info.version.clone(),
         });
         let mut members: Vec<Member> = others.chain([self.me.clone()]).collect();
         members.sort_by_key(|member| member.id);
@@ -291,29 +284,29 @@ impl Formation {
         }
     }
 
-    fn handle_founding(&mut self, told: Founding, ticket: u64, effects: &mut Vec<Effect>) {
-        let refuse = |refusal| Effect::Answer {
+    fn handle_founding(&mut self, announced: Founding, ticket: u64, effects: &mut Vec<Effect>) {
+        let reject = |refusal| Effect::Answer {
             ticket,
             refusal: Some(refusal),
         };
-        if let Err(problem) = founding::check(&told, self.me.id) {
-            effects.push(refuse(problem));
+        if let Err(problem) = founding::check(&announced, self.me.id) {
+            effects.push(reject(problem));
             return;
         }
-        let other = |cluster_id: &str| refuse(format!("this master belongs to cluster {cluster_id}"));
+        let reject_other_cluster = |cluster_id: &str| reject(format!("this master belongs to cluster {cluster_id}"));
         match &mut self.state {
             State::Waiting => {
-                effects.push(Effect::Write(told.clone()));
+                effects.push(Effect::Write(announced.clone()));
                 self.state = State::Writing {
-                    founding: told,
+                    founding: announced,
                     founder: false,
                     tickets: vec![ticket],
                 };
             }
-            State::Writing { founding, tickets, .. } if *founding == told => tickets.push(ticket),
-            State::Writing { founding, .. } => effects.push(other(&founding.cluster_id)),
-            State::Formed(founding) if *founding == told => effects.push(Effect::Answer { ticket, refusal: None }),
-            State::Formed(founding) => effects.push(other(&founding.cluster_id)),
+            State::Writing { founding, tickets, .. } if *founding == announced => tickets.push(ticket),
+            State::Writing { founding, .. } => effects.push(reject_other_cluster(&founding.cluster_id)),
+            State::Formed(founding) if *founding == announced => effects.push(Effect::Answer { ticket, refusal: None }),
+            State::Formed(founding) => effects.push(reject_other_cluster(&founding.cluster_id)),
         }
     }
 

@@ -33,7 +33,7 @@ fn exchange(id: u64, address: &str, peers: &[&str]) -> Formation {
 
 fn heard(introduction: Introduction) -> Input {
     Input::Introduced {
-        asked: Some(introduction.address.clone()),
+        dialed: Some(introduction.address.clone()),
         introduction,
     }
 }
@@ -212,7 +212,7 @@ fn differing_lists_are_told_with_both() {
     let b = exchange(2, "b:1", &["a:1", "b:1", "d:1"]);
     let d = exchange(4, "d:1", &["a:1", "b:1", "d:1"]);
     let asked_us = Input::Introduced {
-        asked: None,
+        dialed: None,
         introduction: d.introduction(),
     };
     check(
@@ -239,7 +239,7 @@ fn a_wrong_name_a_copied_directory_and_another_protocol_are_told() {
     let mut other_protocol = exchange(2, "b:1", pair).introduction();
     other_protocol.protocol = 9;
     let alias = Input::Introduced {
-        asked: Some("b:1".to_owned()),
+        dialed: Some("b:1".to_owned()),
         introduction: exchange(2, "10.0.0.1:1", pair).introduction(),
     };
     check(
@@ -437,7 +437,7 @@ impl Group {
             self.give(
                 to,
                 Input::Introduced {
-                    asked: None,
+                    dialed: None,
                     introduction,
                 },
             );

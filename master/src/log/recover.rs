@@ -44,33 +44,36 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     }
     let chain_start = (1..names.len())
         .rev()
-        .find(|at| names[*at].0 != names[*at - 1].0 + 1)
+        .find(|index| names[*index].0 != names[*index - 1].0 + 1)
         .unwrap_or(0);
     leftovers.extend(names.drain(..chain_start).map(|(_, name)| name));
 
-    let mut replay: Option<Replay> = None;
+    let mut replay: Option<ReplayState> = None;
     let mut closed: VecDeque<ClosedSegment> = VecDeque::new();
     let mut tail = None;
     let count = names.len();
-    for (at, (sequence, name)) in names.into_iter().enumerate() {
+    for (index, (sequence, name)) in names.into_iter().enumerate() {
         let bytes = read(&disk, &name)?;
-        let found = SegmentFile { name, sequence, bytes };
-        let offset = segment(&found, at + 1 == count, &mut replay)?;
-        if at + 1 == count {
-            tail = Some((found, offset));
+        let segment_file = SegmentFile { name, sequence, bytes };
+        let offset = segment(&segment_file, index + 1 == count, &mut replay)?;
+        if index + 1 == count {
+            tail = Some((segment_file, offset));
         } else {
-            let last = replay.as_ref().map_or(0, Replay::last);
-            closed.push_back(ClosedSegment { name: found.name, last });
+            let last = replay.as_ref().map_or(0, ReplayState::last);
+            closed.push_back(ClosedSegment {
+                name: segment_file.name,
+                last,
+            });
         }
     }
-    let (Some(mut replay), Some((found, offset))) = (replay, tail) else {
+    let (Some(mut replay), Some((segment_file, offset))) = (replay, tail) else {
         return Err(Error::Incomplete {
             problem: "it has no segment".to_owned(),
         });
     };
     replay.finish()?;
 
-    let active = reopen(&disk, &found, offset)?;
+    let active = reopen(&disk, &segment_file, offset)?;
     for name in &leftovers {
         disk.remove(name).map_err(io_error("remove", name))?;
     }
@@ -102,42 +105,42 @@ fn read<D: Disk>(disk: &D, name: &str) -> Result<Vec<u8>, Error> {
 }
 
 /// Replays one segment, and returns the end offset of its last valid frame.
-fn segment(found: &SegmentFile, is_last: bool, replay: &mut Option<Replay>) -> Result<usize, Error> {
-    let Some(id) = segment::id_of(&found.bytes) else {
-        return Err(damaged(found, 0, "invalid segment header"));
+fn segment(segment_file: &SegmentFile, is_last: bool, replay: &mut Option<ReplayState>) -> Result<usize, Error> {
+    let Some(id) = segment::id_of(&segment_file.bytes) else {
+        return Err(damaged(segment_file, 0, "invalid segment header"));
     };
     let mut offset = segment::HEAD_LENGTH;
     loop {
-        match frame::read(&id, &found.bytes, offset) {
+        match frame::read(&id, &segment_file.bytes, offset) {
             Read::Frame { records, next } => {
                 let is_start = offset == segment::HEAD_LENGTH;
-                replay_frame(found, is_start, records, replay)
-                    .map_err(|problem| damaged(found, offset as u64, problem))?;
+                replay_frame(segment_file, is_start, records, replay)
+                    .map_err(|problem| damaged(segment_file, offset as u64, problem))?;
                 offset = next;
             }
-            Read::Damaged(problem) => return Err(damaged(found, offset as u64, problem)),
-            Read::Torn if !is_last => return Err(damaged(found, offset as u64, "incomplete frame")),
+            Read::Damaged(problem) => return Err(damaged(segment_file, offset as u64, problem)),
+            Read::Torn if !is_last => return Err(damaged(segment_file, offset as u64, "incomplete frame")),
             Read::Empty | Read::Torn => break,
         }
     }
     if offset == segment::HEAD_LENGTH {
-        return Err(damaged(found, offset as u64, "the first frame is missing"));
+        return Err(damaged(segment_file, offset as u64, "the first frame is missing"));
     }
-    if let Some(later) = frame::find_valid(&id, &found.bytes, offset) {
+    if let Some(later) = frame::find_valid(&id, &segment_file.bytes, offset) {
         let problem = format!("a frame is missing before the valid frame at byte {later}");
-        return Err(damaged(found, offset as u64, problem));
+        return Err(damaged(segment_file, offset as u64, problem));
     }
     Ok(offset)
 }
 
 fn replay_frame(
-    found: &SegmentFile,
+    segment_file: &SegmentFile,
     is_start: bool,
     records: Vec<Record>,
-    replay: &mut Option<Replay>,
+    replay: &mut Option<ReplayState>,
 ) -> Result<(), String> {
     if is_start {
-        return start(found.sequence, &records, replay);
+        return start(segment_file.sequence, &records, replay);
     }
     let Some(replay) = replay else {
         return Err("the first frame is missing".to_owned());
@@ -146,7 +149,7 @@ fn replay_frame(
 }
 
 /// Handles a segment's first frame, which starts the replay or must match its state.
-fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) -> Result<(), String> {
+fn start(name_sequence: u64, records: &[Record], replay: &mut Option<ReplayState>) -> Result<(), String> {
     let [
         Record::Start { sequence, first },
         Record::Snapshot(snapshot),
@@ -160,17 +163,18 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) ->
             "the segment's sequence number {sequence} does not match its file name"
         ));
     }
-    let begins = Replay {
+    let initial = ReplayState {
         first: *first,
         entries: VecDeque::new(),
         snapshot: *snapshot,
         hard_state: state.clone(),
     };
     match replay {
-        None => *replay = Some(begins),
+        None => *replay = Some(initial),
         Some(replay) => {
-            let same = replay.last() + 1 == *first && replay.snapshot == *snapshot && replay.hard_state == *state;
-            if !same {
+            let is_continuous =
+                replay.last() + 1 == *first && replay.snapshot == *snapshot && replay.hard_state == *state;
+            if !is_continuous {
                 return Err("the segment does not continue the previous one".to_owned());
             }
         }
@@ -179,39 +183,42 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) ->
 }
 
 /// Truncates a torn tail, makes the replayed data durable, and opens the segment for appending.
-fn reopen<D: Disk>(disk: &D, found: &SegmentFile, offset: usize) -> Result<ActiveSegment<D::File>, Error> {
-    let file = disk.open(&found.name).map_err(io_error("open", &found.name))?;
-    let (valid, rest) = found.bytes.split_at(offset.min(found.bytes.len()));
+fn reopen<D: Disk>(disk: &D, segment_file: &SegmentFile, offset: usize) -> Result<ActiveSegment<D::File>, Error> {
+    let file = disk
+        .open(&segment_file.name)
+        .map_err(io_error("open", &segment_file.name))?;
+    let (valid, rest) = segment_file.bytes.split_at(offset.min(segment_file.bytes.len()));
     if !segment::is_blank(rest) {
         tracing::info!(
-            segment = found.name,
+            segment = segment_file.name,
             offset,
             "truncating an interrupted write at the end of the raft log"
         );
         disk.set_length(&file, offset as u64)
-            .map_err(io_error("truncate", &found.name))?;
+            .map_err(io_error("truncate", &segment_file.name))?;
     }
-    disk.write_at(&file, 0, valid).map_err(io_error("write", &found.name))?;
-    disk.sync(&file).map_err(io_error("sync", &found.name))?;
+    disk.write_at(&file, 0, valid)
+        .map_err(io_error("write", &segment_file.name))?;
+    disk.sync(&file).map_err(io_error("sync", &segment_file.name))?;
     Ok(ActiveSegment {
-        name: found.name.clone(),
-        id: segment::id_of(&found.bytes).unwrap_or_default(),
-        sequence: found.sequence,
+        name: segment_file.name.clone(),
+        id: segment::id_of(&segment_file.bytes).unwrap_or_default(),
+        sequence: segment_file.sequence,
         file,
         offset: offset as u64,
     })
 }
 
-fn damaged(found: &SegmentFile, offset: u64, problem: impl Into<String>) -> Error {
+fn damaged(segment_file: &SegmentFile, offset: u64, problem: impl Into<String>) -> Error {
     Error::Damaged {
-        name: found.name.clone(),
+        name: segment_file.name.clone(),
         offset,
         problem: problem.into(),
     }
 }
 
 /// The log state during replay.
-struct Replay {
+struct ReplayState {
     /// The index of the first of `entries`, or of the next entry if there is none.
     first: u64,
     entries: VecDeque<Entry>,
@@ -219,7 +226,7 @@ struct Replay {
     hard_state: HardState,
 }
 
-impl Replay {
+impl ReplayState {
     fn last(&self) -> u64 {
         self.first + self.entries.len() as u64 - 1
     }
@@ -251,13 +258,13 @@ impl Replay {
 
     /// Drops the entries that the snapshot covers, and checks for gaps.
     fn finish(&mut self) -> Result<(), Error> {
-        let wanted = self.snapshot.index + 1;
-        if self.first > wanted {
+        let next_index = self.snapshot.index + 1;
+        if self.first > next_index {
             return Err(Error::Incomplete {
-                problem: format!("entries {wanted} to {} are missing", self.first - 1),
+                problem: format!("entries {next_index} to {} are missing", self.first - 1),
             });
         }
-        while self.first < wanted && self.entries.pop_front().is_some() {
+        while self.first < next_index && self.entries.pop_front().is_some() {
             self.first += 1;
         }
         if self.last() < self.snapshot.index || self.last() < self.hard_state.commit {

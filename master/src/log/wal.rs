@@ -272,8 +272,8 @@ fn create_segment<D: Disk>(
     })
 }
 
-fn reach(place: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
-    place.reach().map_err(io_error("write", name))
+fn reach(failpoint: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
+    failpoint.reach().map_err(io_error("write", name))
 }
 
 pub(super) fn io_error(action: &'static str, name: &str) -> impl FnOnce(io::Error) -> Error {

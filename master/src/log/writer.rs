@@ -155,7 +155,7 @@ impl Writer {
             snapshots,
             newest,
             saving: None,
-            waiting: PendingWrites::default(),
+            pending: PendingWrites::default(),
             written: written.clone(),
         };
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
@@ -242,7 +242,7 @@ struct Worker {
     /// The latest snapshot that the log references.
     newest: Position,
     saving: Option<PendingSnapshot>,
-    waiting: PendingWrites,
+    pending: PendingWrites,
     written: Arc<Written>,
 }
 
@@ -256,7 +256,7 @@ impl Worker {
                 match job {
                     Job::Write(write) => {
                         due |= write.must_sync || write.snapshot.is_some();
-                        self.waiting.push(write);
+                        self.pending.push(write);
                     }
                     Job::Compact(snapshot) => self.save(snapshot)?,
                     Job::Saved(position) => {
@@ -266,13 +266,13 @@ impl Worker {
                     }
                     Job::Stop => stop = true,
                 }
-                if stop || self.waiting.bytes >= GROUP_COMMIT_BYTES_MAX {
+                if stop || self.pending.bytes >= GROUP_COMMIT_BYTES_MAX {
                     due = true;
                     break;
                 }
                 next = self.jobs.try_recv().ok();
             }
-            let deferred_for = self.waiting.since.map(|since| since.elapsed());
+            let deferred_for = self.pending.since.map(|since| since.elapsed());
             if due || deferred_for.is_some_and(|time| time >= DEFER_MAX) {
                 self.write()?;
             }
@@ -284,7 +284,7 @@ impl Worker {
 
     /// Waits for the next job. Returns `None` when the deferred writes are due.
     fn receive(&self) -> Option<Job> {
-        let Some(since) = self.waiting.since else {
+        let Some(since) = self.pending.since else {
             return Some(self.jobs.recv().unwrap_or(Job::Stop));
         };
         match self.jobs.recv_timeout(DEFER_MAX.saturating_sub(since.elapsed())) {
@@ -295,21 +295,21 @@ impl Worker {
     }
 
     fn write(&mut self) -> Result<(), WriteError> {
-        let waiting = std::mem::take(&mut self.waiting);
-        let Some(last) = waiting.writes.last() else {
+        let pending = std::mem::take(&mut self.pending);
+        let Some(last) = pending.writes.last() else {
             return Ok(());
         };
         let mut installed = None;
-        for snapshot in waiting.writes.iter().filter_map(|write| write.snapshot.as_ref()) {
+        for snapshot in pending.writes.iter().filter_map(|write| write.snapshot.as_ref()) {
             // The thread of an older snapshot must not still be writing its file.
             self.finish_saving()?;
             self.snapshots.save(snapshot)?;
             installed = Some(position(snapshot));
         }
-        let batches: Vec<Batch<'_>> = waiting.writes.iter().map(batch).collect();
-        let began = Instant::now();
+        let batches: Vec<Batch<'_>> = pending.writes.iter().map(batch).collect();
+        let started = Instant::now();
         self.log.append(&batches)?;
-        self.written.times.observe(began.elapsed());
+        self.written.times.observe(started.elapsed());
         self.written.count(&batches);
         if let Some(position) = installed {
             self.newest = position;
@@ -323,17 +323,17 @@ impl Worker {
     fn save(&mut self, snapshot: Snapshot) -> Result<(), WriteError> {
         self.finish_saving()?;
         let (snapshots, saved) = (self.snapshots.clone(), self.saved.clone());
-        let (place, bytes) = (position(&snapshot), snapshot.data.len() as u64);
+        let (snapshot_position, bytes) = (position(&snapshot), snapshot.data.len() as u64);
         let thread = thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             let _fatal = fatal::OnPanic(fatal::abort);
             let result = snapshots.save(&snapshot);
             // The writer may have stopped.
-            let _ = saved.send(Job::Saved(place));
+            let _ = saved.send(Job::Saved(snapshot_position));
             result
         });
         match thread {
             Ok(thread) => {
-                let position = place;
+                let position = snapshot_position;
                 self.saving = Some(PendingSnapshot {
                     position,
                     bytes,

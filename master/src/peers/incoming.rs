@@ -22,7 +22,7 @@ pub struct Incoming {
 }
 
 /// The sender and recipient of an envelope or snapshot.
-struct Head<'a> {
+struct Routing<'a> {
     protocol: u32,
     cluster_id: &'a str,
     from: u64,
@@ -78,7 +78,7 @@ impl Incoming {
         &self,
         mut stream: impl Stream<Item = Result<Envelope, Status>> + Unpin,
     ) -> Result<StreamEnd, Status> {
-        let mut known = None;
+        let mut last_sender = None;
         loop {
             let next = tokio::select! {
                 next = stream.next() => next,
@@ -87,22 +87,22 @@ impl Incoming {
             let Some(envelope) = next.transpose()? else {
                 return Ok(StreamEnd::default());
             };
-            let head = Head::of(&envelope);
-            if let Err(refusal) = self.check(&head) {
-                return Ok(refused(refusal));
+            let head = Routing::of(&envelope);
+            if let Err(reason) = self.check(&head) {
+                return Ok(rejection(reason));
             }
             let sender = (envelope.from, envelope.from_address.clone());
-            if known.as_ref() != Some(&sender) {
+            if last_sender.as_ref() != Some(&sender) {
                 if !self.shared.book.record_address(sender.0, &sender.1) {
-                    return Ok(refused("too many unknown masters are sending to this one".to_owned()));
+                    return Ok(rejection("too many unknown masters are sending to this one".to_owned()));
                 }
-                known = Some(sender);
+                last_sender = Some(sender);
             }
             for bytes in &envelope.messages {
                 let message = match self.decode(bytes, envelope.from) {
                     Ok(message) if message.get_msg_type() != MessageType::MsgSnapshot => message,
-                    Ok(_) => return Ok(refused("snapshots must be sent with SendSnapshot".to_owned())),
-                    Err(refusal) => return Ok(refused(refusal)),
+                    Ok(_) => return Ok(rejection("snapshots must be sent with SendSnapshot".to_owned())),
+                    Err(reason) => return Ok(rejection(reason)),
                 };
                 self.forward_to_driver(message).await?;
             }
@@ -118,33 +118,33 @@ impl Incoming {
         mut pieces: impl Stream<Item = Result<SnapshotPiece, Status>> + Unpin,
     ) -> Result<StreamEnd, Status> {
         let Some(Body::Head(head)) = self.piece(&mut pieces).await? else {
-            return Ok(refused("the first piece of a snapshot must be its head".to_owned()));
+            return Ok(rejection("the first piece of a snapshot must be its head".to_owned()));
         };
         let checked = self
-            .check(&Head::of_snapshot(&head))
+            .check(&Routing::of_snapshot(&head))
             .and_then(|()| self.snapshot_message(&head));
         let mut message = match checked {
             Ok(message) => message,
-            Err(refusal) => return Ok(refused(refusal)),
+            Err(reason) => return Ok(rejection(reason)),
         };
         let Some(_receiving) = TransferGuard::begin(&self.receiving, head.from) else {
-            let refusal = format!("member {} is already sending a snapshot", head.from);
-            return Ok(refused(refusal));
+            let reason = format!("member {} is already sending a snapshot", head.from);
+            return Ok(rejection(reason));
         };
         let mut data = Vec::new();
         while let Some(body) = self.piece(&mut pieces).await? {
             let Body::Data(piece) = body else {
-                return Ok(refused("the snapshot has a second head".to_owned()));
+                return Ok(rejection("the snapshot has a second head".to_owned()));
             };
-            let wanted = head.data_bytes - data.len() as u64;
-            if piece.len() as u64 > wanted {
-                return Ok(refused(format!(
+            let remaining = head.data_bytes - data.len() as u64;
+            if piece.len() as u64 > remaining {
+                return Ok(rejection(format!(
                     "the snapshot is longer than the {} bytes that its head declares",
                     head.data_bytes
                 )));
             }
-            if !grow(&mut data, piece.len(), head.data_bytes as usize) {
-                return Ok(refused(format!(
+            if !reserve(&mut data, piece.len(), head.data_bytes as usize) {
+                return Ok(rejection(format!(
                     "failed to allocate {} bytes for the snapshot",
                     head.data_bytes
                 )));
@@ -152,14 +152,14 @@ impl Incoming {
             data.extend_from_slice(&piece);
         }
         if (data.len() as u64) < head.data_bytes {
-            return Ok(refused(format!(
+            return Ok(rejection(format!(
                 "the snapshot ends after {} of {} bytes",
                 data.len(),
                 head.data_bytes
             )));
         }
         if crc32c::crc32c(&data) != head.data_crc {
-            return Ok(refused("snapshot checksum mismatch".to_owned()));
+            return Ok(rejection("snapshot checksum mismatch".to_owned()));
         }
         message.mut_snapshot().data = data.into();
         self.forward_to_driver(message).await?;
@@ -181,10 +181,10 @@ impl Incoming {
     }
 
     fn snapshot_message(&self, head: &SnapshotHead) -> Result<Message, String> {
-        let most = self.shared.snapshot_bytes_max;
-        if head.data_bytes > most {
+        let limit = self.shared.snapshot_bytes_max;
+        if head.data_bytes > limit {
             return Err(format!(
-                "the snapshot has {} bytes, and the limit is {most}",
+                "the snapshot has {} bytes, and the limit is {limit}",
                 head.data_bytes
             ));
         }
@@ -196,7 +196,7 @@ impl Incoming {
     }
 
     fn decode(&self, bytes: &[u8], from: u64) -> Result<Message, String> {
-        let message = proffer_replication::decode(bytes).map_err(|refusal| refusal.to_string())?;
+        let message = proffer_replication::decode(bytes).map_err(|reason| reason.to_string())?;
         if message.from != from || message.to != self.shared.me.member {
             return Err(format!(
                 "a message from member {} to member {} does not belong on the stream from member {from} to \
@@ -207,7 +207,7 @@ impl Incoming {
         Ok(message)
     }
 
-    fn check(&self, head: &Head<'_>) -> Result<(), String> {
+    fn check(&self, head: &Routing<'_>) -> Result<(), String> {
         let me = &self.shared.me;
         if head.protocol != PROTOCOL {
             return Err(format!(
@@ -254,7 +254,7 @@ impl Incoming {
     }
 }
 
-impl<'a> Head<'a> {
+impl<'a> Routing<'a> {
     fn of(envelope: &'a Envelope) -> Self {
         Self {
             protocol: envelope.protocol,
@@ -278,33 +278,36 @@ impl<'a> Head<'a> {
 
 /// A guard that allows one snapshot transfer for each member.
 struct TransferGuard {
-    all: Arc<Mutex<BTreeSet<u64>>>,
+    active: Arc<Mutex<BTreeSet<u64>>>,
     from: u64,
 }
 
 impl TransferGuard {
-    fn begin(all: &Arc<Mutex<BTreeSet<u64>>>, from: u64) -> Option<Self> {
-        let is_first = all.lock().insert(from);
-        is_first.then(|| Self { all: all.clone(), from })
+    fn begin(active: &Arc<Mutex<BTreeSet<u64>>>, from: u64) -> Option<Self> {
+        let is_first = active.lock().insert(from);
+        is_first.then(|| Self {
+            active: active.clone(),
+            from,
+        })
     }
 }
 
 impl Drop for TransferGuard {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.from);
+        self.active.lock().remove(&self.from);
     }
 }
 
-fn refused(refusal: String) -> StreamEnd {
-    StreamEnd { refusal: Some(refusal) }
+fn rejection(reason: String) -> StreamEnd {
+    StreamEnd { refusal: Some(reason) }
 }
 
 /// Reserves space for a piece. Memory grows with the data received, not with the declared size, and never exceeds that.
-fn grow(data: &mut Vec<u8>, piece: usize, whole: usize) -> bool {
+fn reserve(data: &mut Vec<u8>, piece: usize, declared: usize) -> bool {
     let needed = data.len() + piece;
     if needed <= data.capacity() {
         return true;
     }
-    let room = (data.capacity() * 2).clamp(needed, whole.max(needed));
-    data.try_reserve_exact(room - data.len()).is_ok()
+    let capacity = (data.capacity() * 2).clamp(needed, declared.max(needed));
+    data.try_reserve_exact(capacity - data.len()).is_ok()
 }

@@ -40,7 +40,7 @@ pub(super) async fn to_leaders(shared: Arc<Shared>) {
         let id = *leader.borrow_and_update();
         let introduce = async {
             match id.filter(|id| *id != shared.me.member) {
-                Some(id) => to(&shared, id).await,
+                Some(id) => introduce_repeatedly(&shared, id).await,
                 None => std::future::pending().await,
             }
         };
@@ -55,11 +55,11 @@ pub(super) async fn to_leaders(shared: Arc<Shared>) {
 /// their addresses could not find each other.
 pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
     let mut leader = shared.leader.subscribe();
-    let ask_all = async {
+    let probe_all = async {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member);
         loop {
             for address in &addresses {
-                match ask(&shared, address).await {
+                match send_introduction(&shared, address).await {
                     Ok(peer) if peer.member != shared.me.member => {
                         shared.book.record_address(peer.member, address);
                     }
@@ -74,15 +74,15 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
         // An error means that the master is stopping.
         _ = leader.wait_for(Option::is_some) => {}
         () = shared.events.closed() => {}
-        () = ask_all => {}
+        () = probe_all => {}
     }
 }
 
 /// Introduces this master repeatedly, because a re-elected leader has forgotten uncommitted introductions.
-async fn to(shared: &Shared, id: u64) {
+async fn introduce_repeatedly(shared: &Shared, id: u64) {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member ^ id);
     loop {
-        let wait = match attempt(shared, id).await {
+        let wait = match introduce_to_leader(shared, id).await {
             Ok(()) => REPEAT_INTERVAL,
             Err(reason) => {
                 tracing::debug!(member = id, reason, "failed to introduce this master to the leader");
@@ -93,9 +93,9 @@ async fn to(shared: &Shared, id: u64) {
     }
 }
 
-async fn attempt(shared: &Shared, id: u64) -> Result<(), String> {
+async fn introduce_to_leader(shared: &Shared, id: u64) -> Result<(), String> {
     let address = shared.book.address(id).ok_or("its address is not known yet")?;
-    let peer = ask(shared, &address).await?;
+    let peer = send_introduction(shared, &address).await?;
     if peer.member != id {
         return Err(format!("member {} is at its address", peer.member));
     }
@@ -107,14 +107,14 @@ async fn attempt(shared: &Shared, id: u64) -> Result<(), String> {
 }
 
 /// Introduces this master, and returns the peer's introduction.
-async fn ask(shared: &Shared, address: &str) -> Result<Introduction, String> {
+async fn send_introduction(shared: &Shared, address: &str) -> Result<Introduction, String> {
     let mut client = shared.dial.connect(address).await?;
     let call = client.introduce(shared.me.introduction(None));
-    let answer = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-    let answer = answer.map_err(|_| "request timed out")?;
-    let answer = answer.map_err(|status| dial::reason_of(&status))?.into_inner();
-    if answer.cluster_id.as_ref() != Some(&shared.me.cluster_id) {
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
+    let response = response.map_err(|_| "request timed out")?;
+    let response = response.map_err(|status| dial::reason_of(&status))?.into_inner();
+    if response.cluster_id.as_ref() != Some(&shared.me.cluster_id) {
         return Err("the master at this address belongs to another cluster".to_owned());
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -44,18 +44,18 @@ pub(super) async fn maintain(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
         shared,
         id,
         queue,
-        lost: false,
+        is_loss_reported: false,
         is_logged: false,
     };
     loop {
         let activity = stream.shared.book.activity(id);
         if let Some(address) = stream.shared.book.address(id) {
-            let began = Instant::now();
+            let started = Instant::now();
             stream.queue.open();
-            let end = stream.run(&address).await;
+            let disconnect = stream.run(&address).await;
             stream.queue.close();
-            stream.report(&address, end).await;
-            if began.elapsed() > 2 * BACKOFF_MAX {
+            stream.report(&address, disconnect).await;
+            if started.elapsed() > 2 * BACKOFF_MAX {
                 backoff.reset();
             }
         }
@@ -72,7 +72,7 @@ struct Outgoing {
     id: u64,
     queue: Arc<Queue>,
     /// True if message loss was reported to the driver since the last connection.
-    lost: bool,
+    is_loss_reported: bool,
     /// True if a failure was logged since the last accepted stream.
     is_logged: bool,
 }
@@ -85,7 +85,7 @@ impl Outgoing {
             Err(ConnectError::OtherCluster) => return Disconnect::OtherCluster,
             Err(error) => return Disconnect::Broken(error.to_string()),
         };
-        self.lost = false;
+        self.is_loss_reported = false;
         let envelopes = Envelopes {
             head: Envelope {
                 protocol: PROTOCOL,
@@ -96,7 +96,7 @@ impl Outgoing {
                 messages: Vec::new(),
             },
             queue: self.queue.clone(),
-            greeted: false,
+            is_header_sent: false,
         };
         let activity = self.shared.book.activity(self.id);
         let call = client.deliver(envelopes);
@@ -106,7 +106,7 @@ impl Outgoing {
         let mut is_settled = false;
         loop {
             tokio::select! {
-                answer = &mut call => return end(answer.map(|answer| answer.into_inner().refusal)),
+                response = &mut call => return disconnect_reason(response.map(|response| response.into_inner().refusal)),
                 () = &mut settled, if !is_settled => {
                     tracing::info!(member = self.id, address, "connected to peer");
                     (is_settled, self.is_logged) = (true, false);
@@ -125,9 +125,9 @@ impl Outgoing {
     }
 
     /// Reports a disconnect: to the driver once for each connection, and to the log once for each accepted stream.
-    async fn report(&mut self, address: &str, end: Disconnect) {
+    async fn report(&mut self, address: &str, disconnect: Disconnect) {
         let member = self.id;
-        match &end {
+        match &disconnect {
             Disconnect::Moved => tracing::info!(member, address, "peer's address changed"),
             Disconnect::Refused(reason) if self.shared.book.is_first_occurrence(reason) => {
                 tracing::error!(member, address, reason, "peer rejects this master's messages");
@@ -150,14 +150,14 @@ impl Outgoing {
                 tracing::debug!(member, address, reason, "peer is still unreachable")
             }
         }
-        if !std::mem::replace(&mut self.lost, true) {
+        if !std::mem::replace(&mut self.is_loss_reported, true) {
             self.shared.emit(Event::Unreachable(member)).await;
         }
     }
 }
 
-fn end(answer: Result<Option<String>, Status>) -> Disconnect {
-    match answer {
+fn disconnect_reason(response: Result<Option<String>, Status>) -> Disconnect {
+    match response {
         Ok(Some(refusal)) => Disconnect::Refused(refusal),
         Ok(None) => Disconnect::Broken("the peer closed the stream".to_owned()),
         Err(status) if status.code() == tonic::Code::InvalidArgument => {
@@ -171,14 +171,14 @@ fn end(answer: Result<Option<String>, Status>) -> Disconnect {
 struct Envelopes {
     head: Envelope,
     queue: Arc<Queue>,
-    greeted: bool,
+    is_header_sent: bool,
 }
 
 impl Stream for Envelopes {
     type Item = Envelope;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Envelope>> {
-        if !std::mem::replace(&mut self.greeted, true) {
+        if !std::mem::replace(&mut self.is_header_sent, true) {
             // The first envelope is empty, so that the peer learns the sender's id and address immediately.
             return Poll::Ready(Some(self.head.clone()));
         }

@@ -35,15 +35,15 @@ struct State {
 /// The send queue of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    bounds: QueueLimits,
+    limits: QueueLimits,
     state: Mutex<State>,
     overflowed: Notify,
 }
 
 impl Queue {
-    pub(super) fn new(bounds: QueueLimits) -> Self {
+    pub(super) fn new(limits: QueueLimits) -> Self {
         Self {
-            bounds,
+            limits,
             ..Self::default()
         }
     }
@@ -55,8 +55,8 @@ impl Queue {
         if !state.open {
             return;
         }
-        let full = state.messages.len() >= self.bounds.messages
-            || (!state.messages.is_empty() && state.bytes + size > self.bounds.bytes);
+        let full = state.messages.len() >= self.limits.messages
+            || (!state.messages.is_empty() && state.bytes + size > self.limits.bytes);
         if full {
             state.messages = VecDeque::new();
             state.bytes = 0;
@@ -89,12 +89,12 @@ impl Queue {
     pub(super) fn poll_take(&self, context: &Context<'_>, bytes: usize) -> Poll<Vec<Message>> {
         let mut state = self.state.lock();
         let mut taken = Vec::new();
-        let mut room = bytes;
+        let mut budget = bytes;
         while let Some(&(size, _)) = state.messages.front()
-            && (taken.is_empty() || size <= room)
+            && (taken.is_empty() || size <= budget)
             && let Some((_, message)) = state.messages.pop_front()
         {
-            room = room.saturating_sub(size);
+            budget = budget.saturating_sub(size);
             state.bytes -= size;
             taken.push(message);
         }
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_everything_and_tells_once() {
-        for bounds in [
+        for limits in [
             QueueLimits {
                 messages: 3,
                 bytes: 1 << 20,
@@ -176,7 +176,7 @@ mod tests {
                 bytes: 3500,
             },
         ] {
-            let queue = Queue::new(bounds);
+            let queue = Queue::new(limits);
             queue.open();
             for index in 1..=4 {
                 queue.push(message(index, 1000));

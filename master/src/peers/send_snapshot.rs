@@ -45,13 +45,13 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
         data_crc: crc32c::crc32c(data),
     };
     let (pieces, body) = mpsc::channel(2);
-    let within = shared.snapshot_timeouts.piece;
+    let piece_timeout = shared.snapshot_timeouts.piece;
     let feed = async move {
         let head = std::iter::once(Body::Head(head));
         let data = data.chunks(PIECE_BYTES).map(|piece| Body::Data(piece.to_vec()));
         for body in head.chain(data) {
             let piece = SnapshotPiece { body: Some(body) };
-            match tokio::time::timeout(within, pieces.send(piece)).await {
+            match tokio::time::timeout(piece_timeout, pieces.send(piece)).await {
                 Ok(Ok(())) => {}
                 // The call has ended, and its result has the reason.
                 Ok(Err(_)) => std::future::pending().await,
@@ -62,22 +62,22 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
     };
     let call = client.send_snapshot(ReceiverStream::new(body));
     tokio::pin!(call);
-    let taken = tokio::select! {
-        answer = &mut call => return end(answer),
-        taken = feed => taken,
+    let is_complete = tokio::select! {
+        response = &mut call => return transfer_result(response),
+        is_complete = feed => is_complete,
     };
-    if !taken {
+    if !is_complete {
         return Err("the transfer stalled".to_owned());
     }
     match tokio::time::timeout(shared.snapshot_timeouts.answer, call).await {
-        Ok(answer) => end(answer),
+        Ok(response) => transfer_result(response),
         Err(_) => Err("timed out waiting for the acknowledgement".to_owned()),
     }
 }
 
-fn end(answer: Result<Response<proffer_proto::raft::StreamEnd>, Status>) -> Result<(), String> {
-    match answer {
-        Ok(answer) => answer.into_inner().refusal.map_or(Ok(()), Err),
+fn transfer_result(response: Result<Response<proffer_proto::raft::StreamEnd>, Status>) -> Result<(), String> {
+    match response {
+        Ok(response) => response.into_inner().refusal.map_or(Ok(()), Err),
         Err(status) => Err(dial::reason_of(&status)),
     }
 }

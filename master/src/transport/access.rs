@@ -60,7 +60,7 @@ impl Service {
                 hostname: agent.info().hostname.clone(),
             })
             .collect();
-        agents.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+        agents.sort_unstable_by(|left, right| left.id.cmp(&right.id));
         agents
     }
 }
@@ -71,9 +71,9 @@ impl Access for Service {
         let owner = authentication::owner(request.extensions());
         let token = authentication::token(&request.metadata().clone().into_headers());
         let mut call = Box::new(request.into_inner());
-        if let Some(call::Body::Pass(asked)) = call.body {
+        if let Some(call::Body::Pass(pass_request)) = call.body {
             let name = owner.caller.name().to_owned();
-            let pass = self.agents.pass(owner.caller, &name, asked).await?;
+            let pass = self.agents.pass(owner.caller, &name, pass_request).await?;
             let body = Some(answer::Body::Pass(pass));
             return Ok(Response::new(access::Answer { body }));
         }
@@ -102,8 +102,8 @@ impl Access for Service {
                 task.token = Some(token.to_string());
             }
             Some(answer::Body::Page(page)) => {
-                let visitor = token.map(|token| LoginUser { owner, token: token.id });
-                page.code = visitor.map(|visitor| self.codes.issue(visitor, Instant::now()));
+                let user = token.map(|token| LoginUser { owner, token: token.id });
+                page.code = user.map(|user| self.codes.issue(user, Instant::now()));
             }
             _ => {}
         }

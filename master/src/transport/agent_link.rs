@@ -53,10 +53,10 @@ impl AgentLink for Service {
         let address = caller.map_or_else(String::new, |caller| caller.address.to_string());
         let credential = caller.and_then(Caller::credential).map(str::to_owned);
         let connection = self.handle.new_connection();
-        let (left, has_left) = oneshot::channel::<()>();
+        let (close_sender, closed) = oneshot::channel::<()>();
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.bounds, move || {
-            drop(left);
+            drop(close_sender);
             handle.end(ClosedStream::Agent(connection));
         });
         let link = Link {
@@ -70,7 +70,7 @@ impl AgentLink for Service {
         tokio::spawn(async move {
             tokio::select! {
                 () = link.read(request.into_inner(), outbox) => {}
-                _ = has_left => {}
+                _ = closed => {}
             }
         });
         Ok(Response::new(reader))

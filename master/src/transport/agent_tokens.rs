@@ -32,8 +32,13 @@ impl AgentTokens {
     }
 
     /// Issues a scoped token. `name` is the caller's name as the agent sees it.
-    pub(super) async fn pass(&self, caller: Caller, name: &str, asked: PassRequest) -> Result<PassAnswer, Status> {
-        let body = Some(call::Body::Pass(asked.clone()));
+    pub(super) async fn pass(
+        &self,
+        caller: Caller,
+        name: &str,
+        pass_request: PassRequest,
+    ) -> Result<PassAnswer, Status> {
+        let body = Some(call::Body::Pass(pass_request.clone()));
         let call = driver::Request::Access {
             caller,
             call: Box::new(Call { body }),
@@ -43,15 +48,15 @@ impl AgentTokens {
             Answer::Access(answer) => answer.body,
             _ => None,
         };
-        let Some(answer::Body::Pass(pass)) = answer else {
+        let Some(answer::Body::Pass(grant)) = answer else {
             return Err(Status::internal("internal error: unexpected response to this call"));
         };
-        let issued = issue(self.authority.as_deref(), name, &asked, pass);
+        let issued = issue(self.authority.as_deref(), name, &pass_request, grant);
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))
     }
 
     /// Adds the caller's scoped token to a request. If none can be issued, the agent's rejection explains why.
-    pub(super) async fn admit(&self, caller: &Caller, request: Request, asked: PassRequest) -> Request {
+    pub(super) async fn authorize(&self, caller: &Caller, request: Request, pass_request: PassRequest) -> Request {
         let Some(authority) = &self.authority else {
             return request;
         };
@@ -61,14 +66,14 @@ impl AgentTokens {
             true => (Caller::Administrator, PAGES),
             false => (caller.clone(), caller.name()),
         };
-        let Ok(pass) = self.pass(caller, name, asked).await else {
+        let Ok(grant) = self.pass(caller, name, pass_request).await else {
             return request;
         };
-        let connector = pass
+        let connector = grant
             .credential
             .map(|agent| Connector::to_agent(authority.pin(), &agent));
         let request = request.over(connector);
-        match &pass.token {
+        match &grant.token {
             Some(token) => request.token(token),
             None => request,
         }

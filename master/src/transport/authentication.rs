@@ -61,10 +61,10 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 }
 
 /// Authorizes a call that does not reach the core.
-pub(super) fn check(handle: &Handle, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
-    permit(&handle.access(), caller, need).map_err(|refusal| match refusal {
+pub(super) fn check(handle: &Handle, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
+    permit(&handle.access(), caller, required).map_err(|refusal| match refusal {
         access::AuthError::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
-        access::AuthError::Forbidden(why) => Refusal::new(StatusCode::FORBIDDEN, why),
+        access::AuthError::Forbidden(reason) => Refusal::new(StatusCode::FORBIDDEN, reason),
     })
 }
 
@@ -79,15 +79,15 @@ pub(super) async fn authenticate_request(
         Some(peer) => (Some(peer.address.ip()), peer.machine.is_some()),
         None => (None, false),
     };
-    let known = state.handle.access();
+    let access = state.handle.access();
     if peer
         .as_ref()
-        .is_some_and(|peer| !state.plain.allows(peer, known.is_closed()))
+        .is_some_and(|peer| !state.plain.allows(peer, access.is_closed()))
         && !is_health_check(request.uri().path())
     {
         return state.plain.refuse(&request);
     }
-    let owner = match state.find(request.uri().path(), request.headers(), known.is_closed()) {
+    let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
         Ok(Some(owner)) => owner,
         Ok(None) => Owner {
             caller: Caller::Unknown(address),
@@ -98,7 +98,7 @@ pub(super) async fn authenticate_request(
             return unauthorized(request.headers(), &refusal.to_string());
         }
     };
-    if owner.caller.is_unknown() && known.is_closed() && !is_machine {
+    if owner.caller.is_unknown() && access.is_closed() && !is_machine {
         return match method(request.uri().path()) {
             // The join token is in the request body. The cluster id is not revealed before it is checked.
             Some(RequiredPermission::Nothing) => {
@@ -121,24 +121,24 @@ pub(super) async fn authenticate_request(
     }
     let path = request.uri().path();
     if let (Caller::Unknown(Some(address)), false) = (&owner.caller, is_machine)
-        && let Some(what) = caller_label(path)
+        && let Some(label) = caller_label(path)
     {
-        state.unauthenticated_callers.note(what, *address);
+        state.unauthenticated_callers.note(label, *address);
     }
     let (address, caller) = (request.uri().clone(), owner.caller.clone());
     // A master that forwards a request reports the client's address.
     let forwarded_for = request.headers().get(FORWARDED_FOR).filter(|_| is_machine).cloned();
-    let from = move || match forwarded_for
+    let client_address = move || match forwarded_for
         .as_ref()
         .and_then(|forwarded_for| forwarded_for.to_str().ok())
     {
         Some(forwarded_for) => forwarded_for.to_owned(),
         None => peer.map_or_else(String::new, |peer| peer.address.ip().to_string()),
     };
-    let answer = async {
+    let handler = async {
         // A machine's certificate determines what it may call.
-        let is_plain_machine = is_machine && owner.caller.is_unknown();
-        if !is_plain_machine && let Err(refusal) = check_path(&state.handle, &owner.caller, request.uri().path()) {
+        let is_certificate_only = is_machine && owner.caller.is_unknown();
+        if !is_certificate_only && let Err(refusal) = check_path(&state.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
                 true => status::of_refusal(&refusal).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &refusal),
@@ -148,16 +148,19 @@ pub(super) async fn authenticate_request(
         request.extensions_mut().insert(owner);
         next.run(request).await
     };
-    state.audit.watch(&caller, from, address.path(), answer).await
+    state
+        .audit
+        .record_request(&caller, client_address, address.path(), handler)
+        .await
 }
 
 /// Returns the label of an unauthenticated request in `access status`. The core tracks schedulers and agents itself.
 fn caller_label(path: &str) -> Option<&'static str> {
-    let Some((name, need)) = METHODS.iter().find(|(known, _)| *known == path) else {
+    let Some((name, required)) = METHODS.iter().find(|(method_path, _)| *method_path == path) else {
         let is_known = is_health_check(path) || path.ends_with("/api/v1/scheduler");
         return (!is_known).then_some("requests over HTTP");
     };
-    match need {
+    match required {
         RequiredPermission::Master => Some("a master without the cluster's key"),
         RequiredPermission::Agent
         | RequiredPermission::Run
@@ -169,30 +172,30 @@ fn caller_label(path: &str) -> Option<&'static str> {
 
 /// Authorizes a request as far as its path allows.
 fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusal> {
-    let below = path.strip_prefix("/master").unwrap_or(path);
-    let need = match method(path) {
-        Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_no_machine(handle, caller),
+    let route = path.strip_prefix("/master").unwrap_or(path);
+    let required = match method(path) {
+        Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_machine_only_call(handle, caller),
         // Only a caller who may run frameworks can have a stream.
         Some(RequiredPermission::Stream) => RequiredPermission::Run,
-        Some(need) => need,
-        None if is_health_check(path) || below.starts_with("/api/") => RequiredPermission::Nothing,
-        None if matches!(below, "/metrics" | "/metrics/snapshot") => RequiredPermission::Metrics,
-        None if matches!(below, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
+        Some(required) => required,
+        None if is_health_check(path) || route.starts_with("/api/") => RequiredPermission::Nothing,
+        None if matches!(route, "/metrics" | "/metrics/snapshot") => RequiredPermission::Metrics,
+        None if matches!(route, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
         None if login::is_open(path) => RequiredPermission::Nothing,
         None => RequiredPermission::Some(Right::List),
     };
-    check(handle, caller, need)
+    check(handle, caller, required)
 }
 
 /// Authorizes a machine-only call without a certificate. Only a full administrator, who could issue one, may make it.
-fn check_no_machine(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
-    let known = handle.access();
-    match Permissions::of(&known, caller) {
+fn check_machine_only_call(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
+    let access = handle.access();
+    match Permissions::of(&access, caller) {
         Permissions::All => Ok(()),
         _ => {
             let name = caller.name();
-            let why = format!("this call is only for masters and agents, and {name} is neither");
-            Err(Refusal::new(StatusCode::FORBIDDEN, why))
+            let reason = format!("this call is only for masters and agents, and {name} is neither");
+            Err(Refusal::new(StatusCode::FORBIDDEN, reason))
         }
     }
 }
@@ -203,7 +206,7 @@ fn is_page(path: &str) -> bool {
 
 impl Authentication {
     /// Authenticates the request's credential. Returns `None` if it has none.
-    fn find(
+    fn authenticate_headers(
         &self,
         path: &str,
         headers: &HeaderMap,

@@ -28,9 +28,9 @@ impl Service {
 
 /// An iterator over the chunks of a backup file.
 #[derive(Debug)]
-pub(super) struct Pieces(Bytes);
+pub(super) struct Chunks(Bytes);
 
-impl Iterator for Pieces {
+impl Iterator for Chunks {
     type Item = Result<BackupPiece, Status>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -42,15 +42,15 @@ impl Iterator for Pieces {
 
 #[tonic::async_trait]
 impl Backups for Service {
-    type TakeStream = Iter<Pieces>;
+    type TakeStream = Iter<Chunks>;
 
     async fn take(&self, _: Request<TakeBackup>) -> Result<Response<Self::TakeStream>, Status> {
         let answer = status::send(&self.handle, |reply| driver::Request::Backup { reply }).await?;
-        let kept = answer.map_err(|error| masters::refusal(&self.handle, error))?;
+        let registry = answer.map_err(|error| masters::refusal(&self.handle, error))?;
         let me = self.me.clone();
         let encoding =
-            tokio::task::spawn_blocking(move || backup::encode(&me.cluster_id, &me.cluster, &me.version, &kept));
+            tokio::task::spawn_blocking(move || backup::encode(&me.cluster_id, &me.cluster, &me.version, &registry));
         let file = encoding.await.map_err(|_| status::stopping())?;
-        Ok(Response::new(tokio_stream::iter(Pieces(file.into()))))
+        Ok(Response::new(tokio_stream::iter(Chunks(file.into()))))
     }
 }

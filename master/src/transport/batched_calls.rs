@@ -20,10 +20,10 @@ pub(super) trait Message: Send + 'static {
 }
 
 /// Forwards calls to the driver until the client closes the stream or stops reading replies.
-pub(super) async fn take<M: Message>(
+pub(super) async fn forward_calls<M: Message>(
     handle: Handle,
     mut incoming: Streaming<M>,
-    intake: CallAdmission,
+    admission: CallAdmission,
     request: impl Fn(Vec<(Ticket, M::Call)>) -> Request,
 ) {
     loop {
@@ -39,12 +39,12 @@ pub(super) async fn take<M: Message>(
         let calls = match calls {
             Ok(calls) if calls.is_empty() => continue,
             Ok(calls) => calls,
-            Err(status) => return intake.fail(status),
+            Err(status) => return admission.fail(status),
         };
-        if !intake.wait(calls.len() as u32).await {
+        if !admission.wait(calls.len() as u32).await {
             return;
         }
-        let tickets = intake.tickets(calls.iter().map(|(number, _)| *number));
+        let tickets = admission.tickets(calls.iter().map(|(number, _)| *number));
         let calls = tickets.into_iter().zip(calls.into_iter().map(|(_, call)| call));
         if handle.send(request(calls.collect())).await.is_err() {
             return;

@@ -42,11 +42,11 @@ const RENEW: &str = "/proffer.api.v1.Keys/Renew";
 
 /// Checks that this kind of machine may call the service.
 fn check_service(machine: &Machine, path: &str) -> Result<(), &'static str> {
-    let of_agents = path.starts_with(AGENT_LINK) || path == RENEW;
+    let is_agent_service = path.starts_with(AGENT_LINK) || path == RENEW;
     match machine {
         _ if path.starts_with(JOINING) => Ok(()),
-        Machine::Agent { .. } if !of_agents => Err("an agent certificate is valid only for the agent link"),
-        Machine::Master { .. } if of_agents => Err("a master certificate is not valid for the agent link"),
+        Machine::Agent { .. } if !is_agent_service => Err("an agent certificate is valid only for the agent link"),
+        Machine::Master { .. } if is_agent_service => Err("a master certificate is not valid for the agent link"),
         _ => Ok(()),
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn refused(refusal: &Refusal) -> Response {
 }
 
 /// Returns the response after a handler panicked.
-pub(super) fn broken(grpc: bool) -> Response {
+pub(super) fn internal_error(grpc: bool) -> Response {
     let error = "internal error; see the master's log";
     if grpc {
         return Status::internal(error).into_http();

@@ -92,29 +92,29 @@ impl Raft for Service {
     }
 
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
-        let who = request.into_inner();
-        raft::check(&who)?;
-        let Some(asked) = &self.0.asked else {
+        let peer = request.into_inner();
+        raft::check(&peer)?;
+        let Some(peer_calls) = &self.0.peer_calls else {
             return Err(Status::failed_precondition(
                 "this master was started with --join, and does not form a group with --peers",
             ));
         };
         // The response does not depend on whether the call is queued.
-        let _ = asked.try_send(PeerCall::Introduced(who));
+        let _ = peer_calls.try_send(PeerCall::Introduced(peer));
         Ok(Response::new(self.0.introduction.clone()))
     }
 
     async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
-        let Some(asked) = &self.0.asked else {
+        let Some(peer_calls) = &self.0.peer_calls else {
             let refusal = "this master was started with --join, and cannot be an initial member".to_owned();
             return Ok(Response::new(Founded { refusal: Some(refusal) }));
         };
-        let (reply, answered) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let founding = request.into_inner();
         let unavailable = |()| Status::unavailable(NOT_FORMED);
-        let founded = asked.send(PeerCall::Founded { founding, reply }).await;
+        let founded = peer_calls.send(PeerCall::Founded { founding, reply }).await;
         founded.map_err(|_| unavailable(()))?;
-        let answer = answered.await.map_err(|_| unavailable(()))?;
+        let answer = response.await.map_err(|_| unavailable(()))?;
         Ok(Response::new(answer))
     }
 

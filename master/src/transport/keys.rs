@@ -29,11 +29,11 @@ impl Service {
         self.rotation.as_ref().ok_or_else(|| Status::failed_precondition(text))
     }
 
-    fn refused(&self, refusal: &RotationError) -> Status {
-        match refusal {
+    fn refused(&self, error: &RotationError) -> Status {
+        match error {
             RotationError::NotLeading => status::not_leader(self.handle.leader()),
-            RotationError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
-            _ => Status::failed_precondition(refusal.to_string()),
+            RotationError::PublicKey(_) => Status::invalid_argument(error.to_string()),
+            _ => Status::failed_precondition(error.to_string()),
         }
     }
 }
@@ -49,9 +49,9 @@ impl Keys for Service {
         audit_events::record_call_name("ROTATE_KEY");
         let rotation = Arc::clone(self.rotation()?);
         // Spawned, so that the rotation continues if the caller disconnects.
-        let led = tokio::spawn(async move { rotation.lead().await }).await;
-        let led = led.map_err(|_| status::stopping())?;
-        led.map(Response::new).map_err(|refusal| self.refused(&refusal))
+        let result = tokio::spawn(async move { rotation.lead().await }).await;
+        let result = result.map_err(|_| status::stopping())?;
+        result.map(Response::new).map_err(|error| self.refused(&error))
     }
 
     async fn next(&self, request: Request<AwaitKey>) -> Result<Response<NextKey>, Status> {
@@ -80,6 +80,6 @@ impl Keys for Service {
             return Err(Status::permission_denied("this call requires an agent certificate"));
         };
         let renewed = self.rotation()?.renew(credential, &request.get_ref().public_key);
-        renewed.map(Response::new).map_err(|refusal| self.refused(&refusal))
+        renewed.map(Response::new).map_err(|error| self.refused(&error))
     }
 }

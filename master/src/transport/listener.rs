@@ -118,7 +118,7 @@ async fn respond(mut router: Router, request: Request) -> Response {
         Ok(Err(never)) => match never {},
         Err(_) => {
             tracing::error!(path, "request handler panicked; please report the panic message above");
-            error_responses::broken(grpc)
+            error_responses::internal_error(grpc)
         }
     }
 }
@@ -135,11 +135,11 @@ async fn connection(
         tracing::debug!(%error, %address, "failed to set socket options");
         return;
     }
-    let mut place = pending_connections.enter(address.ip());
+    let mut slot = pending_connections.enter(address.ip());
     let opened = tokio::select! {
         // Boxed, so that the handshake's memory is freed afterwards.
         opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(open(stream, &port))) => opened,
-        () = place.lost() => return,
+        () = slot.lost() => return,
         () = signalled(&mut stopped) => return,
     };
     let caller = |is_encrypted, machine| Caller {
@@ -148,9 +148,9 @@ async fn connection(
         machine,
     };
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, place, caller(false, None), port, stopped)).await,
+        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, caller(false, None), port, stopped)).await,
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            Box::pin(serve_http(stream, place, caller(true, machine), port, stopped)).await
+            Box::pin(serve_http(stream, slot, caller(true, machine), port, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
         Err(_) => tracing::debug!(%address, "closing a connection that sent nothing"),
@@ -176,7 +176,7 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     }
 }
 
-async fn serve_http<S>(stream: S, place: PendingSlot, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
+async fn serve_http<S>(stream: S, slot: PendingSlot, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -187,10 +187,10 @@ where
     let handler = move |mut request: Request| {
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(handler_closer.clone());
-        let refused = guard::check(&request, &hosts).err();
+        let rejection = guard::check(&request, &hosts).err();
         let router = routers.borrow().clone();
         async move {
-            match refused {
+            match rejection {
                 Some(refusal) => error_responses::refused(&refusal),
                 None => respond(router, request).await,
             }
@@ -209,7 +209,7 @@ where
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX);
     let stop = signalled(&mut stopped);
     let result = tokio::select! {
-        result = proffer_http::connection::serve(&builder, CoalescingStream::new(stream), place, handler, stop) => result,
+        result = proffer_http::connection::serve(&builder, CoalescingStream::new(stream), slot, handler, stop) => result,
         () = closer.close_requested() => {
             tracing::debug!(%address, "closing a connection whose client is not reading");
             return;

@@ -120,8 +120,8 @@ pub fn router(
     handle: Handle,
     incoming: Incoming,
     founders: Founders,
-    about: MasterDescription,
-    bounds: QueueLimits,
+    description: MasterDescription,
+    limits: QueueLimits,
     dial: Dial,
     security: Security,
 ) -> Router {
@@ -132,9 +132,9 @@ pub fn router(
         plain,
         codes,
     } = security;
-    let scheduler = SchedulerServer::new(scheduler::Service::new(handle.clone(), bounds));
+    let scheduler = SchedulerServer::new(scheduler::Service::new(handle.clone(), limits));
     let me = incoming.me().clone();
-    let context = operator_http::Context::new(handle.clone(), me.clone(), about.clone());
+    let context = operator_http::Context::new(handle.clone(), me.clone(), description.clone());
     let forwarding = operator_http::forward::Forwarding::new(context.clone(), dial);
     let operator = OperatorServer::new(operator::Service::new(context.clone()));
     let operator = operator.max_decoding_message_size(CALL_BYTES_MAX);
@@ -143,9 +143,9 @@ pub fn router(
         operator: operator.clone(),
     };
     let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
-    let cluster = cluster_id::Cluster::new(&me.cluster_id, &about.cluster);
-    let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), bounds));
-    let state = StateServer::new(state_store::Service::new(handle.clone(), bounds, authority.clone()));
+    let cluster = cluster_id::Cluster::new(&me.cluster_id, &description.cluster);
+    let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), limits));
+    let state = StateServer::new(state_store::Service::new(handle.clone(), limits, authority.clone()));
     let backups = BackupsServer::new(backups::Service::new(handle.clone(), me.clone()));
     let masters = MastersServer::new(masters::Service::new(handle.clone()));
     let unauthenticated_callers = UnauthenticatedCallers::default();
@@ -187,7 +187,7 @@ pub fn router(
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
         .route(large_grpc_responses::PATH, submit)
-        .merge(http::router(handle.clone(), me.address.clone(), bounds))
+        .merge(http::router(handle.clone(), me.address.clone(), limits))
         .merge(operator_http::router(context.clone(), forwarding.clone()))
         .merge(ui::router(context, forwarding, agents))
         .merge(login)

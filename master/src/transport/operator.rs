@@ -74,8 +74,8 @@ impl Operator for Service {
         let context = self.context.of(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
-        let begin = move || events::subscribed_event(&view);
-        let first = reader_permit().await.run(begin).await;
+        let build_first = move || events::subscribed_event(&view);
+        let first = reader_permit().await.run(build_first).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
         let decoded = |event: Result<EncodedEvent, Status>| {
             let event = Event::decode_from(&event?.0);

@@ -51,9 +51,9 @@ impl Founders {
             cluster,
             members: self.members.to_vec(),
         };
-        let all = self.clone();
+        let founders = self.clone();
         tokio::spawn(async move {
-            match formation::announce(&all.dial, &address, founding).await {
+            match formation::announce(&founders.dial, &address, founding).await {
                 Ok(()) => tracing::info!(member = id, address, "announced the new group to a master"),
                 // The member keeps polling.
                 Err(reason) => tracing::warn!(
@@ -63,7 +63,7 @@ impl Founders {
                     "failed to announce the new group to a master"
                 ),
             }
-            all.in_flight.lock().remove(&id);
+            founders.in_flight.lock().remove(&id);
         });
     }
 
@@ -73,7 +73,7 @@ impl Founders {
         others.map(|member| (member.id, member.address.clone())).collect()
     }
 
-    fn contain(&self, id: u64) -> bool {
+    fn contains(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
 }
@@ -95,19 +95,19 @@ impl Service {
     }
 
     /// Handles the introduction of a master that has no cluster yet.
-    fn greet(&self, who: &Introduction) -> Result<Introduction, Status> {
+    fn handle_unformed_peer(&self, peer: &Introduction) -> Result<Introduction, Status> {
         let me = self.incoming.me();
-        if !self.founders.contain(who.member) {
+        if !self.founders.contains(peer.member) {
             return Err(Status::failed_precondition(format!(
                 "this master belongs to cluster {} ({}), and member {} at {} is not part of it: its work \
                  directory is new. To add it, start it with --join={} instead of --peers. If it was a member \
                  before it lost its work directory, also remove the old member with `proffer masters rm MASTER`",
-                me.cluster_id, me.cluster, who.member, who.address, me.address
+                me.cluster_id, me.cluster, peer.member, peer.address, me.address
             )));
         }
         let (cluster_id, cluster) = (me.cluster_id.clone(), me.cluster.clone());
         self.founders
-            .announce(who.member, who.address.clone(), cluster_id, cluster);
+            .announce(peer.member, peer.address.clone(), cluster_id, cluster);
         Ok(me.introduction(self.handle.leader()))
     }
 }
@@ -124,22 +124,22 @@ impl Raft for Service {
 
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
         let machine = machine_of(&request);
-        let who = cap_unproven_level(request.into_inner(), machine);
-        check(&who)?;
+        let peer = cap_unproven_level(request.into_inner(), machine);
+        check(&peer)?;
         let me = self.incoming.me();
-        match &who.cluster_id {
-            None => return self.greet(&who).map(Response::new),
+        match &peer.cluster_id {
+            None => return self.handle_unformed_peer(&peer).map(Response::new),
             Some(theirs) if *theirs == me.cluster_id => {
-                let recorded = self.incoming.record_address(who.member, &who.address);
+                let recorded = self.incoming.record_address(peer.member, &peer.address);
                 recorded.map_err(Status::failed_precondition)?;
             }
             Some(theirs) => {
-                self.incoming.log_foreign_master(&who.address, theirs);
+                self.incoming.log_foreign_master(&peer.address, theirs);
                 let text = format!("this master belongs to cluster {}, not {theirs}", me.cluster_id);
                 return Err(Status::failed_precondition(text));
             }
         }
-        let request = |reply| driver::Request::Introduce { who, reply };
+        let request = |reply| driver::Request::Introduce { peer, reply };
         let answer = status::send(&self.handle, request).await?;
         Ok(Response::new(answer))
     }
@@ -157,9 +157,12 @@ impl Raft for Service {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
         let machine = machine_of(&request);
-        let newcomer = cap_unproven_level(request.into_inner().newcomer, machine);
-        check(&newcomer)?;
-        let request = |reply| driver::Request::Join { newcomer, reply };
+        let new_member = cap_unproven_level(request.into_inner().newcomer, machine);
+        check(&new_member)?;
+        let request = |reply| driver::Request::Join {
+            newcomer: new_member,
+            reply,
+        };
         let answer = status::send(&self.handle, request).await?;
         Ok(Response::new(answer))
     }
@@ -175,27 +178,27 @@ fn machine_of<T>(request: &Request<T>) -> Option<Machine> {
 
 /// Caps an introduction's level unless its certificate proves that it has the cluster key, which the levels with
 /// authentication require.
-fn cap_unproven_level(who: Introduction, machine: Option<Machine>) -> Introduction {
+fn cap_unproven_level(peer: Introduction, machine: Option<Machine>) -> Introduction {
     match machine {
-        Some(Machine::Master { member }) if member == who.member => who,
+        Some(Machine::Master { member }) if member == peer.member => peer,
         _ => Introduction {
-            level: who.level.min(AUTHENTICATION_LEVEL - 1),
-            ..who
+            level: peer.level.min(AUTHENTICATION_LEVEL - 1),
+            ..peer
         },
     }
 }
 
 /// Validates an introduction.
-pub(super) fn check(who: &Introduction) -> Result<(), Status> {
-    if who.protocol != PROTOCOL {
+pub(super) fn check(peer: &Introduction) -> Result<(), Status> {
+    if peer.protocol != PROTOCOL {
         return Err(Status::invalid_argument(format!(
             "protocol: version {} is not supported; accepted: {PROTOCOL}",
-            who.protocol
+            peer.protocol
         )));
     }
-    if who.member == 0 {
+    if peer.member == 0 {
         return Err(Status::invalid_argument("member: 0 is not a valid id"));
     }
-    host_and_port(&who.address).map_err(|accepted| Status::invalid_argument(format!("address: {accepted}")))?;
+    host_and_port(&peer.address).map_err(|accepted| Status::invalid_argument(format!("address: {accepted}")))?;
     Ok(())
 }

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{STREAM_ID, authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
-use crate::reply_queue::{Answered, answers};
+use crate::reply_queue::{NumberedReply, answers};
 use crate::stream_queue::{QueueLimits, Reader, outbox};
 
 #[derive(Debug)]
@@ -72,15 +72,16 @@ impl Scheduler for Service {
     ) -> Result<Response<Self::SubmitManyStream>, Status> {
         let stream = stream_id(request.metadata());
         let caller = authentication::caller(request.extensions());
-        let (intake, output) = answers();
-        let take = batched_calls::take(self.handle.clone(), request.into_inner(), intake, move |calls| {
-            let (caller, stream) = (caller.clone(), stream.clone());
-            driver::Request::SchedulerCalls { caller, stream, calls }
-        });
-        tokio::spawn(take);
+        let (admission, reply_stream) = answers();
+        let forwarder =
+            batched_calls::forward_calls(self.handle.clone(), request.into_inner(), admission, move |calls| {
+                let (caller, stream) = (caller.clone(), stream.clone());
+                driver::Request::SchedulerCalls { caller, stream, calls }
+            });
+        tokio::spawn(forwarder);
         let handle = self.handle.clone();
-        let answers = output.map(move |answered| {
-            let answers = answered?.into_iter().map(|answered| to_wire(&handle, answered));
+        let answers = reply_stream.map(move |replies| {
+            let answers = replies?.into_iter().map(|replies| to_wire(&handle, replies));
             let answers = answers.collect();
             Ok(Answers { answers })
         });
@@ -103,7 +104,7 @@ impl batched_calls::Message for Calls {
     }
 }
 
-fn to_wire(handle: &Handle, (number, answer): Answered) -> NumberedAnswer {
+fn to_wire(handle: &Handle, (number, answer): NumberedReply) -> NumberedAnswer {
     let accepted = match answer {
         Some(answer) => status::accepted(handle, answer),
         None => Err(status::stopping()),

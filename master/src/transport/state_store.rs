@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
-use crate::reply_queue::{Answered, answers};
+use crate::reply_queue::{NumberedReply, answers};
 use crate::secrets;
 use crate::stream_queue::{QueueLimits, Reader, outbox};
 
@@ -52,18 +52,23 @@ impl State for Service {
 
     async fn submit_many(&self, request: Request<Streaming<Calls>>) -> Result<Response<Answers>, Status> {
         let caller = authentication::caller(request.extensions());
-        let (intake, output) = answers();
+        let (admission, reply_stream) = answers();
         let authority = self.authority.clone();
-        let take = batched_calls::take(self.handle.clone(), request.into_inner(), intake, move |mut calls| {
-            let all = calls.iter_mut().map(|(_, call)| call);
-            all.for_each(|call| secrets::seal(authority.as_deref(), call));
-            let caller = caller.clone();
-            driver::Request::StateCalls { caller, calls }
-        });
-        tokio::spawn(take);
+        let forwarder = batched_calls::forward_calls(
+            self.handle.clone(),
+            request.into_inner(),
+            admission,
+            move |mut calls| {
+                let all = calls.iter_mut().map(|(_, call)| call);
+                all.for_each(|call| secrets::seal(authority.as_deref(), call));
+                let caller = caller.clone();
+                driver::Request::StateCalls { caller, calls }
+            },
+        );
+        tokio::spawn(forwarder);
         let handle = self.handle.clone();
-        let answers = output.map(move |answered| {
-            let answers = answered?.into_iter().map(|answered| to_wire(&handle, answered));
+        let answers = reply_stream.map(move |replies| {
+            let answers = replies?.into_iter().map(|replies| to_wire(&handle, replies));
             let answers = answers.collect();
             Ok(state::Answers { answers })
         });
@@ -100,7 +105,7 @@ impl batched_calls::Message for Calls {
     }
 }
 
-fn to_wire(handle: &Handle, (number, answer): Answered) -> NumberedAnswer {
+fn to_wire(handle: &Handle, (number, answer): NumberedReply) -> NumberedAnswer {
     let accepted = match answer {
         Some(answer) => status::accepted(handle, answer),
         None => Err(status::stopping()),

@@ -24,30 +24,30 @@ const ELECTION_WAIT: Duration = Duration::from_secs(2);
 pub(super) async fn accept(
     stream: TcpStream,
     certificates: &server::Server,
-    leads: &Leads,
+    is_leader: &Leads,
 ) -> io::Result<(TlsStream<TcpStream>, Option<Machine>)> {
-    let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-    let wants_leader = begun
+    let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+    let wants_leader = handshake
         .client_hello()
         .alpn()
-        .is_some_and(|mut all| all.any(|one| one == LEADER_ONLY));
-    if wants_leader && another_leads(leads.clone()).await {
+        .is_some_and(|mut protocols| protocols.any(|protocol| protocol == LEADER_ONLY));
+    if wants_leader && has_other_leader(is_leader.clone()).await {
         return Err(io::Error::other("the client wants the leader, which is another master"));
     }
-    let settings = certificates.settings(begun.client_hello().server_name());
-    let stream = begun.into_stream(settings).await?;
+    let settings = certificates.settings(handshake.client_hello().server_name());
+    let stream = handshake.into_stream(settings).await?;
     let machine = server::peer(stream.get_ref().1.peer_certificates());
     Ok((stream, machine))
 }
 
 /// Returns true if another master is confirmed as leader. Only fresh evidence counts, because the known leader may be
 /// the one that the client has just lost.
-async fn another_leads(mut leads: Leads) -> bool {
-    if *leads.borrow_and_update() {
+async fn has_other_leader(mut is_leader: Leads) -> bool {
+    if *is_leader.borrow_and_update() {
         return false;
     }
-    let heard = tokio::time::timeout(ELECTION_WAIT, leads.changed()).await;
-    matches!(heard, Ok(Ok(()))) && !*leads.borrow()
+    let changed = tokio::time::timeout(ELECTION_WAIT, is_leader.changed()).await;
+    matches!(changed, Ok(Ok(()))) && !*is_leader.borrow()
 }
 
 #[cfg(test)]
@@ -58,10 +58,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_wants_the_leader_waits_for_the_election() {
-        let (tell, leads) = watch::channel(false);
+        let (tell, is_leader) = watch::channel(false);
         for wins in [false, true] {
             tell.send_replace(false);
-            let mut waiting = Box::pin(another_leads(leads.clone()));
+            let mut waiting = Box::pin(has_other_leader(is_leader.clone()));
             assert_eq!(
                 (&mut waiting).now_or_never(),
                 None,
@@ -70,8 +70,8 @@ mod tests {
             tell.send_replace(wins);
             assert_eq!(waiting.await, !wins);
         }
-        assert_eq!(another_leads(leads.clone()).now_or_never(), Some(false));
+        assert_eq!(has_other_leader(is_leader.clone()).now_or_never(), Some(false));
         tell.send_replace(false);
-        assert!(!another_leads(leads).await, "nobody is elected");
+        assert!(!has_other_leader(is_leader).await, "nobody is elected");
     }
 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub struct CoalescingStream<S> {
     stream: S,
     /// True if it has yielded since the last write.
-    has_waited: bool,
+    has_yielded: bool,
 }
 
 impl<S> CoalescingStream<S> {
@@ -23,7 +23,7 @@ impl<S> CoalescingStream<S> {
     pub fn new(stream: S) -> Self {
         Self {
             stream,
-            has_waited: false,
+            has_yielded: false,
         }
     }
 }
@@ -40,14 +40,14 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
         context: &mut Context<'_>,
         write: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if !self.has_waited {
-            self.has_waited = true;
+        if !self.has_yielded {
+            self.has_yielded = true;
             // A task that wakes itself is queued behind all other ready tasks.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         let written = write(Pin::new(&mut self.stream), context);
-        self.has_waited = written.is_pending();
+        self.has_yielded = written.is_pending();
         written
     }
 }

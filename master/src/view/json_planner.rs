@@ -86,14 +86,14 @@ impl Serialize for LazyList<'_> {
     }
 }
 
-/// Returns an encoder that decodes each entry's message and passes it to `show`.
-pub fn entry_encoder<M: Message + Default>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
-    each(move |view, entry, out| show(&decode_entry(view, entry), out))
+/// Returns an encoder that decodes each entry's message and passes it to `encode`.
+pub fn entry_encoder<M: Message + Default>(encode: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
+    each(move |view, entry, out| encode(&decode_entry(view, entry), out))
 }
 
 /// Like [`entry_encoder`] for agents, without the protobuf round trip.
-pub fn agent_encoder(show: impl Fn(&Agent, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
-    each(move |view, entry, out| show(&view.agent(entry).map(|agent| agent.message()).unwrap_or_default(), out))
+pub fn agent_encoder(encode: impl Fn(&Agent, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
+    each(move |view, entry, out| encode(&view.agent(entry).map(|agent| agent.message()).unwrap_or_default(), out))
 }
 
 fn each(write: impl Fn(&View, Entry, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {

@@ -120,7 +120,7 @@ pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> ResponsePla
 
 /// Plans the SUBSCRIBED event of an operator's stream.
 pub fn subscribed(view: &View, encoding: Encoding) -> ResponsePlan {
-    let begun = Subscribed {
+    let subscription = Subscribed {
         heartbeat_interval_seconds: Some(view.heartbeat_interval().as_secs_f64()),
         ..Subscribed::default()
     };
@@ -132,7 +132,7 @@ pub fn subscribed(view: &View, encoding: Encoding) -> ResponsePlan {
         Part::Message(
             2,
             "subscribed",
-            vec![Part::Message(1, "get_state", state()), Part::of(&begun)],
+            vec![Part::Message(1, "get_state", state()), Part::of(&subscription)],
         ),
     ];
     write(view, parts, encoding)
@@ -154,12 +154,12 @@ fn write(view: &View, parts: Vec<Part>, encoding: Encoding) -> ResponsePlan {
 }
 
 fn as_json(view: &View, parts: Vec<Part>, plan: &mut ResponsePlan) {
-    let mut before: &[u8] = b"{";
+    let mut separator: &[u8] = b"{";
     for part in parts {
         match part {
             Part::Fields { json, .. } if json.is_empty() => continue,
             Part::Fields { json, .. } => {
-                plan.text(before);
+                plan.text(separator);
                 plan.text(&json);
             }
             Part::List(_, name, list) => {
@@ -167,21 +167,21 @@ fn as_json(view: &View, parts: Vec<Part>, plan: &mut ResponsePlan) {
                 if entries.is_empty() {
                     continue;
                 }
-                plan.text(before);
+                plan.text(separator);
                 plan.text(format!("\"{name}\":[").as_bytes());
                 plan.list(&entries, ",", &json_of(list));
                 plan.text(b"]");
             }
             Part::Message(_, name, parts) => {
-                plan.text(before);
+                plan.text(separator);
                 plan.text(format!("\"{name}\":").as_bytes());
                 as_json(view, parts, plan);
             }
         }
-        before = b",";
+        separator = b",";
     }
-    if before == b"{" {
-        plan.text(before);
+    if separator == b"{" {
+        plan.text(separator);
     }
     plan.text(b"}");
 }
@@ -196,8 +196,8 @@ fn json_of(list: List) -> EntryEncoder {
         List::RecoveredAgents => Form::of::<AgentInfo>(),
     };
     Arc::new(move |view, entries, out| {
-        let (encoded, places) = view.write_all(entries);
-        let messages: Vec<&[u8]> = places.into_iter().map(|place| &encoded[place]).collect();
+        let (encoded, ranges) = view.write_all(entries);
+        let messages: Vec<&[u8]> = ranges.into_iter().map(|range| &encoded[range]).collect();
         out.reserve(encoded.len() * json::GROWTH);
         form.write_all(&messages, out);
     })
@@ -217,37 +217,37 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (ResponsePlan, usize) {
             Part::List(number, _, list) => {
                 let entries = view.entries(list);
                 let lengths = entries.iter().map(|entry| view.length(*entry));
-                let known: Option<usize> = lengths
+                let known_length: Option<usize> = lengths
                     .map(|length| length.map(|length| key_len(number) + encoded_len_varint(length as u64) + length))
                     .sum();
-                if let Some(known) = known {
+                if let Some(known_length) = known_length {
                     let write: EntryEncoder = Arc::new(move |view, entries, out| {
-                        let (encoded, places) = view.write_all(entries);
-                        for place in places {
-                            write_field_header(number, place.len(), out);
-                            out.extend_from_slice(&encoded[place]);
+                        let (encoded, ranges) = view.write_all(entries);
+                        for range in ranges {
+                            write_field_header(number, range.len(), out);
+                            out.extend_from_slice(&encoded[range]);
                         }
                     });
                     plan.list(&entries, "", &write);
-                    length += known;
+                    length += known_length;
                     continue;
                 }
-                let (mut all, mut one) = (Vec::new(), Vec::new());
+                let (mut encoded_list, mut encoded_entry) = (Vec::new(), Vec::new());
                 for entry in entries {
-                    one.clear();
-                    view.write(entry, &mut one);
-                    write_field_header(number, one.len(), &mut all);
-                    all.extend_from_slice(&one);
+                    encoded_entry.clear();
+                    view.write(entry, &mut encoded_entry);
+                    write_field_header(number, encoded_entry.len(), &mut encoded_list);
+                    encoded_list.extend_from_slice(&encoded_entry);
                 }
-                length += all.len();
-                plan.text(&all);
+                length += encoded_list.len();
+                plan.text(&encoded_list);
             }
             Part::Message(number, _, parts) => {
                 let (inner, inner_length) = as_protobuf(view, parts);
-                let mut beginning = Vec::new();
-                write_field_header(number, inner_length, &mut beginning);
-                length += beginning.len() + inner_length;
-                plan.text(&beginning);
+                let mut field_header = Vec::new();
+                write_field_header(number, inner_length, &mut field_header);
+                length += field_header.len() + inner_length;
+                plan.text(&field_header);
                 plan.append(inner);
             }
         }

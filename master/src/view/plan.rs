@@ -40,7 +40,7 @@ impl fmt::Debug for Chunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Chunk::Text(text) => write!(f, "{} bytes", text.len()),
-            Chunk::Entries(some) => write!(f, "{} entries", some.entries.len()),
+            Chunk::Entries(chunk_entries) => write!(f, "{} entries", chunk_entries.entries.len()),
         }
     }
 }
@@ -105,9 +105,9 @@ impl Chunk {
     pub(super) fn write(&self, view: &View, out: &mut Vec<u8>) {
         match self {
             Chunk::Text(text) => out.extend_from_slice(text),
-            Chunk::Entries(some) => {
-                out.extend_from_slice(some.prefix.as_bytes());
-                (some.write)(view, &some.entries, out);
+            Chunk::Entries(chunk_entries) => {
+                out.extend_from_slice(chunk_entries.prefix.as_bytes());
+                (chunk_entries.write)(view, &chunk_entries.entries, out);
             }
         }
     }

@@ -111,32 +111,32 @@ impl Readers {
         visibility: Visibility,
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Arc<SharedResponse>, Refusal> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let request = (request, visibility);
         let state = &*self.state;
         let mut permit = pin!(state.permits.clone().acquire_owned());
         let permit = loop {
-            let mut news = pin!(state.on_started.notified());
-            news.as_mut().enable();
-            if let Some(answer) = state.find(&request, asked) {
+            let mut notified = pin!(state.on_started.notified());
+            notified.as_mut().enable();
+            if let Some(answer) = state.find(&request, requested_at) {
                 return Ok(answer);
             }
             tokio::select! {
                 permit = &mut permit => break permit.ok(),
-                () = news => {}
+                () = notified => {}
             }
         };
-        let _alone = state.start_lock.lock().await;
-        if let Some(answer) = state.find(&request, asked) {
+        let _guard = state.start_lock.lock().await;
+        if let Some(answer) = state.find(&request, requested_at) {
             return Ok(answer);
         }
         let at = Instant::now();
         let view = self.view(request.1.clone()).await?;
         let (plan, view) = reader_permit().await.run(move || (plan(&view), view)).await?;
         let answer = Arc::new(SharedResponse::new(view, plan, permit));
-        let is_there = |started: &Started| started.answer.strong_count() > 0;
+        let is_alive = |started: &Started| started.answer.strong_count() > 0;
         let mut all = state.started.lock();
-        all.retain(is_there);
+        all.retain(is_alive);
         all.push(Started {
             request,
             at,
@@ -163,11 +163,11 @@ async fn release_when_idle(started: Weak<SharedResponse>) {
 }
 
 impl State {
-    fn find(&self, request: &Key, asked: Instant) -> Option<Arc<SharedResponse>> {
+    fn find(&self, request: &Key, requested_at: Instant) -> Option<Arc<SharedResponse>> {
         let all = self.started.lock();
-        let mut fitting = all
+        let mut matching = all
             .iter()
-            .filter(|started| started.at >= asked && started.request == *request);
-        fitting.find_map(|started| started.answer.upgrade())
+            .filter(|started| started.at >= requested_at && started.request == *request);
+        matching.find_map(|started| started.answer.upgrade())
     }
 }

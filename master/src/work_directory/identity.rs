@@ -100,13 +100,13 @@ pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
         path: directory.to_path_buf(),
         problem,
     };
-    let damaged = |reason: String| {
+    let corrupt = |reason: String| {
         invalid(format!(
             "its `identity` file is corrupt ({reason}). {}",
             crate::log::ADVICE
         ))
     };
-    let record: Record = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
+    let record: Record = serde_json::from_slice(&text).map_err(|error| corrupt(error.to_string()))?;
     if !(1..=FORMAT).contains(&record.format) {
         let format = record.format;
         return Err(invalid(format!(
@@ -115,7 +115,7 @@ pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
     }
     membership(record)
         .map(Some)
-        .ok_or_else(|| damaged("a field is missing".to_owned()))
+        .ok_or_else(|| corrupt("a field is missing".to_owned()))
 }
 
 /// Writes the identity file durably.

@@ -163,17 +163,17 @@ impl WorkDirectory {
     ///
     /// # Errors
     /// The master belongs to a cluster, there is a log without an identity, or the file system failed.
-    pub fn member(&mut self, way: BootstrapMethod) -> Result<u64, Error> {
+    pub fn member(&mut self, method: BootstrapMethod) -> Result<u64, Error> {
         match &self.membership {
             Some(Membership::Formed(identity)) => {
                 return Err(self.invalid(format!("it already belongs to cluster {}", identity.cluster_id)));
             }
-            Some(Membership::Unformed(unformed)) if unformed.way == way => return Ok(unformed.member),
+            Some(Membership::Unformed(unformed)) if unformed.way == method => return Ok(unformed.member),
             Some(Membership::Unformed(_)) => {}
             None => self.clear()?,
         }
         let member = identity::new_member();
-        self.write(Membership::Unformed(Unformed { member, way }))?;
+        self.write(Membership::Unformed(Unformed { member, way: method }))?;
         faults::MEMBER_NAMED.pass();
         Ok(member)
     }
@@ -229,12 +229,12 @@ impl WorkDirectory {
             return Err(self.invalid("its master has no cluster yet".to_owned()));
         };
         let log_path = self.path.join("log");
-        let in_log = |source| Error::Log {
+        let log_error = |source| Error::Log {
             path: log_path.clone(),
             source,
         };
         let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
-        let (mut wal, recovered) = Wal::open(disk, Options::default()).map_err(in_log)?;
+        let (mut wal, recovered) = Wal::open(disk, Options::default()).map_err(log_error)?;
         let snapshots = open_snapshots(&self.path)?;
         let snapshot = match recovered.snapshot {
             // A new member that has not received the leader's snapshot yet.
@@ -267,14 +267,14 @@ impl WorkDirectory {
             return Err(self.invalid("it already belongs to a cluster, or has no member id".to_owned()));
         };
         self.clear()?;
-        let place = position(snapshot);
-        if place.index > 0 {
+        let start = position(snapshot);
+        if start.index > 0 {
             open_snapshots(&self.path)?.save(snapshot)?;
         }
         faults::BEGIN_BEFORE_LOG.pass();
         let log_path = self.path.join("log");
         let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
-        let created = Wal::create(disk, Options::default(), place, state);
+        let created = Wal::create(disk, Options::default(), start, state);
         created.map_err(|source| Error::Log { path: log_path, source })?;
         faults::BEGIN_BEFORE_IDENTITY.pass();
         self.write(Membership::Formed(Identity {

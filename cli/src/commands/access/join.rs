@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use proffer_identity::{Authority, JoinToken, Kind, administrators};
 use proffer_master::access::keys;
-use proffer_master::access::welcome::{AGENTS_JOIN_WITHIN, MASTER_JOINS_WITHIN, agent_line, master_line};
+use proffer_master::access::welcome::{AGENT_TOKEN_TTL, MASTER_TOKEN_TTL, agent_line, master_line};
 use proffer_sdk::Masters;
 use proffer_settings::OrNever;
 use proffer_units::{format_timestamp, unix_time};
@@ -79,8 +79,8 @@ pub(super) fn run(args: &JoinArgs) -> Result<(), Failure> {
 
 fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
     let (kind, default_ttl, uses) = match args.masters {
-        true => (Kind::Master, MASTER_JOINS_WITHIN, Some(1)),
-        false => (Kind::Agent, AGENTS_JOIN_WITHIN, None),
+        true => (Kind::Master, MASTER_TOKEN_TTL, Some(1)),
+        false => (Kind::Agent, AGENT_TOKEN_TTL, None),
     };
     let ends = args
         .ttl

@@ -50,31 +50,31 @@ impl Driver {
         id: u64,
         replaces: Option<u64>,
         reply: MastersReply,
-        reached: Progress,
+        progress: Progress,
     ) -> Option<(Goal, WaitingFor)> {
-        if reached == Progress::Attempt {
+        if progress == Progress::Attempt {
             faults::ADD_BEFORE_CHANGE.pass();
             let number = self.group.next_number();
-            let waits = match self.member.change_group(number, GroupChange::Promote { id, replaces }) {
+            let waiting_for = match self.member.change_group(number, GroupChange::Promote { id, replaces }) {
                 Ok(()) => WaitingFor::Change(number),
                 Err(reason @ (GroupChangeError::Behind { .. } | GroupChangeError::Busy)) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
                 // A new member is recorded before it becomes a learner.
-                Err(reason @ GroupChangeError::NotMember(unknown)) if unknown == id && self.is_only_recorded(id) => {
+                Err(reason @ GroupChangeError::NotMember(unknown)) if unknown == id && self.is_only_in_registry(id) => {
                     WaitingFor::Attempt(reason.to_string())
                 }
                 // A previous leader stopped between the two steps, leaving only the replaced member's record.
-                Err(GroupChangeError::AlreadyVoter(_)) if replaces.is_some_and(|old| self.is_only_recorded(old)) => {
+                Err(GroupChangeError::AlreadyVoter(_)) if replaces.is_some_and(|old| self.is_only_in_registry(old)) => {
                     let goal = |reply| Goal::Add { id, replaces, reply };
                     return replaces.and_then(|old| self.remove_member_record(old, reply, goal));
                 }
-                Err(reason) => return refuse(reply, reason),
+                Err(reason) => return reject(reply, reason),
             };
-            return Some((Goal::Add { id, replaces, reply }, waits));
+            return Some((Goal::Add { id, replaces, reply }, waiting_for));
         }
         match replaces {
-            Some(replaced) if reached == Progress::Changed => {
+            Some(replaced) if progress == Progress::Changed => {
                 faults::REPLACED_BEFORE_FORGOTTEN.pass();
                 let goal = |reply| Goal::Add { id, replaces, reply };
                 self.remove_member_record(replaced, reply, goal)
@@ -87,10 +87,10 @@ impl Driver {
         &mut self,
         id: u64,
         reply: MastersReply,
-        reached: Progress,
+        progress: Progress,
     ) -> Option<(Goal, WaitingFor)> {
         let goal = |reply| Goal::Remove { id, reply };
-        match reached {
+        match progress {
             Progress::Committed => self.finish(reply),
             Progress::Changed => {
                 faults::REMOVED_BEFORE_FORGOTTEN.pass();
@@ -107,13 +107,13 @@ impl Driver {
                     Err(GroupChangeError::NotMember(_)) if self.master.members().contains_key(&id) => {
                         self.remove_member_record(id, reply, goal)
                     }
-                    Err(reason) => refuse(reply, reason),
+                    Err(reason) => reject(reply, reason),
                 }
             }
         }
     }
 
-    fn is_only_recorded(&self, id: u64) -> bool {
+    fn is_only_in_registry(&self, id: u64) -> bool {
         self.master.members().contains_key(&id) && !self.member.status().members().any(|member| member == id)
     }
 
@@ -123,10 +123,10 @@ impl Driver {
         reply: MastersReply,
         goal: impl Fn(MastersReply) -> Goal,
     ) -> Option<(Goal, WaitingFor)> {
-        match self.propose_own(Body::RemoveMember(RemoveMember { id })) {
+        match self.propose_change(Body::RemoveMember(RemoveMember { id })) {
             Some(number) => Some((goal(reply), WaitingFor::Proposal(number))),
             None => {
-                goal(reply).interrupted();
+                goal(reply).fail_uncertain();
                 None
             }
         }
@@ -173,7 +173,7 @@ pub(super) fn is_voter(status: &Status, id: u64) -> bool {
     status.voters.contains(&id)
 }
 
-fn refuse(reply: MastersReply, reason: GroupChangeError) -> Option<(Goal, WaitingFor)> {
+fn reject(reply: MastersReply, reason: GroupChangeError) -> Option<(Goal, WaitingFor)> {
     let error = match reason {
         GroupChangeError::NotLeader => MastersError::NotLeader,
         reason => MastersError::Refused(reason.to_string()),

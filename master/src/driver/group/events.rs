@@ -7,13 +7,13 @@ use crate::driver::Driver;
 
 impl Driver {
     /// Records the `master-elected` event.
-    pub(in crate::driver) fn note_election(&mut self) {
+    pub(in crate::driver) fn record_election(&mut self) {
         // Events are attached to changes, so this proposes a no-op. It is lost only if another master is elected.
-        let _ = self.propose_own(Body::ForgetCompleted(ForgetCompleted::default()));
+        let _ = self.propose_change(Body::ForgetCompleted(ForgetCompleted::default()));
     }
 
     /// Returns the cluster event for a change that the driver proposes.
-    pub(super) fn event_of(&self, body: &Body) -> Option<Event> {
+    pub(super) fn event_for(&self, body: &Body) -> Option<Event> {
         let members = self.master.members();
         let (kind, address) = match body {
             Body::ForgetCompleted(_) => ("master-elected", &self.me.address),

@@ -15,17 +15,17 @@ const MEMBERS_LEVEL: u32 = 2;
 
 impl Driver {
     /// Handles a join request.
-    pub(in crate::driver) fn join(&mut self, newcomer: Introduction, reply: oneshot::Sender<JoinAnswer>) {
-        if let Some(answer) = self.join_refusal(&newcomer) {
+    pub(in crate::driver) fn join(&mut self, new_member: Introduction, reply: oneshot::Sender<JoinAnswer>) {
+        if let Some(answer) = self.check_join(&new_member) {
             // The caller may have disconnected, here and below.
             let _ = reply.send(answer);
             return;
         }
-        let newcomer = member_of(newcomer);
-        self.begin_operation(Goal::Join { newcomer, reply }, CHANGE_TIMEOUT);
+        let new_member = member_of(new_member);
+        self.begin_operation(Goal::Join { new_member, reply }, CHANGE_TIMEOUT);
     }
 
-    fn join_refusal(&self, newcomer: &Introduction) -> Option<JoinAnswer> {
+    fn check_join(&self, new_member: &Introduction) -> Option<JoinAnswer> {
         if !self.master.is_leader() {
             let leader = self.leader_address.borrow().clone();
             return Some(leader.map_or_else(
@@ -36,23 +36,27 @@ impl Driver {
             ));
         }
         let level = self.master.level();
-        let problem = if newcomer.member == 0 || newcomer.address.is_empty() {
+        let problem = if new_member.member == 0 || new_member.address.is_empty() {
             "the join request has no member id or address".to_owned()
-        } else if newcomer.cluster_id.as_ref().is_some_and(|id| *id != self.me.cluster_id) {
+        } else if new_member
+            .cluster_id
+            .as_ref()
+            .is_some_and(|id| *id != self.me.cluster_id)
+        {
             "the new master belongs to another cluster; it needs an empty work directory to join this one".to_owned()
-        } else if self.master.removed_members().contains(&newcomer.member) {
+        } else if self.master.removed_members().contains(&new_member.member) {
             format!(
                 "member {} was removed from this group; it needs an empty work directory to join as a new member",
-                newcomer.member
+                new_member.member
             )
         } else if level < MEMBERS_LEVEL {
             "the registry is held at level 1, which supports only one master; see --compatibility".to_owned()
-        } else if newcomer.level < level {
+        } else if new_member.level < level {
             format!(
                 "the registry is at level {level}, but the new master supports only level {}: upgrade it, or \
                  give it the cluster key by starting it with the command that `proffer access join --masters` \
                  prints",
-                newcomer.level
+                new_member.level
             )
         } else {
             return None;
@@ -62,15 +66,15 @@ impl Driver {
 
     pub(super) fn advance_join(
         &mut self,
-        newcomer: Member,
+        new_member: Member,
         reply: oneshot::Sender<JoinAnswer>,
-        reached: Progress,
+        progress: Progress,
     ) -> Option<(Goal, WaitingFor)> {
-        let id = newcomer.id;
-        let waits = match reached {
-            Progress::Attempt if self.master.members().get(&id) != Some(&newcomer) => {
-                let member = newcomer.clone();
-                match self.propose_own(Body::PutMember(PutMember { member })) {
+        let id = new_member.id;
+        let waiting_for = match progress {
+            Progress::Attempt if self.master.members().get(&id) != Some(&new_member) => {
+                let member = new_member.clone();
+                match self.propose_change(Body::PutMember(PutMember { member })) {
                     Some(number) => Some(WaitingFor::Proposal(number)),
                     None => Some(WaitingFor::Attempt(
                         "the leader is not accepting changes at the moment; try again".to_owned(),
@@ -78,7 +82,7 @@ impl Driver {
                 }
             }
             Progress::Attempt | Progress::Committed => {
-                if reached == Progress::Committed {
+                if progress == Progress::Committed {
                     faults::JOIN_RECORDED.pass();
                 }
                 let number = self.group.next_number();
@@ -96,10 +100,10 @@ impl Driver {
             }
             Progress::Changed => None,
         };
-        if let Some(waits) = waits {
-            return Some((Goal::Join { newcomer, reply }, waits));
+        if let Some(waiting_for) = waiting_for {
+            return Some((Goal::Join { new_member, reply }, waiting_for));
         }
-        tracing::info!(member = id, address = newcomer.address, "master joined as a learner");
+        tracing::info!(member = id, address = new_member.address, "master joined as a learner");
         faults::JOIN_BEFORE_ANSWER.pass();
         let joined = Joined {
             cluster_id: self.me.cluster_id.clone(),

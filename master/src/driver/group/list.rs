@@ -22,16 +22,16 @@ impl Driver {
             level: self.master.level(),
             masters: ids
                 .into_iter()
-                .map(|id| self.listed(id, members.get(&id), &status))
+                .map(|id| self.describe_member(id, members.get(&id), &status))
                 .collect(),
         }
     }
 
-    fn listed(&self, id: u64, record: Option<&Member>, status: &Status) -> Master {
-        let is_this = id == self.me.member;
+    fn describe_member(&self, id: u64, record: Option<&Member>, status: &Status) -> Master {
+        let is_local = id == self.me.member;
         let (address, version, level) = match record {
             Some(member) => (member.address.clone(), member.version.clone(), member.level),
-            None if is_this => (self.me.address.clone(), self.me.version.clone(), self.me.level),
+            None if is_local => (self.me.address.clone(), self.me.version.clone(), self.me.level),
             None => (String::new(), String::new(), 1),
         };
         let progress = status.progress.iter().find(|progress| progress.id == id);
@@ -42,7 +42,7 @@ impl Driver {
             level,
             role: role(id, status) as i32,
             leads: status.leader == Some(id),
-            reachable: progress.map(|progress| is_this || progress.active),
+            reachable: progress.map(|progress| is_local || progress.active),
             behind_entries: progress.map(|progress| status.last.saturating_sub(progress.matched)),
             receives_snapshot: progress.map(|progress| progress.snapshot),
         }

@@ -39,7 +39,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 const DRIVER_PROPOSAL_BIT: u64 = 1 << 63;
 
 /// Returns the number of a proposal if the driver made it.
-pub(super) fn own(proposal: u64) -> Option<u64> {
+pub(super) fn driver_proposal_number(proposal: u64) -> Option<u64> {
     (proposal & DRIVER_PROPOSAL_BIT != 0).then_some(proposal & !DRIVER_PROPOSAL_BIT)
 }
 
@@ -57,13 +57,13 @@ pub(super) struct Group {
 /// A requested membership change.
 struct Operation {
     goal: Goal,
-    waits: WaitingFor,
+    waiting_for: WaitingFor,
     deadline: Instant,
 }
 
 enum Goal {
     Join {
-        newcomer: Member,
+        new_member: Member,
         reply: oneshot::Sender<JoinAnswer>,
     },
     Add {
@@ -118,8 +118,11 @@ impl Group {
         self.number
     }
 
-    fn take(&mut self, waits: &WaitingFor) -> Option<Operation> {
-        let at = self.operations.iter().position(|operation| operation.waits == *waits)?;
+    fn take(&mut self, waiting_for: &WaitingFor) -> Option<Operation> {
+        let at = self
+            .operations
+            .iter()
+            .position(|operation| operation.waiting_for == *waiting_for)?;
         Some(self.operations.swap_remove(at))
     }
 }
@@ -127,7 +130,7 @@ impl Group {
 impl Driver {
     /// Handles an operator's call about the masters.
     pub(super) fn masters_call(&mut self, call: MastersCall, reply: MastersReply) {
-        let begun = match call {
+        let prepared = match call {
             MastersCall::List => {
                 // The caller may have disconnected.
                 let _ = reply.send(Ok(self.masters_list()));
@@ -138,28 +141,32 @@ impl Driver {
             MastersCall::Remove(remove) => self.remove_goal(&remove),
             MastersCall::Transfer(transfer) => self.transfer_goal(&transfer),
         };
-        match begun {
-            Ok((goal, time)) => self.begin_operation(goal(reply), time),
+        match prepared {
+            Ok((goal, timeout)) => self.begin_operation(goal(reply), timeout),
             Err(error) => {
                 let _ = reply.send(Err(error));
             }
         }
     }
 
-    fn begin_operation(&mut self, goal: Goal, time: Duration) {
-        let deadline = Instant::now() + time;
+    fn begin_operation(&mut self, goal: Goal, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         self.advance(goal, deadline, Progress::Attempt);
     }
 
-    fn advance(&mut self, goal: Goal, deadline: Instant, reached: Progress) {
+    fn advance(&mut self, goal: Goal, deadline: Instant, progress: Progress) {
         let waiting = match goal {
-            Goal::Join { newcomer, reply } => self.advance_join(newcomer, reply, reached),
-            Goal::Add { id, replaces, reply } => self.advance_add(id, replaces, reply, reached),
-            Goal::Remove { id, reply } => self.advance_remove(id, reply, reached),
+            Goal::Join { new_member, reply } => self.advance_join(new_member, reply, progress),
+            Goal::Add { id, replaces, reply } => self.advance_add(id, replaces, reply, progress),
+            Goal::Remove { id, reply } => self.advance_remove(id, reply, progress),
             Goal::Transfer { .. } | Goal::HandOver { .. } => Some((goal, WaitingFor::Leader)),
         };
-        if let Some((goal, waits)) = waiting {
-            self.group.operations.push(Operation { goal, waits, deadline });
+        if let Some((goal, waiting_for)) = waiting {
+            self.group.operations.push(Operation {
+                goal,
+                waiting_for,
+                deadline,
+            });
         }
     }
 
@@ -176,11 +183,11 @@ impl Driver {
     /// Handles a driver proposal whose outcome is unknown.
     pub(super) fn group_proposal_dropped(&mut self, number: u64) {
         if self.group.reconciler.untrack(number) {
-            self.group.reconciler.try_again();
+            self.group.reconciler.schedule_retry();
             return;
         }
         if let Some(operation) = self.group.take(&WaitingFor::Proposal(number)) {
-            operation.goal.interrupted();
+            operation.goal.fail_uncertain();
         }
     }
 
@@ -194,7 +201,7 @@ impl Driver {
     /// Handles a raft configuration change whose outcome is unknown.
     pub(super) fn group_change_dropped(&mut self, number: u64) {
         if let Some(operation) = self.group.take(&WaitingFor::Change(number)) {
-            operation.goal.interrupted();
+            operation.goal.fail_uncertain();
         }
     }
 
@@ -205,7 +212,7 @@ impl Driver {
         }
         while let Some(operation) = self.group.take(&WaitingFor::Leader) {
             let list = self.masters_list();
-            operation.goal.handed_over(list);
+            operation.goal.complete_transfer(list);
         }
     }
 
@@ -218,15 +225,15 @@ impl Driver {
             return;
         }
         let now = Instant::now();
-        let (late, in_time): (Vec<_>, Vec<_>) = std::mem::take(&mut self.group.operations)
+        let (expired, unexpired): (Vec<_>, Vec<_>) = std::mem::take(&mut self.group.operations)
             .into_iter()
             .partition(|operation| operation.deadline <= now);
-        let (due, waiting) = in_time
+        let (due, waiting) = unexpired
             .into_iter()
-            .partition(|operation| matches!(operation.waits, WaitingFor::Attempt(_)));
+            .partition(|operation| matches!(operation.waiting_for, WaitingFor::Attempt(_)));
         self.group.operations = waiting;
-        for Operation { goal, waits, .. } in late {
-            goal.time_out(waits);
+        for Operation { goal, waiting_for, .. } in expired {
+            goal.time_out(waiting_for);
         }
         for Operation { goal, deadline, .. } in due {
             self.advance(goal, deadline, Progress::Attempt);
@@ -234,9 +241,9 @@ impl Driver {
     }
 
     /// Proposes a registry change. Returns `None` if this master is not the leader.
-    pub(super) fn propose_own(&mut self, body: Body) -> Option<u64> {
+    pub(super) fn propose_change(&mut self, body: Body) -> Option<u64> {
         let number = self.group.next_number();
-        let event = self.event_of(&body).map(Box::new);
+        let event = self.event_for(&body).map(Box::new);
         let change = Change {
             body: Some(body),
             event,
@@ -254,14 +261,14 @@ impl Driver {
 
 impl Goal {
     /// Fails the operation with an unknown outcome.
-    fn interrupted(self) {
+    fn fail_uncertain(self) {
         self.fail(MastersError::Uncertain(
             "leadership was lost during the change: check whether it took effect, and retry if not".to_owned(),
         ));
     }
 
-    fn time_out(self, waits: WaitingFor) {
-        self.fail(match waits {
+    fn time_out(self, waiting_for: WaitingFor) {
+        self.fail(match waiting_for {
             WaitingFor::Attempt(reason) => MastersError::Refused(reason),
             WaitingFor::Leader => MastersError::Refused(
                 "leadership transfer timed out; make sure that another master has caught up, and try again".to_owned(),
@@ -274,7 +281,7 @@ impl Goal {
         });
     }
 
-    fn handed_over(self, list: MastersList) {
+    fn complete_transfer(self, list: MastersList) {
         match self {
             Goal::Transfer { reply } => {
                 // The caller may have disconnected, here and below.
@@ -283,7 +290,7 @@ impl Goal {
             Goal::HandOver { reply } => {
                 let _ = reply.send(Err(MastersError::NotLeader));
             }
-            other => other.interrupted(),
+            other => other.fail_uncertain(),
         }
     }
 

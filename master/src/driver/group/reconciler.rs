@@ -31,7 +31,7 @@ impl Reconciler {
         self.proposed.remove(&number)
     }
 
-    pub(super) fn try_again(&mut self) {
+    pub(super) fn schedule_retry(&mut self) {
         self.is_due = true;
     }
 
@@ -47,10 +47,10 @@ impl Reconciler {
 
 impl Driver {
     /// Handles another master's introduction, and returns this master's.
-    pub(in crate::driver) fn introduced(&mut self, who: Introduction) -> Introduction {
-        let is_ours = who.cluster_id.as_ref() == Some(&self.me.cluster_id) && who.member != self.me.member;
-        if is_ours && self.master.is_leader() && self.is_known(who.member) {
-            let member = member_of(who);
+    pub(in crate::driver) fn handle_introduction(&mut self, peer: Introduction) -> Introduction {
+        let is_same_cluster = peer.cluster_id.as_ref() == Some(&self.me.cluster_id) && peer.member != self.me.member;
+        if is_same_cluster && self.master.is_leader() && self.is_known(peer.member) {
+            let member = member_of(peer);
             self.group.reconciler.announced.insert(member.id, member);
             self.reconcile_members();
         }
@@ -67,10 +67,10 @@ impl Driver {
         if !self.group.reconciler.proposed.is_empty() {
             return;
         }
-        let mut wanted = Vec::new();
+        let mut changes = Vec::new();
         let level = self.common_level().max(self.master.level());
         if level > self.master.level() {
-            wanted.push(Body::RaiseLevel(RaiseLevel { level }));
+            changes.push(Body::RaiseLevel(RaiseLevel { level }));
         }
         if level > LEVEL_MIN {
             let me = Member {
@@ -80,14 +80,14 @@ impl Driver {
                 version: self.me.version.clone(),
             };
             let records = self.master.members();
-            let differing = std::iter::once(&me)
+            let outdated = std::iter::once(&me)
                 .chain(self.group.reconciler.announced.values())
                 .filter(|member| records.get(&member.id) != Some(member))
                 .map(|member| Body::PutMember(PutMember { member: member.clone() }));
-            wanted.extend(differing);
+            changes.extend(outdated);
         }
-        for body in wanted {
-            match self.propose_own(body) {
+        for body in changes {
+            match self.propose_change(body) {
                 Some(number) => {
                     self.group.reconciler.proposed.insert(number);
                 }

@@ -15,9 +15,9 @@ pub(in crate::transport) struct ConnectionCloser(Arc<Notify>);
 impl ConnectionCloser {
     /// Closes the request's connection when `outbox` overflows. An HTTP/2 connection stays open for its other streams.
     pub(in crate::transport) fn with<T>(head: &Parts, outbox: &Outbox<T>) {
-        if let Some(cut) = head.extensions.get::<Self>().filter(|_| head.version < Version::HTTP_2) {
-            let cut = cut.clone();
-            outbox.on_overflow(move || cut.0.notify_one());
+        if let Some(closer) = head.extensions.get::<Self>().filter(|_| head.version < Version::HTTP_2) {
+            let closer = closer.clone();
+            outbox.on_overflow(move || closer.0.notify_one());
         }
     }
 

@@ -25,16 +25,19 @@ impl ResourceFormats {
     /// Derives the formats from a framework's capabilities.
     pub(super) fn of(info: &FrameworkInfo) -> Self {
         Self(Arc::new(Capabilities {
-            allocation: AtomicBool::new(has(info, Capability::MultiRole)),
-            refinement: AtomicBool::new(has(info, Capability::ReservationRefinement)),
+            allocation: AtomicBool::new(has_capability(info, Capability::MultiRole)),
+            refinement: AtomicBool::new(has_capability(info, Capability::ReservationRefinement)),
         }))
     }
 
     /// Applies changed capabilities.
     pub(super) fn update(&self, info: &FrameworkInfo) {
         let Capabilities { allocation, refinement } = &*self.0;
-        allocation.store(has(info, Capability::MultiRole), Ordering::Relaxed);
-        refinement.store(has(info, Capability::ReservationRefinement), Ordering::Relaxed);
+        allocation.store(has_capability(info, Capability::MultiRole), Ordering::Relaxed);
+        refinement.store(
+            has_capability(info, Capability::ReservationRefinement),
+            Ordering::Relaxed,
+        );
     }
 
     /// Converts an event's resources to the supported formats.
@@ -49,7 +52,7 @@ impl ResourceFormats {
                 offer.allocation_info = None;
             }
         }
-        for resources in lists(event) {
+        for resources in resource_lists(event) {
             if !keeps_allocation {
                 for resource in &mut *resources {
                     resource.allocation_info = None;
@@ -58,19 +61,19 @@ impl ResourceFormats {
             if !keeps_refinement {
                 // The legacy format has a single reservation, so it cannot express a refined one.
                 resources.retain(|resource| resource.reservations.len() < 2);
-                resources.iter_mut().for_each(to_role);
+                resources.iter_mut().for_each(to_legacy_role);
             }
         }
     }
 }
 
-fn has(info: &FrameworkInfo, capability: Capability) -> bool {
-    let mut own = info.capabilities.iter();
-    own.any(|own| own.r#type == Some(capability as i32))
+fn has_capability(info: &FrameworkInfo, capability: Capability) -> bool {
+    let mut declared = info.capabilities.iter();
+    declared.any(|declared| declared.r#type == Some(capability as i32))
 }
 
 /// Returns all resource lists in an event.
-fn lists(event: &mut Event) -> impl Iterator<Item = &mut Vec<Resource>> {
+fn resource_lists(event: &mut Event) -> impl Iterator<Item = &mut Vec<Resource>> {
     let offers = event.offers.iter_mut().flat_map(|offers| &mut offers.offers);
     let inverse = event.inverse_offers.iter_mut();
     let inverse = inverse.flat_map(|offers| &mut offers.inverse_offers);
@@ -88,7 +91,7 @@ fn lists(event: &mut Event) -> impl Iterator<Item = &mut Vec<Resource>> {
 
 /// Rewrites a reservation as the legacy `role` and `reservation` fields.
 #[allow(deprecated)]
-fn to_role(resource: &mut Resource) {
+fn to_legacy_role(resource: &mut Resource) {
     let Some(reservation) = resource.reservations.pop() else {
         resource.role = Some(roles::ANY.to_owned());
         return;

@@ -27,8 +27,8 @@ impl Api {
     /// Returns a redirect to the leader, or 503 if there is none. Returns `None` on the leader.
     pub(super) fn redirect_if_follower(&self, uri: &Uri) -> Option<Response> {
         let leader = self.handle.leader();
-        let is_own = leader.as_deref() == Some(&*self.address);
-        (!is_own).then(|| redirect_to(leader, uri))
+        let is_leader = leader.as_deref() == Some(&*self.address);
+        (!is_leader).then(|| redirect_to(leader, uri))
     }
 
     /// Returns the response of a master that is not the leader, or not yet.

@@ -91,8 +91,8 @@ impl Subscriber for Subscription {
         self.outbox.send(EncodedEvent::new(&*event))
     }
 
-    fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>) {
-        self.outbox.when_low(low, then);
+    fn when_low(&self, watermark: usize, callback: Box<dyn FnOnce() + Send>) {
+        self.outbox.when_low(watermark, callback);
     }
 
     fn waiting(&self) -> usize {

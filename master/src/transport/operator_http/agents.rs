@@ -14,7 +14,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
 use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
-use super::resources::{ResourceTotals, full, text_of_ranges, text_of_set};
+use super::resources::{ResourceTotals, format_ranges, format_set, full};
 use crate::view::{EntryEncoder, JsonPlanner, LazyList, agent_encoder, entry_encoder};
 
 #[derive(Debug, serde::Deserialize)]
@@ -22,14 +22,14 @@ pub(super) struct Parameters {
     slave_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, asked).await)
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, parsed).await)
 }
 
-async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
-    let parameters = query::read(asked)?;
-    let question = ("/slaves", parameters.slave_id.clone());
-    let page = context.page(question, move |view| {
+async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(parsed)?;
+    let cache_key = ("/slaves", parameters.slave_id.clone());
+    let page = context.page(cache_key, move |view| {
         let selection = IdFilter(parameters.slave_id);
         let selected = |list| {
             let mut entries = view.entries(list);
@@ -40,9 +40,9 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
             entries
         };
         let planner = JsonPlanner::default();
-        let whole = agent_encoder(|agent: &Agent, out| json::append(&FullAgentJson(agent), out));
+        let encoder = agent_encoder(|agent: &Agent, out| json::append(&FullAgentJson(agent), out));
         let page = Page {
-            slaves: planner.list(selected(List::Agents), &whole),
+            slaves: planner.list(selected(List::Agents), &encoder),
             recovered_slaves: planner.list(selected(List::RecoveredAgents), &recovered()),
         };
         planner.write(&page)
@@ -67,16 +67,16 @@ pub(super) fn id(agent: &v1::AgentInfo) -> &str {
 
 /// Counts the agents that are active, disconnected or deactivated, and unreachable.
 pub(super) fn counts(view: &View) -> (usize, usize, usize) {
-    let (mut active, mut others, mut unreachable) = (0, 0, 0);
+    let (mut active, mut inactive, mut unreachable) = (0, 0, 0);
     for agent in view.agents() {
         match agent.state() {
             AgentState::Connected if !agent.is_deactivated() => active += 1,
-            AgentState::Connected | AgentState::Disconnected => others += 1,
+            AgentState::Connected | AgentState::Disconnected => inactive += 1,
             AgentState::Unreachable { .. } => unreachable += 1,
             AgentState::Recovered => {}
         }
     }
-    (active, others, unreachable)
+    (active, inactive, unreachable)
 }
 
 /// The JSON form of an `AgentInfo`.
@@ -86,12 +86,12 @@ pub(super) struct AgentInfoJson<'a>(pub(super) &'a v1::AgentInfo);
 impl Serialize for AgentInfoJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        known(&mut map, self.0)?;
+        write_info(&mut map, self.0)?;
         map.end()
     }
 }
 
-fn known<M: SerializeMap>(map: &mut M, agent: &v1::AgentInfo) -> Result<(), M::Error> {
+fn write_info<M: SerializeMap>(map: &mut M, agent: &v1::AgentInfo) -> Result<(), M::Error> {
     map.serialize_entry("id", id(agent))?;
     map.serialize_entry("hostname", &agent.hostname)?;
     map.serialize_entry("port", &agent.port())?;
@@ -104,7 +104,7 @@ fn known<M: SerializeMap>(map: &mut M, agent: &v1::AgentInfo) -> Result<(), M::E
 }
 
 fn attribute(attribute: &Attribute) -> (&str, serde_json::Value) {
-    let ranges = |ranges: &v1::value::Ranges| text_of_ranges(ranges.range.iter().map(|range| (range.begin, range.end)));
+    let ranges = |ranges: &v1::value::Ranges| format_ranges(ranges.range.iter().map(|range| (range.begin, range.end)));
     let value = if let Some(scalar) = &attribute.scalar {
         scalar.value.into()
     } else if let Some(text) = &attribute.text {
@@ -112,7 +112,7 @@ fn attribute(attribute: &Attribute) -> (&str, serde_json::Value) {
     } else if let Some(own) = &attribute.ranges {
         ranges(own).into()
     } else {
-        text_of_set(attribute.set.iter().flat_map(|set| &set.item)).into()
+        format_set(attribute.set.iter().flat_map(|set| &set.item)).into()
     };
     (&attribute.name, value)
 }
@@ -124,7 +124,7 @@ pub(super) struct AgentJson<'a>(pub(super) &'a Agent);
 impl Serialize for AgentJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        registered(&mut map, self.0)?;
+        write_registered(&mut map, self.0)?;
         map.end()
     }
 }
@@ -142,8 +142,8 @@ fn pid(agent: &Agent) -> String {
 }
 
 /// Writes the fields that `/state`, `/state-summary` and `/slaves` share.
-pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<(), M::Error> {
-    known(map, &agent.agent_info)?;
+pub(super) fn write_registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<(), M::Error> {
+    write_info(map, &agent.agent_info)?;
     map.serialize_entry("pid", &pid(agent))?;
     map.serialize_entry("registered_time", &seconds(agent.registered_time.as_ref()))?;
     if let Some(time) = &agent.reregistered_time {
@@ -152,7 +152,7 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     map.serialize_entry("resources", &ResourceTotals(&agent.total_resources))?;
     map.serialize_entry("used_resources", &ResourceTotals(&agent.allocated_resources))?;
     map.serialize_entry("offered_resources", &ResourceTotals(&agent.offered_resources))?;
-    reservations(map, &agent.total_resources)?;
+    write_reservations(map, &agent.total_resources)?;
     map.serialize_entry("active", &agent.active)?;
     map.serialize_entry("deactivated", &agent.deactivated())?;
     if let Some(drain) = &agent.drain_info {
@@ -163,18 +163,20 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     }
     map.serialize_entry("version", &agent.version)?;
     let capabilities = agent.capabilities.iter();
-    let capabilities: Vec<&str> = capabilities.map(|known| known.r#type().as_str_name()).collect();
+    let capabilities: Vec<&str> = capabilities
+        .map(|capability| capability.r#type().as_str_name())
+        .collect();
     map.serialize_entry("capabilities", &capabilities)
 }
 
 /// Writes an agent's reserved resources by role, and the unreserved ones.
-fn reservations<M: SerializeMap>(map: &mut M, total: &[v1::Resource]) -> Result<(), M::Error> {
+fn write_reservations<M: SerializeMap>(map: &mut M, total: &[v1::Resource]) -> Result<(), M::Error> {
     if total.iter().all(|resource| resource.reservations.is_empty()) {
         map.serialize_entry("reserved_resources", &BTreeMap::<&str, ResourceTotals<'_>>::new())?;
         return map.serialize_entry("unreserved_resources", &ResourceTotals(total));
     }
     let total = Resources::from_wire(total).unwrap_or_default();
-    let reserved: Vec<(&str, Vec<v1::Resource>)> = by_role(&total)
+    let reserved: Vec<(&str, Vec<v1::Resource>)> = group_by_role(&total)
         .map(|(role, resources)| (role, resources.to_wire()))
         .collect();
     let reserved: BTreeMap<&str, ResourceTotals<'_>> = reserved
@@ -185,12 +187,12 @@ fn reservations<M: SerializeMap>(map: &mut M, total: &[v1::Resource]) -> Result<
     map.serialize_entry("unreserved_resources", &ResourceTotals(&total.unreserved().to_wire()))
 }
 
-fn by_role(resources: &Resources) -> impl Iterator<Item = (&str, Resources)> {
+fn group_by_role(resources: &Resources) -> impl Iterator<Item = (&str, Resources)> {
     let entries = resources.iter();
     let roles: BTreeSet<&str> = entries.filter_map(|entry| entry.key().reservation_role()).collect();
     roles.into_iter().map(move |role| {
-        let own = resources.filter(|entry| entry.key().reservation_role() == Some(role));
-        (role, own)
+        let value = resources.filter(|entry| entry.key().reservation_role() == Some(role));
+        (role, value)
     })
 }
 
@@ -201,16 +203,16 @@ impl Serialize for FullAgentJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let agent = self.0;
         let mut map = serializer.serialize_map(None)?;
-        registered(&mut map, agent)?;
-        let of = |list: &[v1::Resource]| Resources::from_wire(list).unwrap_or_default().unallocate();
-        let total = of(&agent.total_resources);
-        let reserved: BTreeMap<&str, Vec<v1::Resource>> = by_role(&total)
+        write_registered(&mut map, agent)?;
+        let unallocated = |list: &[v1::Resource]| Resources::from_wire(list).unwrap_or_default().unallocate();
+        let total = unallocated(&agent.total_resources);
+        let reserved: BTreeMap<&str, Vec<v1::Resource>> = group_by_role(&total)
             .map(|(role, resources)| (role, full(&resources)))
             .collect();
         map.serialize_entry("reserved_resources_full", &reserved)?;
         map.serialize_entry("unreserved_resources_full", &full(&total.unreserved()))?;
-        map.serialize_entry("used_resources_full", &full(&of(&agent.allocated_resources)))?;
-        map.serialize_entry("offered_resources_full", &full(&of(&agent.offered_resources)))?;
+        map.serialize_entry("used_resources_full", &full(&unallocated(&agent.allocated_resources)))?;
+        map.serialize_entry("offered_resources_full", &full(&unallocated(&agent.offered_resources)))?;
         map.end()
     }
 }

@@ -21,29 +21,32 @@ pub(super) async fn answer(context: Context, request: Request) -> Response {
 
 async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {
     let (head, body) = request.into_parts();
-    let written = Encoding::from_content_type(&head.headers)?;
-    let wanted = Encoding::from_accept(&head.headers)?;
-    let call: Call = written.decode(body::read(body, CALL_BYTES_MAX).await?)?;
+    let request_encoding = Encoding::from_content_type(&head.headers)?;
+    let response_encoding = Encoding::from_accept(&head.headers)?;
+    let call: Call = request_encoding.decode(body::read(body, CALL_BYTES_MAX).await?)?;
     let kind = call.r#type();
     context.permit(kind)?;
     if kind == Type::Subscribe {
-        return events::stream(context, &head, wanted).await;
+        return events::stream(context, &head, response_encoding).await;
     }
     if let Some(answer) = process_calls::answer(context, &call).await {
         return match answer? {
-            Some(response) => encoded(wanted, response).await,
+            Some(response) => encoded(response_encoding, response).await,
             None => Ok(StatusCode::OK.into_response()),
         };
     }
     if is_streamed(kind) {
-        let answer = context.readers.call(kind, wanted, context.visibility()).await?;
-        return Ok(responses::long(wanted, answer));
+        let answer = context
+            .readers
+            .call(kind, response_encoding, context.visibility())
+            .await?;
+        return Ok(responses::long(response_encoding, answer));
     }
     if let Some(response) = context.read(&call).await {
-        return encoded(wanted, response?).await;
+        return encoded(response_encoding, response?).await;
     }
     match core_requests::call(context, call).await? {
-        Answer::Response(response) => encoded(wanted, *response).await,
+        Answer::Response(response) => encoded(response_encoding, *response).await,
         _ => Ok(success_status(kind).into_response()),
     }
 }

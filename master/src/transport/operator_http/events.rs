@@ -33,17 +33,17 @@ use crate::view::{SharedResponse, reader_permit, subscribed};
 /// The heartbeat interval. It matches the one that the core reports in SUBSCRIBED.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The queue limits of a subscriber.
-const BOUNDS: QueueLimits = QueueLimits {
+const QUEUE_LIMITS: QueueLimits = QueueLimits {
     messages: 1 << 16,
     bytes: WAITING_BYTES_MAX,
 };
 /// A larger initial state is streamed.
-const WHOLE_BYTES_MAX: usize = 1 << 20;
+const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// The events after the initial state, with heartbeats.
 pub(in crate::transport) struct Events {
     reader: Reader<EncodedEvent>,
-    beats: Interval,
+    heartbeats: Interval,
 }
 
 /// Subscribes to the core's events. `prepare` is called with the event queue.
@@ -53,7 +53,7 @@ pub(in crate::transport) async fn subscribe(
 ) -> Result<(Arc<View>, Events), Refusal> {
     let stream = context.handle.new_stream();
     let handle = context.handle.clone();
-    let (outbox, reader) = outbox(BOUNDS, move || handle.end(ClosedStream::Operator(stream)));
+    let (outbox, reader) = outbox(QUEUE_LIMITS, move || handle.end(ClosedStream::Operator(stream)));
     prepare(&outbox);
     let request = |reply| Request::OperatorSubscribe {
         caller: context.caller.clone(),
@@ -71,9 +71,9 @@ pub(in crate::transport) async fn subscribe(
             ));
         }
     };
-    let beats = beats();
+    let heartbeats = heartbeats();
     let view = Arc::new(view.with_visibility(context.visibility()));
-    Ok((view, Events { reader, beats }))
+    Ok((view, Events { reader, heartbeats }))
 }
 
 /// Builds the SUBSCRIBED event in memory.
@@ -88,10 +88,10 @@ pub(in crate::transport) fn subscribed_event(view: &View) -> Event {
     }
 }
 
-fn beats() -> Interval {
-    let mut beats = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    beats
+fn heartbeats() -> Interval {
+    let mut heartbeats = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    heartbeats
 }
 
 impl Events {
@@ -107,7 +107,7 @@ impl Events {
     async fn next(&mut self) -> Option<Result<EncodedEvent, Status>> {
         tokio::select! {
             event = self.reader.next() => event,
-            _ = self.beats.tick() => Some(Ok(EncodedEvent::new(&Event {
+            _ = self.heartbeats.tick() => Some(Ok(EncodedEvent::new(&Event {
                 r#type: Some(Type::Heartbeat as i32),
                 ..Event::default()
             }))),
@@ -134,7 +134,7 @@ fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes
     let plan = subscribed(&view, encoding);
     let state = SharedResponse::with_length(view, plan);
     let length = state.length().unwrap_or_default();
-    if length <= WHOLE_BYTES_MAX {
+    if length <= INLINE_BYTES_MAX {
         return once(ready(Ok(recordio::write(length, |out| state.write(out))))).boxed();
     }
     let pieces = Arc::new(state).read().map_err(|refusal| refusal.text);
@@ -164,9 +164,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_quiet_stream_has_heartbeats() {
-        let (outbox, reader) = outbox(BOUNDS, || {});
-        let beats = beats();
-        let mut events = Events { reader, beats };
+        let (outbox, reader) = outbox(QUEUE_LIMITS, || {});
+        let heartbeats = heartbeats();
+        let mut events = Events { reader, heartbeats };
         for _ in 0..2 {
             let EncodedEvent(event) = events.next().await.expect("a heartbeat").unwrap();
             let event = Event::decode(event.as_slice()).unwrap();

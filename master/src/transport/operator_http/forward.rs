@@ -81,18 +81,18 @@ impl Forwarding {
     pub(in crate::transport) async fn forward(&self, leader: &str, request: Request) -> Result<Response, String> {
         let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.dial.open(leader)).await;
         let connection = opening.map_err(|_| "connection timed out".to_owned())??;
-        let answer = send_once(connection, self.addressed(leader, request)?);
-        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
-        let answer = answer.map_err(|_| "request timed out".to_owned())?;
-        let mut answer = answer.map_err(|error| error.to_string())?.map(Body::new);
-        strip_headers(answer.headers_mut());
+        let response = send_once(connection, self.rewrite_request(leader, request)?);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
+        let response = response.map_err(|_| "request timed out".to_owned())?;
+        let mut response = response.map_err(|error| error.to_string())?.map(Body::new);
+        strip_headers(response.headers_mut());
         // This master adds its own cluster header.
-        answer.headers_mut().remove(CLUSTER);
-        Ok(answer)
+        response.headers_mut().remove(CLUSTER);
+        Ok(response)
     }
 
     /// Rewrites a request for the leader.
-    fn addressed(&self, leader: &str, request: Request) -> Result<Request, String> {
+    fn rewrite_request(&self, leader: &str, request: Request) -> Result<Request, String> {
         let me = &self.context.me;
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
         let (mut head, body) = request.into_parts();

@@ -21,14 +21,14 @@ pub(super) struct Parameters {
     framework_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, asked).await)
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, parsed).await)
 }
 
-async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
-    let parameters = query::read(asked)?;
-    let question = ("/frameworks", parameters.framework_id.clone());
-    let page = context.page(question, move |view| {
+async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(parsed)?;
+    let cache_key = ("/frameworks", parameters.framework_id.clone());
+    let page = context.page(cache_key, move |view| {
         let planner = JsonPlanner::default();
         planner.write(&Frameworks::of(&planner, view, &IdFilter(parameters.framework_id)))
     });
@@ -48,9 +48,9 @@ impl<'a> Frameworks<'a> {
     pub(super) fn of(planner: &'a JsonPlanner, view: &View, selection: &IdFilter) -> Self {
         let task = task_json::write();
         let running = entry_encoder(|executor: &Executor, out| json::append(&ExecutorJson(executor), out));
-        let known = view.frameworks();
-        let known = known.filter(|framework| selection.accepts(&framework.id().value));
-        let whole = known.map(|framework| FrameworkJson {
+        let listed = view.frameworks();
+        let listed = listed.filter(|framework| selection.accepts(&framework.id().value));
+        let active = listed.map(|framework| FrameworkJson {
             framework: framework.message(),
             tasks: planner.list(framework.entries(List::Tasks), &task),
             unreachable_tasks: planner.list(framework.entries(List::UnreachableTasks), &task),
@@ -70,7 +70,7 @@ impl<'a> Frameworks<'a> {
             }
         });
         Frameworks {
-            frameworks: whole.collect(),
+            frameworks: active.collect(),
             completed_frameworks: removed.collect(),
             unregistered_frameworks: [],
         }
@@ -89,7 +89,7 @@ pub(super) fn summary<M: SerializeMap>(map: &mut M, framework: &Framework) -> Re
     map.serialize_entry("used_resources", &ResourceTotals(&framework.allocated_resources))?;
     map.serialize_entry("offered_resources", &ResourceTotals(&framework.offered_resources))?;
     let capabilities = info.capabilities.iter();
-    let capabilities: Vec<&str> = capabilities.map(|known| known.r#type().as_str_name()).collect();
+    let capabilities: Vec<&str> = capabilities.map(|listed| listed.r#type().as_str_name()).collect();
     map.serialize_entry("capabilities", &capabilities)?;
     map.serialize_entry("hostname", info.hostname())?;
     map.serialize_entry("webui_url", info.webui_url())?;
@@ -126,8 +126,8 @@ impl Serialize for FrameworkJson<'_> {
         let used = framework.allocated_resources.iter().chain(&framework.offered_resources);
         let used: Vec<v1::Resource> = used.cloned().collect();
         map.serialize_entry("resources", &ResourceTotals(&used))?;
-        let is = |capability| info.capabilities.iter().any(|known| known.r#type() == capability);
-        if is(Capability::MultiRole) {
+        let has_capability = |capability| info.capabilities.iter().any(|listed| listed.r#type() == capability);
+        if has_capability(Capability::MultiRole) {
             map.serialize_entry("roles", &info.roles)?;
         } else {
             #[allow(deprecated)]

@@ -64,8 +64,8 @@ pub(super) async fn ready(context: Context) -> Response {
         return not_ready("there is no leader");
     };
     if context.leads() {
-        let asked = tokio::time::timeout(DRIVER_TIMEOUT, context.view()).await;
-        match asked {
+        let probe = tokio::time::timeout(DRIVER_TIMEOUT, context.view()).await;
+        match probe {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return not_ready("this master was elected, but has not applied the whole registry yet"),
             Err(_) => return not_ready("this master is the leader, but is too busy to respond"),

@@ -14,7 +14,7 @@ use crate::logging;
 
 /// Handles a call about the process. Returns `None` for other calls, and `Ok(None)` for a call without a response body.
 pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Option<Result<Option<Response>, Refusal>> {
-    let of = |kind: response::Type| Response {
+    let response_of_type = |kind: response::Type| Response {
         r#type: Some(kind as i32),
         ..Response::default()
     };
@@ -23,12 +23,12 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
             get_flags: Some(GetFlags {
                 flags: context.about.settings.to_vec(),
             }),
-            ..of(response::Type::GetFlags)
+            ..response_of_type(response::Type::GetFlags)
         },
         Type::GetMetrics => match metrics::list(context).await {
             Ok(metrics) => Response {
                 get_metrics: Some(GetMetrics { metrics }),
-                ..of(response::Type::GetMetrics)
+                ..response_of_type(response::Type::GetMetrics)
             },
             Err(refusal) => return Some(Err(refusal)),
         },
@@ -36,7 +36,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
             get_logging_level: Some(GetLoggingLevel {
                 level: logging::level(),
             }),
-            ..of(response::Type::GetLoggingLevel)
+            ..response_of_type(response::Type::GetLoggingLevel)
         },
         Type::SetLoggingLevel => {
             audit_events::record_call(call);
@@ -49,7 +49,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
             }
             Response {
                 list_files: Some(ListFiles::default()),
-                ..of(response::Type::ListFiles)
+                ..response_of_type(response::Type::ListFiles)
             }
         }
         Type::ReadFile => {
@@ -69,12 +69,12 @@ pub(in crate::transport) fn complete(context: &Context, response: &mut Response)
 }
 
 fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), Refusal> {
-    let wrong = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
-    let call = call.ok_or_else(|| wrong("`set_logging_level` is missing".to_owned()))?;
+    let bad_request = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
+    let call = call.ok_or_else(|| bad_request("`set_logging_level` is missing".to_owned()))?;
     let max = logging::LEVEL_MAX;
     if call.level > max {
         let level = call.level;
-        return Err(wrong(format!(
+        return Err(bad_request(format!(
             "`set_logging_level.level` is {level}; accepted: 0 for the configured level, up to {max} for \
              everything"
         )));
@@ -82,10 +82,10 @@ fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), Refusal> {
     let nanoseconds = u64::try_from(call.duration.nanoseconds);
     let nanoseconds = nanoseconds.map_err(|_| {
         let text = "`set_logging_level.duration.nanoseconds` is negative; accepted: 0 or more";
-        wrong(text.to_owned())
+        bad_request(text.to_owned())
     })?;
     let set = logging::set_level(call.level, Duration::from_nanos(nanoseconds));
-    set.map_err(|foreign| Refusal::new(StatusCode::CONFLICT, foreign.to_string()))
+    set.map_err(|error| Refusal::new(StatusCode::CONFLICT, error.to_string()))
 }
 
 /// Returns the error for a file request. A master logs to standard error and serves no files.

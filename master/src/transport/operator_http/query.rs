@@ -13,8 +13,8 @@ use crate::transport::error_responses;
 pub(super) type ParsedQuery<T> = Result<Query<T>, QueryRejection>;
 
 /// Returns the parameters, or a 400 error.
-pub(super) fn read<T>(asked: ParsedQuery<T>) -> Result<T, Refusal> {
-    match asked {
+pub(super) fn read<T>(parsed: ParsedQuery<T>) -> Result<T, Refusal> {
+    match parsed {
         Ok(Query(parameters)) => Ok(parameters),
         Err(rejection) => Err(Refusal::new(StatusCode::BAD_REQUEST, rejection.body_text())),
     }

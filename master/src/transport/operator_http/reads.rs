@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The latest EXPLAIN response.
 #[derive(Debug)]
 pub(super) struct Explained {
-    begun: Instant,
+    started: Instant,
     /// The response depends on the caller's visibility.
     caller: Caller,
     call: Call,
@@ -57,20 +57,20 @@ impl Context {
     /// Handles EXPLAIN. It is expensive and runs on the driver's thread, so one runs at a time, and identical waiting
     /// calls share the result.
     async fn explain(&self, call: &Call) -> Result<Response, Refusal> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let mut latest = self.explained.lock().await;
-        if let Some(known) = latest
+        if let Some(cached) = latest
             .as_ref()
-            .filter(|known| known.begun >= asked && known.caller == self.caller && known.call == *call)
+            .filter(|cached| cached.started >= requested_at && cached.caller == self.caller && cached.call == *call)
         {
-            return Ok(known.response.clone());
+            return Ok(cached.response.clone());
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let Answer::Response(response) = core_requests::call(self, call.clone()).await? else {
             return Ok(Response::default());
         };
         *latest = Some(Explained {
-            begun,
+            started,
             caller: self.caller.clone(),
             call: call.clone(),
             response: (*response).clone(),
@@ -80,12 +80,12 @@ impl Context {
 
     /// Returns the matching events, waiting for new ones if the caller asks to.
     async fn events(&self, call: GetEvents) -> Result<Response, Refusal> {
-        let until = tokio::time::Instant::now() + wait(&call)?;
+        let deadline = tokio::time::Instant::now() + wait(&call)?;
         let mut latest = self.handle.latest();
         let found = loop {
             latest.mark_unchanged();
             let found = self.view().await?.events(&call);
-            if !found.events.is_empty() || timeout_at(until, latest.changed()).await.is_err() {
+            if !found.events.is_empty() || timeout_at(deadline, latest.changed()).await.is_err() {
                 break found;
             }
         };

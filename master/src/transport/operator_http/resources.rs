@@ -9,7 +9,7 @@ use proffer_proto::v1;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 /// The resources that are always listed.
-const USUAL: [&str; 4] = ["cpus", "disk", "gpus", "mem"];
+const STANDARD_RESOURCES: [&str; 4] = ["cpus", "disk", "gpus", "mem"];
 
 /// Resource totals by name, ignoring reservations. Revocable resources have the suffix `_revocable`.
 #[derive(Debug)]
@@ -17,21 +17,21 @@ pub(super) struct ResourceTotals<'a>(pub(super) &'a [v1::Resource]);
 
 impl Serialize for ResourceTotals<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut usual = USUAL.map(|name| (Cow::Borrowed(name), 0));
+        let mut standard = STANDARD_RESOURCES.map(|name| (Cow::Borrowed(name), 0));
         let mut others = Vec::new();
         for resource in self.0 {
-            let sum = usual.iter_mut().find(|(name, _)| *name == resource.name);
+            let sum = standard.iter_mut().find(|(name, _)| *name == resource.name);
             match sum.zip(plain_amount(resource)) {
                 Some(((_, sum), amount)) => *sum += amount.thousandths(),
                 None => others.push(resource.clone()),
             }
         }
         if others.is_empty() {
-            return serializer.collect_map(usual.map(|(name, thousandths)| (name, thousandths as f64 / 1000.0)));
+            return serializer.collect_map(standard.map(|(name, thousandths)| (name, thousandths as f64 / 1000.0)));
         }
         // Resources from the core are valid.
         let resources = Resources::from_wire(&others).unwrap_or_default();
-        let mut amounts = BTreeMap::from(usual);
+        let mut amounts = BTreeMap::from(standard);
         let mut ranges: BTreeMap<String, Ranges> = BTreeMap::new();
         let mut sets: BTreeMap<String, Set> = BTreeMap::new();
         for entry in &resources {
@@ -39,11 +39,11 @@ impl Serialize for ResourceTotals<'_> {
             let name = format!("{}{revocable}", entry.name());
             match entry.quantity() {
                 Quantity::Scalar(_) => *amounts.entry(name.into()).or_default() += entry.thousandths(),
-                Quantity::Ranges(more) => {
-                    let known = ranges.entry(name).or_default();
-                    *known = known.union(more);
+                Quantity::Ranges(values) => {
+                    let merged = ranges.entry(name).or_default();
+                    *merged = merged.union(values);
                 }
-                Quantity::Set(more) => sets.entry(name).or_default().extend(more.iter().cloned()),
+                Quantity::Set(values) => sets.entry(name).or_default().extend(values.iter().cloned()),
             }
         }
         let mut map = serializer.serialize_map(None)?;
@@ -51,10 +51,10 @@ impl Serialize for ResourceTotals<'_> {
             map.serialize_entry(&name, &(thousandths as f64 / 1000.0))?;
         }
         for (name, ranges) in ranges {
-            map.serialize_entry(&name, &text_of_ranges(ranges.intervals()))?;
+            map.serialize_entry(&name, &format_ranges(ranges.intervals()))?;
         }
         for (name, set) in sets {
-            map.serialize_entry(&name, &text_of_set(&set))?;
+            map.serialize_entry(&name, &format_set(&set))?;
         }
         map.end()
     }
@@ -73,13 +73,13 @@ pub(super) fn role(resources: &[v1::Resource]) -> &str {
 }
 
 /// Formats ranges like `[31000-31005, 32000-32000]`.
-pub(super) fn text_of_ranges(intervals: impl Iterator<Item = (u64, u64)>) -> String {
+pub(super) fn format_ranges(intervals: impl Iterator<Item = (u64, u64)>) -> String {
     let parts: Vec<String> = intervals.map(|(begin, end)| format!("{begin}-{end}")).collect();
     format!("[{}]", parts.join(", "))
 }
 
 /// Formats a set like `{a, b}`.
-pub(super) fn text_of_set<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
+pub(super) fn format_set<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
     let items: Vec<&str> = items.into_iter().map(String::as_str).collect();
     format!("{{{}}}", items.join(", "))
 }

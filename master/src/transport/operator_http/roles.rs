@@ -34,16 +34,16 @@ async fn list(context: &Context) -> Result<Response, Refusal> {
         .collect();
     let role = |role: &proffer_proto::v1::Role| {
         let frameworks: Vec<&str> = role.frameworks.iter().map(|id| id.value.as_str()).collect();
-        let mut known = json!({
+        let mut role_json = json!({
             "name": role.name,
             "weight": role.weight,
             "resources": ResourceTotals(&role.resources),
             "frameworks": frameworks,
         });
         if let Some(quota) = quotas.get(role.name.as_str()) {
-            known["quota"] = quota.clone();
+            role_json["quota"] = quota.clone();
         }
-        known
+        role_json
     };
     let roles: Vec<Value> = roles.roles.iter().map(role).collect();
     Ok(Json(json!({ "roles": roles })).into_response())

@@ -19,8 +19,8 @@ pub(super) async fn page(context: Context) -> Response {
     let page = context.page(("/state-summary", ()), move |view| {
         let (by_agent, by_framework) = count_tasks(view);
         let summary = agent_encoder(move |agent: &Agent, out| {
-            let tally = by_agent.get(agents::id(&agent.agent_info));
-            json::append(&SummaryJson(Subject::Agent(agent), tally), out);
+            let counts = by_agent.get(agents::id(&agent.agent_info));
+            json::append(&SummaryJson(Subject::Agent(agent), counts), out);
         });
         let frameworks: Vec<Framework> = view.frameworks().map(|framework| framework.message()).collect();
         let (hostname, _) = about.advertise.rsplit_once(':').unwrap_or((&about.advertise, ""));
@@ -72,15 +72,11 @@ type TaskCountsById = BTreeMap<String, TaskCounts>;
 fn count_tasks(view: &View) -> (TaskCountsById, TaskCountsById) {
     let (mut by_agent, mut by_framework) = (TaskCountsById::new(), TaskCountsById::new());
     let mut count = |agent: &str, framework: &str, state: TaskState| {
-        for (count_tasks, subject, related_id) in
-            [(&mut by_agent, agent, framework), (&mut by_framework, framework, agent)]
+        for (totals, subject, related_id) in [(&mut by_agent, agent, framework), (&mut by_framework, framework, agent)]
         {
-            match count_tasks.get_mut(subject) {
-                Some(tally) => tally.count(state, related_id),
-                None => count_tasks
-                    .entry(subject.to_owned())
-                    .or_default()
-                    .count(state, related_id),
+            match totals.get_mut(subject) {
+                Some(counts) => counts.count(state, related_id),
+                None => totals.entry(subject.to_owned()).or_default().count(state, related_id),
             }
         }
     };
@@ -121,7 +117,7 @@ impl Serialize for SummaryJson<'_> {
         let mut map = serializer.serialize_map(None)?;
         let related_ids = match self.0 {
             Subject::Agent(agent) => {
-                agents::registered(&mut map, agent)?;
+                agents::write_registered(&mut map, agent)?;
                 "framework_ids"
             }
             Subject::Framework(framework) => {
@@ -130,13 +126,13 @@ impl Serialize for SummaryJson<'_> {
             }
         };
         for state in STATES {
-            let count = self.1.and_then(|tally| tally.states.get(&(state as i32)));
+            let count = self.1.and_then(|counts| counts.states.get(&(state as i32)));
             map.serialize_entry(state.as_str_name(), &count.copied().unwrap_or_default())?;
         }
         let ids: Vec<&str> = self
             .1
             .iter()
-            .flat_map(|tally| tally.related_ids.iter().map(String::as_str))
+            .flat_map(|counts| counts.related_ids.iter().map(String::as_str))
             .collect();
         map.serialize_entry(related_ids, &ids)?;
         map.end()

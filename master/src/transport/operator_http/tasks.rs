@@ -23,23 +23,23 @@ pub(super) struct Parameters {
     order: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, asked).await)
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, parsed).await)
 }
 
-async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
-    let parameters = query::read(asked)?;
+async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(parsed)?;
     let page = context.page(("/tasks", parameters.clone()), move |view| {
         let (framework, task) = (IdFilter(parameters.framework_id), IdFilter(parameters.task_id));
         let mut tasks: Vec<(f64, Entry)> = Vec::new();
         for entry in all(view) {
-            let known: Task = decode_entry(view, entry);
-            if framework.accepts(&known.framework_id.value) && task.accepts(&known.task_id.value) {
-                let started = known.statuses.first().map_or(0.0, |status| status.timestamp());
+            let message: Task = decode_entry(view, entry);
+            if framework.accepts(&message.framework_id.value) && task.accepts(&message.task_id.value) {
+                let started = message.statuses.first().map_or(0.0, |status| status.timestamp());
                 tasks.push((started, entry));
             }
         }
-        tasks.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+        tasks.sort_by(|(left, _), (right, _)| left.total_cmp(right));
         if parameters.order.as_deref() != Some("asc") {
             tasks.reverse();
         }

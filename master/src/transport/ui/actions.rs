@@ -26,33 +26,35 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     let path = head.uri.path().to_owned();
     let query = Query::read(&path, &form);
     let page_request = PageRequest::at(&path, &form, &head.headers);
-    let Some(deed) = Action::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
+    let Some(action) = Action::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
     let model = match site.model().await {
         Ok(model) => model,
         Err(refusal) => return (refusal.status, refusal.text).into_response(),
     };
-    if site.viewer().may_change(&model, &deed).is_err() {
+    if site.viewer().may_change(&model, &action).is_err() {
         // The confirmation page names the missing permission.
-        return page::write(&site, page_request, model, Extras::default()).await;
+        return page::render(&site, page_request, model, Extras::default()).await;
     }
-    let done = match deed.call(&model, &query) {
-        Ok(call) => core_requests::call(&site.context, call).await.and_then(accepted),
+    let result = match action.call(&model, &query) {
+        Ok(call) => core_requests::call(&site.context, call)
+            .await
+            .and_then(check_scheduler_response),
         Err(problem) => Err(Refusal::new(StatusCode::CONFLICT, problem)),
     };
     site.invalidate_model().await;
-    match done {
+    match result {
         Ok(()) => {
-            tracing::info!(path, deed = ?deed, "executed an action from the web UI");
-            Redirect::to(&deed.return_url()).into_response()
+            tracing::info!(path, deed = ?action, "executed an action from the web UI");
+            Redirect::to(&action.return_url()).into_response()
         }
         Err(Refusal { status, text }) => {
             let extras = Extras {
                 error: text,
                 ..Extras::default()
             };
-            let mut response = page::write(&site, page_request, model, extras).await;
+            let mut response = page::render(&site, page_request, model, extras).await;
             *response.status_mut() = match status {
                 StatusCode::FORBIDDEN => status,
                 _ => StatusCode::CONFLICT,
@@ -63,7 +65,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
 }
 
 /// Checks for an error from the scheduler, which may reject what the master allowed.
-fn accepted(answer: Answer) -> Result<(), Refusal> {
+fn check_scheduler_response(answer: Answer) -> Result<(), Refusal> {
     let Answer::Response(response) = answer else {
         return Ok(());
     };

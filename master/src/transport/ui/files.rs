@@ -24,14 +24,14 @@ pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a file's tail is shown.
 const TAIL_BYTES: u64 = 64 << 10;
 /// How many lines of output a task's page shows.
-const LINES: usize = 20;
-const LINES_BYTES: u64 = 8 << 10;
+const OUTPUT_LINES: usize = 20;
+const OUTPUT_BYTES: u64 = 8 << 10;
 /// The minimum interval between updates of a followed file. Each update is also limited in size.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 const PIECE_BYTES: usize = 64 << 10;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The directory bit of a file mode.
-const FOLDER: u32 = 0o040_000;
+const DIRECTORY_MODE: u32 = 0o040_000;
 
 /// Limits the concurrent file streams.
 static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(64)));
@@ -45,7 +45,7 @@ struct Sandbox<'a> {
 
 /// An agent's response to `/files/read`.
 #[derive(Debug, Deserialize)]
-struct Part {
+struct FileChunk {
     offset: u64,
     data: String,
 }
@@ -65,7 +65,7 @@ impl<'a> Sandbox<'a> {
         let task = model.task(framework, id);
         let task = task.ok_or_else(|| "The task is no longer known.".to_owned())?;
         site.viewer().may_read(model, task)?;
-        let agent = task.agent.map(|at| &model.agents[at]);
+        let agent = task.agent.map(|index| &model.agents[index]);
         let agent = agent.ok_or_else(|| "The task's agent was removed, so its files are gone.".to_owned())?;
         if agent.state == AgentState::Unreachable || agent.address.is_empty() {
             let since = agent
@@ -84,12 +84,12 @@ impl<'a> Sandbox<'a> {
         })
     }
 
-    async fn request(&self, what: &str, path: &str, more: &str) -> Request {
+    async fn request(&self, operation: &str, path: &str, extra_query: &str) -> Request {
         let path = match path {
             "" => self.task.sandbox(),
             path => format!("{}/{path}", self.task.sandbox()),
         };
-        let address = format!("/files/{what}?path={}{more}", text::encoded(&path, ""));
+        let address = format!("/files/{operation}?path={}{extra_query}", text::encoded(&path, ""));
         let request = Request::get(self.address, address).within(AGENT_TIMEOUT);
         let Task {
             id,
@@ -98,42 +98,50 @@ impl<'a> Sandbox<'a> {
             executor,
             ..
         } = self.task;
-        let asked = PassRequest {
+        let pass_request = PassRequest {
             agent_id: agent_id.clone(),
             right: Some(Right::Read.into()),
             framework_id: Some(framework_id.clone()),
             executor_id: Some(executor.as_ref().unwrap_or(id).clone()),
         };
-        self.site.agents.admit(&self.site.context.caller, request, asked).await
+        self.site
+            .agents
+            .authorize(&self.site.context.caller, request, pass_request)
+            .await
     }
 
-    async fn ask<T: for<'de> Deserialize<'de>>(&self, what: &str, path: &str, more: &str) -> Result<T, String> {
-        let answer = self.request(what, path, more).await.send().await;
-        let answer = answer.map_err(|error| format!("Failed to reach the agent at {}: {error}.", self.address))?;
-        if !answer.status.is_success() {
-            return Err(answer.text());
+    async fn get_json<T: for<'de> Deserialize<'de>>(
+        &self,
+        operation: &str,
+        path: &str,
+        extra_query: &str,
+    ) -> Result<T, String> {
+        let response = self.request(operation, path, extra_query).await.send().await;
+        let response = response.map_err(|error| format!("Failed to reach the agent at {}: {error}.", self.address))?;
+        if !response.status.is_success() {
+            return Err(response.text());
         }
-        answer.json().map_err(|error| error.to_string())
+        response.json().map_err(|error| error.to_string())
     }
 
     /// Reads the tail of a file, starting at a line boundary.
-    async fn end(&self, path: &str, most: u64) -> Result<Log, String> {
-        let size = self.ask::<Part>("read", path, "&offset=-1").await?.offset;
+    async fn read_tail(&self, path: &str, bytes_max: u64) -> Result<Log, String> {
+        let size = self.get_json::<FileChunk>("read", path, "&offset=-1").await?.offset;
         // Stop at the offset where following resumes.
         let read = |from: u64| async move {
             let range = format!("&offset={from}&length={}", size.saturating_sub(from));
-            self.ask::<Part>("read", path, &range).await
+            self.get_json::<FileChunk>("read", path, &range).await
         };
-        let mut from = size.saturating_sub(most);
-        let mut part = read(from).await?;
+        let mut from = size.saturating_sub(bytes_max);
+        let mut chunk = read(from).await?;
         // Rotated output reads as zeros, and the response ends with them.
-        if !part.data.is_empty() && part.data.bytes().all(|byte| byte == 0) {
-            from += part.data.len() as u64;
-            part = read(from).await?;
+        if !chunk.data.is_empty() && chunk.data.bytes().all(|byte| byte == 0) {
+            from += chunk.data.len() as u64;
+            chunk = read(from).await?;
         }
-        let whole_lines = match part.data.split_once('\n') {
+        let whole_lines = match chunk.data.split_once('\n') {
             Some((_, rest)) if from > 0 => rest,
-            _ => &part.data,
+            _ => &chunk.data,
         };
         Ok(Log {
             text: text::sanitize_output(whole_lines),
@@ -154,7 +162,7 @@ impl<'a> Sandbox<'a> {
     }
 
     async fn list(&self, path: &str) -> Result<Vec<FileInfo>, String> {
-        let files: Vec<Entry> = self.ask("browse", path, "").await?;
+        let files: Vec<Entry> = self.get_json("browse", path, "").await?;
         let root = self.task.sandbox();
         let files = files.into_iter().map(|file| {
             let path = file.path.strip_prefix(&root).unwrap_or(&file.path);
@@ -164,7 +172,7 @@ impl<'a> Sandbox<'a> {
                 mtime: file.mtime.map(|seconds| TimeInfo {
                     nanoseconds: seconds.saturating_mul(1_000_000_000),
                 }),
-                mode: Some(if file.mode.starts_with('d') { FOLDER } else { 0 }),
+                mode: Some(if file.mode.starts_with('d') { DIRECTORY_MODE } else { 0 }),
                 uid: file.uid,
                 ..FileInfo::default()
             }
@@ -185,19 +193,19 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
         Ok(sandbox) => sandbox,
         Err(problem) => return Some(Err(problem)),
     };
-    let cut = |mut log: Log| {
+    let last_lines_of = |mut log: Log| {
         let lines: Vec<&str> = log.text.trim_end().lines().collect();
-        log.text = lines[lines.len().saturating_sub(LINES)..].join("\n");
+        log.text = lines[lines.len().saturating_sub(OUTPUT_LINES)..].join("\n");
         (log.before, log.may_grow) = (String::new(), false);
         log
     };
     if sandbox.task.state.is_terminal()
-        && let Ok(log) = sandbox.end("stderr", LINES_BYTES).await.map(cut)
+        && let Ok(log) = sandbox.read_tail("stderr", OUTPUT_BYTES).await.map(last_lines_of)
         && !log.text.is_empty()
     {
         return Some(Ok(log));
     }
-    Some(sandbox.end("stdout", LINES_BYTES).await.map(cut))
+    Some(sandbox.read_tail("stdout", OUTPUT_BYTES).await.map(last_lines_of))
 }
 
 /// Loads a directory listing, or the tail of a file.
@@ -213,7 +221,7 @@ pub(super) async fn load(site: &Site, model: &Model, framework: &str, id: &str, 
         extras.files = Some(sandbox.list("").await);
         return;
     }
-    match sandbox.end(path, TAIL_BYTES).await {
+    match sandbox.read_tail(path, TAIL_BYTES).await {
         Ok(log) => extras.log = Some(Ok(log)),
         // The path may be a directory.
         Err(problem) => match sandbox.list(path).await {
@@ -265,13 +273,13 @@ pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &s
 pub(super) struct FileFollower {
     stream: Stream,
     /// The file offset of the next byte.
-    at: u64,
+    offset: u64,
     /// The bytes not yet sent.
     bytes: Vec<u8>,
     /// The number of bytes skipped because output arrived too fast.
     skipped: u64,
     has_ended: bool,
-    sent: Instant,
+    last_sent: Instant,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -297,11 +305,11 @@ pub(super) async fn follow(
     match request.open().await {
         Ok(stream) if stream.status.is_success() => Ok(FileFollower {
             stream,
-            at: from,
+            offset: from,
             bytes: Vec::new(),
             skipped: 0,
             has_ended: false,
-            sent: Instant::now(),
+            last_sent: Instant::now(),
             _permit: permit,
         }),
         Ok(stream) => Err(stream.status),
@@ -313,12 +321,12 @@ impl FileFollower {
     /// Returns the new output, or a heartbeat. Returns `None` if the agent fails; the browser then reconnects from its
     /// offset.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let end = if self.bytes.is_empty() {
-                begun + HEARTBEAT_INTERVAL
+                started + HEARTBEAT_INTERVAL
             } else {
-                self.sent + UPDATE_INTERVAL
+                self.last_sent + UPDATE_INTERVAL
             };
             tokio::select! {
                 biased;
@@ -330,14 +338,14 @@ impl FileFollower {
                 },
             }
         }
-        self.sent = Instant::now();
+        self.last_sent = Instant::now();
         let mut out = String::new();
-        let written = self.sanitize_output();
-        if !written.is_empty() {
+        let output = self.sanitize_output();
+        if !output.is_empty() {
             proffer_pages::live::event(
                 &mut out,
                 "log",
-                &format!("{}\n{written}", self.at - self.bytes.len() as u64),
+                &format!("{}\n{output}", self.offset - self.bytes.len() as u64),
             );
         }
         live::heartbeat(&mut out);
@@ -345,7 +353,7 @@ impl FileFollower {
     }
 
     fn take(&mut self, piece: &[u8]) {
-        self.at += piece.len() as u64;
+        self.offset += piece.len() as u64;
         self.bytes.extend_from_slice(piece);
         let surplus = self.bytes.len().saturating_sub(PIECE_BYTES);
         self.skipped += surplus as u64;
@@ -354,15 +362,15 @@ impl FileFollower {
 
     /// Takes the displayable output. An incomplete UTF-8 character stays buffered.
     fn sanitize_output(&mut self) -> String {
-        let whole = match std::str::from_utf8(&self.bytes) {
+        let complete = match std::str::from_utf8(&self.bytes) {
             Err(error) if error.error_len().is_none() && !self.has_ended => error.valid_up_to(),
             _ => self.bytes.len(),
         };
-        let bytes: Vec<u8> = self.bytes.drain(..whole).collect();
-        let written = text::sanitize_output(&String::from_utf8_lossy(&bytes));
+        let bytes: Vec<u8> = self.bytes.drain(..complete).collect();
+        let output = text::sanitize_output(&String::from_utf8_lossy(&bytes));
         match std::mem::take(&mut self.skipped) {
-            0 => written,
-            skipped => format!("\n… {} skipped …\n{written}", text::bytes(skipped)),
+            0 => output,
+            skipped => format!("\n… {} skipped …\n{output}", text::bytes(skipped)),
         }
     }
 }

@@ -27,13 +27,13 @@ pub(super) async fn secure(request: Request, next: Next) -> Response {
 
 pub(super) fn secured(mut response: Response) -> Response {
     let headers = response.headers_mut();
-    let all = [
+    let defaults = [
         (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
         (header::REFERRER_POLICY, HeaderValue::from_static("same-origin")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];
-    for (name, value) in all {
+    for (name, value) in defaults {
         headers.entry(name).or_insert(value);
     }
     response
@@ -59,9 +59,9 @@ pub(super) async fn asset(uri: Uri, headers: HeaderMap) -> Response {
 }
 
 /// Returns a response, compressed with gzip if the client accepts it.
-pub(super) fn compressed(asked: &HeaderMap, kind: &'static str, body: &[u8]) -> Response {
+pub(super) fn compressed(request_headers: &HeaderMap, kind: &'static str, body: &[u8]) -> Response {
     const VARY: (HeaderName, &str) = (header::VARY, "accept-encoding");
-    let accepted = asked
+    let accepted = request_headers
         .get(header::ACCEPT_ENCODING)
         .and_then(|accepted| accepted.to_str().ok());
     let is_compressed = body.len() >= COMPRESS_MIN && accepted.is_some_and(|accepted| accepted.contains("gzip"));

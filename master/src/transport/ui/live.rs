@@ -41,32 +41,32 @@ const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 #[derive(Debug)]
 pub(super) struct Streams {
     permits: Arc<Semaphore>,
-    written: Mutex<HashMap<String, (Tick, Shared)>>,
+    rendered: Mutex<HashMap<String, (Tick, SharedFragments)>>,
 }
 
 impl Default for Streams {
     fn default() -> Self {
         Self {
             permits: Arc::new(Semaphore::new(STREAMS_MAX)),
-            written: Mutex::default(),
+            rendered: Mutex::default(),
         }
     }
 }
 
 /// The fragments of a page, in order.
-type Parts = Vec<Fragment>;
+type Fragments = Vec<Fragment>;
 /// The first client renders the page, and the others wait for it.
-type Shared = Arc<OnceCell<Arc<Parts>>>;
+type SharedFragments = Arc<OnceCell<Arc<Fragments>>>;
 
 /// Handles `/ui/live`. The `page` parameter is the page's URL.
 pub(super) async fn stream(site: Site, request: Request) -> Response {
-    let Ok(place) = site.live.permits.clone().try_acquire_owned() else {
+    let Ok(permit) = site.live.permits.clone().try_acquire_owned() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let query = Query::read("/ui/live", request.uri().query().unwrap_or_default());
     let page = query.get("page").unwrap_or("/ui/");
-    let (path, behind) = page.split_once('?').unwrap_or((page, ""));
-    let page_request = PageRequest::at(path, behind, request.headers());
+    let (path, page_query) = page.split_once('?').unwrap_or((page, ""));
+    let page_request = PageRequest::at(path, page_query, request.headers());
     let authorization = StreamAuthorization::of(&site, request.extensions());
     if let PageRoute::File { framework, id, path } = PageRoute::of(&page_request.path) {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
@@ -74,23 +74,23 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         };
         return match files::follow(&site, &model, &framework, &id, &path, from).await {
-            Ok(events) => authorization.stream(unfold((events, place), |(mut events, place)| async {
+            Ok(events) => authorization.stream(unfold((events, permit), |(mut events, permit)| async {
                 let event = events.next().await?;
-                Some((event, (events, place)))
+                Some((event, (events, permit)))
             })),
             Err(status) => status.into_response(),
         };
     }
-    let reading = LivePage {
+    let live_page = LivePage {
         site,
         page_request,
         sent: SentFragments::default(),
         last: None,
-        _permit: place,
+        _permit: permit,
     };
-    authorization.stream(unfold(reading, |mut reading| async {
-        let events = reading.next().await?;
-        Some((events, reading))
+    authorization.stream(unfold(live_page, |mut live_page| async {
+        let events = live_page.next().await?;
+        Some((events, live_page))
     }))
 }
 
@@ -162,27 +162,27 @@ impl LivePage {
 
 impl Site {
     /// Returns the fragments of a page, rendered at most once a second.
-    async fn parts(&self, page_request: &PageRequest) -> Result<Arc<Parts>, Refusal> {
-        let mut written = self.live.written.lock().await;
+    async fn parts(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+        let mut rendered = self.live.rendered.lock().await;
         let tick = Tick::now();
-        written.retain(|_, (at, _)| *at == tick);
-        let (_, shared) = written
+        rendered.retain(|_, (at, _)| *at == tick);
+        let (_, shared) = rendered
             .entry(page_request.key(self))
-            .or_insert((tick, Shared::default()))
+            .or_insert((tick, SharedFragments::default()))
             .clone();
-        drop(written);
+        drop(rendered);
         shared.get_or_try_init(|| self.write_parts(page_request)).await.cloned()
     }
 
-    async fn write_parts(&self, page_request: &PageRequest) -> Result<Arc<Parts>, Refusal> {
-        let place = PageRoute::of(&page_request.path);
-        let model = self.model_for(&place).await?;
-        let extras = extras(self, &model, &place, &page_request.query).await;
+    async fn write_parts(&self, page_request: &PageRequest) -> Result<Arc<Fragments>, Refusal> {
+        let route = PageRoute::of(&page_request.path);
+        let model = self.model_for(&route).await?;
+        let extras = extras(self, &model, &route, &page_request.query).await;
         let (site, page_request) = (self.clone(), page_request.clone());
-        let write = move || match page_request.reply(&site, &model, &extras) {
+        let render = move || match page_request.reply(&site, &model, &extras) {
             Reply::Page(_, html) => parts(&html),
             Reply::Redirect(_) => Vec::new(),
         };
-        Ok(Arc::new(view::reader_permit().await.run(write).await?))
+        Ok(Arc::new(view::reader_permit().await.run(render).await?))
     }
 }

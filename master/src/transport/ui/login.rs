@@ -43,7 +43,7 @@ struct Login {
 struct Cookie {
     name: String,
     value: String,
-    lasts: Duration,
+    lifetime: Duration,
 }
 
 /// Returns the login routes, which every master serves itself.
@@ -78,7 +78,7 @@ pub(in crate::transport) fn redirect_to_login(uri: &Uri, headers: &HeaderMap) ->
 
 /// Returns the login form, with the reason, to a caller who may not see any page.
 pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) -> Response {
-    let page = headers::secured(write(headers, "", &refusal.text));
+    let page = headers::secured(render_form(headers, "", &refusal.text));
     (refusal.status, Extension(RejectionReason(refusal.text.clone())), page).into_response()
 }
 
@@ -86,37 +86,37 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     let (uri, headers) = (request.uri(), request.headers());
     // Never show the token form over plaintext. The same port serves TLS.
     let peer = request.extensions().get::<Peer>();
-    let is_readable = peer.is_some_and(|peer| !peer.is_encrypted && !peer.address.ip().to_canonical().is_loopback());
+    let is_plaintext = peer.is_some_and(|peer| !peer.is_encrypted && !peer.address.ip().to_canonical().is_loopback());
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    if let Some(host) = host.filter(|_| is_readable) {
+    if let Some(host) = host.filter(|_| is_plaintext) {
         let path = uri.path_and_query().map_or(PAGE, |path| path.as_str());
         return Redirect::to(&format!("https://{host}{path}")).into_response();
     }
     let query = Query::read(PAGE, uri.query().unwrap_or_default());
     let back = query.get("back").unwrap_or_default();
     let Some(code) = query.get("code") else {
-        return write(headers, back, "");
+        return render_form(headers, back, "");
     };
     let to = Some(back).filter(|back| is_ui_path(back)).unwrap_or("/ui/");
-    let visitor = login.codes.redeem(code, Instant::now());
-    match visitor.and_then(|visitor| login.begin(visitor, SystemTime::now())) {
+    let user = login.codes.redeem(code, Instant::now());
+    match user.and_then(|user| login.begin(user, SystemTime::now())) {
         Some(cookie) => cookie.set_and_redirect(to, request.extensions()),
         // The browser may have prefetched the link and be logged in already. If authentication is optional, no login is
         // needed.
         None if !authentication::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
             Redirect::to(to).into_response()
         }
-        None => refused(headers, back, CODE_REFUSED),
+        None => login_failed(headers, back, CODE_REFUSED),
     }
 }
 
-fn refused(headers: &HeaderMap, back: &str, why: &str) -> Response {
-    let mut response = write(headers, back, why);
+fn login_failed(headers: &HeaderMap, back: &str, reason: &str) -> Response {
+    let mut response = render_form(headers, back, reason);
     *response.status_mut() = StatusCode::UNAUTHORIZED;
     response
 }
 
-fn write(headers: &HeaderMap, back: &str, refusal: &str) -> Response {
+fn render_form(headers: &HeaderMap, back: &str, refusal: &str) -> Response {
     let cookies = headers.get(header::COOKIE).and_then(|cookies| cookies.to_str().ok());
     let html = site::login(cookies.map_or(Theme::System, Theme::from_cookie), back, refusal);
     headers::compressed(headers, "text/html; charset=utf-8", html.as_bytes())
@@ -129,9 +129,9 @@ async fn log_in(State(login): State<Login>, request: Request) -> Response {
     };
     let form = Query::read(LOG_IN, &String::from_utf8_lossy(&form));
     let back = form.get("back").filter(|back| is_ui_path(back)).unwrap_or("/ui/");
-    match login.begin_with(form.get("token").unwrap_or_default(), SystemTime::now()) {
+    match login.log_in_with_token(form.get("token").unwrap_or_default(), SystemTime::now()) {
         Ok(cookie) => cookie.set_and_redirect(back, &head.extensions),
-        Err(refusal) => refused(&head.headers, back, &refusal),
+        Err(refusal) => login_failed(&head.headers, back, &refusal),
     }
 }
 
@@ -139,12 +139,12 @@ async fn log_out(State(login): State<Login>, request: Request) -> Response {
     let Some(authority) = &login.authority else {
         return Redirect::to(PAGE).into_response();
     };
-    let ended = Cookie {
+    let expired = Cookie {
         name: session::cookie(authority),
         value: String::new(),
-        lasts: Duration::ZERO,
+        lifetime: Duration::ZERO,
     };
-    ended.set_and_redirect(PAGE, request.extensions())
+    expired.set_and_redirect(PAGE, request.extensions())
 }
 
 /// Returns true for a URL of this UI, which prevents open redirects after login.
@@ -159,8 +159,8 @@ impl Cookie {
     fn set_and_redirect(self, page: &str, extensions: &Extensions) -> Response {
         let is_encrypted = extensions.get::<Peer>().is_some_and(|peer| peer.is_encrypted);
         let secure = if is_encrypted { "; Secure" } else { "" };
-        let Self { name, value, lasts } = self;
-        let age = lasts.as_secs();
+        let Self { name, value, lifetime } = self;
+        let age = lifetime.as_secs();
         let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax; Max-Age={age}{secure}");
         let mut response = Redirect::to(page).into_response();
         if let Ok(cookie) = HeaderValue::from_str(&cookie) {
@@ -172,7 +172,7 @@ impl Cookie {
 
 impl Login {
     /// Starts a session for a token.
-    fn begin_with(&self, token: &str, now: SystemTime) -> Result<Cookie, String> {
+    fn log_in_with_token(&self, token: &str, now: SystemTime) -> Result<Cookie, String> {
         let authority = self
             .authority
             .as_deref()
@@ -183,16 +183,16 @@ impl Login {
             .map_err(|_| credentials::CredentialError::Unknown.to_string())?;
         let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
         let owner = owner.map_err(|refusal| refusal.to_string())?;
-        let visitor = LoginUser { owner, token: token.id };
-        Ok(self.begin(visitor, now).ok_or("Task tokens cannot log in.")?)
+        let user = LoginUser { owner, token: token.id };
+        Ok(self.begin(user, now).ok_or("Task tokens cannot log in.")?)
     }
 
     /// Starts a session. Returns `None` for a task, or without a cluster key.
-    fn begin(&self, visitor: LoginUser, now: SystemTime) -> Option<Cookie> {
+    fn begin(&self, user: LoginUser, now: SystemTime) -> Option<Cookie> {
         let authority = self.authority.as_deref()?;
-        let (value, lasts) = session::begin(authority, visitor, now)?;
+        let (value, lifetime) = session::begin(authority, user, now)?;
         let name = session::cookie(authority);
-        Some(Cookie { name, value, lasts })
+        Some(Cookie { name, value, lifetime })
     }
 }
 

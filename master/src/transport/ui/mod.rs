@@ -65,18 +65,18 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         latest: Arc::default(),
         live: Arc::default(),
     };
-    let of_cluster = Router::new()
+    let forwarded = Router::new()
         .route("/ui/", get(page::page))
         .route("/ui/{*page}", get(page::page))
         .route("/ui/live", get(live::stream))
         .route("/ui/do/{verb}", post(actions::change).get(page::page))
         .route_layer(from_fn_with_state(site.clone(), at_leader));
-    let own = Router::new()
+    let local = Router::new()
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
         .route("/ui/static/{hash}/{name}", get(headers::asset))
         .route("/ui/theme/{name}", get(theme));
-    let all = of_cluster
-        .merge(own)
+    let all = forwarded
+        .merge(local)
         .method_not_allowed_fallback(error_responses::wrong_method);
     all.layer(from_fn(headers::secure))
         .route("/", get(root))
@@ -97,15 +97,15 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
 async fn at_leader(site: Site, request: Request, next: Next) -> Response {
     let is_forwarded = request.headers().contains_key(&FORWARDED_BY);
     let is_stream = request.uri().path() == "/ui/live";
-    let asked = page::PageRequest::of(&request);
+    let page_request = page::PageRequest::of(&request);
     match site.context.handle.leader() {
         Some(leader) if leader == site.context.me.address => return next.run(request).await,
         Some(leader) if !is_forwarded => {
             // A master that is no longer or not yet the leader returns 503.
-            if let Ok(answer) = site.forwarding.forward(&leader, request).await
-                && (is_stream || answer.status() != StatusCode::SERVICE_UNAVAILABLE)
+            if let Ok(response) = site.forwarding.forward(&leader, request).await
+                && (is_stream || response.status() != StatusCode::SERVICE_UNAVAILABLE)
             {
-                return answer;
+                return response;
             }
         }
         _ => {}
@@ -113,7 +113,7 @@ async fn at_leader(site: Site, request: Request, next: Next) -> Response {
     if is_stream || is_forwarded {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
-    page::leaderless(&site, &asked).await
+    page::leaderless(&site, &page_request).await
 }
 
 /// Stores the chosen theme in a cookie, and redirects back.

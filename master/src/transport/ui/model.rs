@@ -63,7 +63,7 @@ impl ModelCache {
 #[derive(Debug, Default)]
 struct CacheEntry {
     model: Option<(Tick, Arc<Model>)>,
-    watch: ConditionTracker,
+    conditions: ConditionTracker,
     events: Vec<get_events::Event>,
     last_event: u64,
 }
@@ -77,19 +77,19 @@ impl TaskSource for ViewTasks {
             tasks: agent.active_tasks(),
         });
         on_agents.chain(self.0.frameworks().flat_map(|framework| {
-            framework.framework_roles().map(move |claim| Active::OfFramework {
+            framework.framework_roles().map(move |role| Active::OfFramework {
                 framework_id: &framework.id().value,
-                role: claim.role(),
-                tasks: claim.active_tasks(),
-                running: claim.running_tasks(),
+                role: role.role(),
+                tasks: role.active_tasks(),
+                running: role.running_tasks(),
             })
         }))
     }
 
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {
-        let known = self.0.frameworks().flat_map(|framework| framework.tasks());
+        let active = self.0.frameworks().flat_map(|framework| framework.tasks());
         let ended = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
-        known.map(|task| task.message()).chain(ended).map(Cow::Owned)
+        active.map(|task| task.message()).chain(ended).map(Cow::Owned)
     }
 }
 
@@ -129,7 +129,7 @@ impl Site {
             return Ok(model.clone());
         }
         let mut model = self.read(&mut latest, visibility).await?;
-        latest.watch.observe(&mut model);
+        latest.conditions.observe(&mut model);
         let model = Arc::new(model);
         drop_on_reader_pool(latest.model.replace((tick, model.clone())));
         // Evict the model after this tick, because that of a large cluster uses much memory.
@@ -149,7 +149,7 @@ impl Site {
 
     async fn read(&self, latest: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
         let metrics = match process_calls::answer(&self.context, &of(Type::GetMetrics)).await {
-            Some(answer) => answer?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
+            Some(response) => response?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
             None => Vec::new(),
         };
         let masters = self.masters().await;
@@ -163,9 +163,9 @@ impl Site {
         let surplus = latest.events.len().saturating_sub(EVENTS_MAX);
         latest.events.drain(..surplus);
         let events = latest.events.clone();
-        let write = move || {
+        let build = move || {
             let read = |kind| view.read(kind).unwrap_or_default();
-            let answers = Responses {
+            let responses = Responses {
                 masters,
                 master: read(Type::GetMaster).get_master.unwrap_or_default(),
                 roles: read(Type::GetRoles).get_roles.unwrap_or_default(),
@@ -188,9 +188,9 @@ impl Site {
                 get_frameworks: read(Type::GetFrameworks).get_frameworks,
                 ..GetState::default()
             };
-            Model::read(now(), &state, ViewTasks(view), &answers)
+            Model::read(now(), &state, ViewTasks(view), &responses)
         };
-        reader_permit().await.run(write).await
+        reader_permit().await.run(build).await
     }
 
     /// Returns this master's list of the group.
@@ -213,10 +213,10 @@ impl Site {
             ask: Some(ask),
             ..of(Type::Ask)
         };
-        let answer = self.answer(call).await.map_err(|refusal| refusal.text)?;
-        let answer = answer.ask.unwrap_or_default();
-        let body = json_of(&answer).filter(|_| (200..300).contains(&answer.status));
-        body.ok_or_else(|| error_of(&answer))
+        let response = self.answer(call).await.map_err(|refusal| refusal.text)?;
+        let response = response.ask.unwrap_or_default();
+        let body = json_of(&response).filter(|_| (200..300).contains(&response.status));
+        body.ok_or_else(|| error_of(&response))
     }
 
     /// Performs a dry run of an action, and returns its consequences as sentences. Returns `None` if it has no dry run,
@@ -232,13 +232,13 @@ impl Site {
                 framework, workload, ..
             } if action.has_dry_run() => match self.versions(model.workload(SERVICE, framework, workload)?).await {
                 Ok(versions) => versions,
-                Err(why) => return Some(Err(why)),
+                Err(error) => return Some(Err(error)),
             },
             _ => Value::Null,
         };
         let call = action.dry_run_call(model, form, &versions)?;
-        let answer = self.answer(call).await.map_err(|refusal| refusal.text);
-        Some(answer.and_then(|answer| describe_dry_run(&answer)))
+        let response = self.answer(call).await.map_err(|refusal| refusal.text);
+        Some(response.and_then(|response| describe_dry_run(&response)))
     }
 
     async fn answer(&self, call: Call) -> Result<Response, Refusal> {
@@ -258,21 +258,21 @@ impl Site {
             explain: Some(explain),
             ..of(Type::Explain)
         };
-        let answer = self.answer(call).await.map_err(|refusal| refusal.text)?;
-        Ok(answer.explain.unwrap_or_default())
+        let response = self.answer(call).await.map_err(|refusal| refusal.text)?;
+        Ok(response.explain.unwrap_or_default())
     }
 }
 
 /// Parses a scheduler's response, unless it is not JSON or would use too much memory.
-fn json_of(answer: &response::Ask) -> Option<Value> {
-    expansion::check_json(answer.body()).ok()?;
-    serde_json::from_slice(answer.body()).ok()
+fn json_of(response: &response::Ask) -> Option<Value> {
+    expansion::check_json(response.body()).ok()?;
+    serde_json::from_slice(response.body()).ok()
 }
 
 /// Returns the error message in a scheduler's response.
-pub(super) fn error_of(answer: &response::Ask) -> String {
-    let why = json_of(answer).and_then(|body| body["error"].as_str().map(str::to_owned));
-    why.unwrap_or_else(|| format!("the scheduler answered with status {}", answer.status))
+pub(super) fn error_of(response: &response::Ask) -> String {
+    let error = json_of(response).and_then(|body| body["error"].as_str().map(str::to_owned));
+    error.unwrap_or_else(|| format!("the scheduler answered with status {}", response.status))
 }
 
 fn of(kind: Type) -> Call {

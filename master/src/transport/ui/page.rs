@@ -61,7 +61,7 @@ impl PageRequest {
 
     /// Renders the page.
     pub(super) fn reply(&self, site: &Site, model: &Model, extras: &Extras) -> Reply {
-        let asked = RenderRequest {
+        let render_request = RenderRequest {
             path: &self.path,
             query: &self.query,
             theme: self.theme,
@@ -70,7 +70,7 @@ impl PageRequest {
             version: site.context.about.version,
             links: &site.context.about.page_links,
         };
-        site::reply(model, model::now(), asked, extras)
+        site::reply(model, model::now(), render_request, extras)
     }
 
     fn answer(&self, site: &Site, model: &Model, extras: &Extras) -> Response {
@@ -88,42 +88,42 @@ impl PageRequest {
 /// Handles any page.
 pub(super) async fn page(site: Site, request: Request) -> Response {
     let page_request = PageRequest::of(&request);
-    let place = PageRoute::of(&page_request.path);
-    let model = match site.model_for(&place).await {
+    let route = PageRoute::of(&page_request.path);
+    let model = match site.model_for(&route).await {
         Ok(model) => model,
         Err(_) => return leaderless(&site, &page_request).await,
     };
-    if let PageRoute::File { framework, id, path } = &place
+    if let PageRoute::File { framework, id, path } = &route
         && page_request.query.split('&').any(|parameter| parameter == "download")
         // Otherwise the page reports the missing task or permission.
         && files::is_readable(&site, &model, framework, id)
     {
         return files::download(&site, &model, framework, id, path).await;
     }
-    let extras = extras(&site, &model, &place, &page_request.query).await;
-    write(&site, page_request, model, extras).await
+    let extras = extras(&site, &model, &route, &page_request.query).await;
+    render(&site, page_request, model, extras).await
 }
 
 /// Renders a page on the reader pool.
-pub(super) async fn write(
+pub(super) async fn render(
     site: &Site,
     page_request: PageRequest,
     model: std::sync::Arc<Model>,
     extras: Extras,
 ) -> Response {
-    let own = site.clone();
-    let written = view::reader_permit()
+    let owned_site = site.clone();
+    let rendering = view::reader_permit()
         .await
-        .run(move || page_request.answer(&own, &model, &extras));
-    written
+        .run(move || page_request.answer(&owned_site, &model, &extras));
+    rendering
         .await
         .unwrap_or_else(|Refusal { status, text }| (status, text).into_response())
 }
 
 /// Fetches the data that a page needs besides the model.
-pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query: &str) -> Extras {
+pub(super) async fn extras(site: &Site, model: &Model, route: &PageRoute, query: &str) -> Extras {
     let mut extras = Extras::default();
-    match place {
+    match route {
         PageRoute::Framework(id) if model.framework(id).is_some() => {
             extras.explanation = Some(site.explain(Some(id), None).await)
         }

@@ -33,8 +33,8 @@ pub(super) struct Cache(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
 impl Context {
     async fn master_metrics(&self) -> Result<Arc<MasterMetrics>, Refusal> {
         let mut latest = self.master_metrics.0.lock().await;
-        if let Some((added, master_metrics)) = &*latest
-            && added.elapsed() < CACHE_TTL
+        if let Some((cached_at, master_metrics)) = &*latest
+            && cached_at.elapsed() < CACHE_TTL
         {
             return Ok(master_metrics.clone());
         }
@@ -55,12 +55,12 @@ impl Context {
     async fn snapshot(&self) -> Result<Vec<(String, f64)>, Refusal> {
         let (master_metrics, visibility) = (self.master_metrics().await?, self.metrics_visibility());
         let cluster = master_metrics.cluster.iter();
-        let mut held_back: Vec<_> = cluster.flat_map(|cluster| &cluster.held_back).collect();
-        if !held_back.is_empty() && !visibility.lists_all() {
+        let mut throttled: Vec<_> = cluster.flat_map(|cluster| &cluster.held_back).collect();
+        if !throttled.is_empty() && !visibility.lists_all() {
             let view = self.view().await?;
-            held_back.retain(|id| view.framework(id).is_some());
+            throttled.retain(|id| view.framework(id).is_some());
         }
-        Ok(snapshot::metrics(self, &master_metrics, &visibility, &held_back))
+        Ok(snapshot::metrics(self, &master_metrics, &visibility, &throttled))
     }
 }
 

@@ -74,12 +74,12 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
         "Number of masters that can fail without losing quorum; leader only",
     )
     .is(spare(&group.masters));
-    let is_away = |master: &&Master| master.role() == Role::Voter && !master.reachable();
+    let is_unreachable = |master: &&Master| master.role() == Role::Voter && !master.reachable();
     page.gauge(
         "proffer_master_members_away",
         "Number of voting masters that have been silent for two seconds; leader only",
     )
-    .is(group.masters.iter().filter(is_away).count());
+    .is(group.masters.iter().filter(is_unreachable).count());
     let mut behind = page.gauge(
         "proffer_master_member_behind_entries",
         "Number of log entries by which a master lags, by its address; leader only",

@@ -18,14 +18,14 @@ const KINDS: [(&str, &str, f64); 4] = [
     ("disk_bytes", "disk", 1_048_576.0),
 ];
 
-type Part = fn(&RoleMetrics) -> &Amounts;
+type Selector = fn(&RoleMetrics) -> &Amounts;
 
 /// The metrics of every role.
-const PARTS: [(&str, &str, Part); 2] = [
+const USAGE_METRICS: [(&str, &str, Selector); 2] = [
     ("allocated", "in use by tasks of a role", |role| &role.allocated),
     ("offered", "in outstanding offers to a role", |role| &role.offered),
 ];
-const QUOTAS: [(&str, &str, Part); 3] = [
+const QUOTA_METRICS: [(&str, &str, Selector); 3] = [
     (
         "quota_used",
         "counted against the quota of a role, including its child roles",
@@ -38,27 +38,33 @@ const QUOTAS: [(&str, &str, Part); 3] = [
 ];
 
 pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visibility) {
-    let roles = bounded(cluster.roles.iter().filter(|(role, _)| visibility.knows(role)));
+    let roles = top_roles(cluster.roles.iter().filter(|(role, _)| visibility.knows(role)));
     for (suffix, resource, unit) in KINDS {
-        let what = what(resource);
+        let label = resource_label(resource);
         page.gauge(
             &format!("proffer_master_capacity_{suffix}"),
-            &format!("{what} of all agents that are not unreachable"),
+            &format!("{label} of all agents that are not unreachable"),
         )
         .is(amount(&cluster.capacity, resource, unit));
-        for (name, help, part) in PARTS {
-            let (name, help) = (format!("proffer_master_role_{name}_{suffix}"), format!("{what} {help}"));
+        for (name, help, part) in USAGE_METRICS {
+            let (name, help) = (
+                format!("proffer_master_role_{name}_{suffix}"),
+                format!("{label} {help}"),
+            );
             let mut metric = page.gauge(&name, &help);
-            for (role, known) in &roles {
-                metric.by([("role", role)], amount(part(known), resource, unit));
+            for (role, metrics_of_role) in &roles {
+                metric.by([("role", role)], amount(part(metrics_of_role), resource, unit));
             }
         }
-        for (name, help, part) in QUOTAS {
-            let (name, help) = (format!("proffer_master_role_{name}_{suffix}"), format!("{what} {help}"));
+        for (name, help, part) in QUOTA_METRICS {
+            let (name, help) = (
+                format!("proffer_master_role_{name}_{suffix}"),
+                format!("{label} {help}"),
+            );
             let mut metric = page.gauge(&name, &help);
-            for (role, known) in &roles {
-                if part(known).contains_key(resource) {
-                    metric.by([("role", role)], amount(part(known), resource, unit));
+            for (role, metrics_of_role) in &roles {
+                if part(metrics_of_role).contains_key(resource) {
+                    metric.by([("role", role)], amount(part(metrics_of_role), resource, unit));
                 }
             }
         }
@@ -67,12 +73,12 @@ pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visi
         "proffer_master_role_waiting_frameworks",
         "Number of frameworks that want offers in a role and have none",
     );
-    for (role, known) in &roles {
-        waiting.by([("role", role)], known.waiting);
+    for (role, metrics_of_role) in &roles {
+        waiting.by([("role", role)], metrics_of_role.waiting);
     }
 }
 
-fn what(resource: &str) -> &'static str {
+fn resource_label(resource: &str) -> &'static str {
     match resource {
         "cpus" => "CPUs",
         "gpus" => "GPUs",
@@ -86,11 +92,11 @@ fn amount(amounts: &Amounts, resource: &str, unit: f64) -> f64 {
 }
 
 /// Keeps the roles with a quota, then those with the highest use, and aggregates the rest.
-fn bounded<'a>(roles: impl Iterator<Item = (&'a String, &'a RoleMetrics)>) -> BTreeMap<&'a str, RoleMetrics> {
+fn top_roles<'a>(roles: impl Iterator<Item = (&'a String, &'a RoleMetrics)>) -> BTreeMap<&'a str, RoleMetrics> {
     let mut order: Vec<(&String, &RoleMetrics)> = roles.collect();
-    let use_of = |role: &RoleMetrics| role.allocated.get("cpus").copied().unwrap_or_default();
+    let allocated_cpus = |role: &RoleMetrics| role.allocated.get("cpus").copied().unwrap_or_default();
     let has_quota = |role: &RoleMetrics| !role.guarantees.is_empty() || !role.limits.is_empty();
-    order.sort_by_key(|(_, role)| std::cmp::Reverse((has_quota(role), use_of(role))));
+    order.sort_by_key(|(_, role)| std::cmp::Reverse((has_quota(role), allocated_cpus(role))));
     let rest = order.split_off(order.len().min(ROLES_MAX));
     let mut bounded: BTreeMap<&str, RoleMetrics> = BTreeMap::new();
     bounded.extend(order.into_iter().map(|(name, role)| (name.as_str(), role.clone())));
@@ -129,7 +135,7 @@ mod tests {
             ..RoleMetrics::default()
         };
         let roles: BTreeMap<String, RoleMetrics> = (0..300).map(|index| (format!("r{index}"), role(index))).collect();
-        let bounded = bounded(roles.iter());
+        let bounded = top_roles(roles.iter());
         assert_eq!(bounded.len(), ROLES_MAX + 1);
         assert!(bounded.contains_key("r7") && bounded.contains_key("r299") && !bounded.contains_key("r8"));
         assert_eq!(bounded[OTHERS].waiting, 200);

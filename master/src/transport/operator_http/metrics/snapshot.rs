@@ -16,10 +16,10 @@ pub(super) fn metrics(
     context: &Context,
     master_metrics: &MasterMetrics,
     visibility: &Visibility,
-    held_back: &[&FrameworkId],
+    throttled: &[&FrameworkId],
 ) -> Vec<Named> {
-    let nothing = Cluster::default();
-    let cluster = master_metrics.cluster.as_ref().unwrap_or(&nothing);
+    let empty = Cluster::default();
+    let cluster = master_metrics.cluster.as_ref().unwrap_or(&empty);
     let now = unix_time::now();
     let mut metrics = vec![
         ("elected", f64::from(u8::from(context.leads()))),
@@ -38,19 +38,19 @@ pub(super) fn metrics(
         ("slaves_unreachable", agents.unreachable as f64),
     ]);
     let frameworks = cluster.frameworks;
-    let away = frameworks.disconnected + frameworks.recovered;
+    let disconnected = frameworks.disconnected + frameworks.recovered;
     metrics.extend([
         ("frameworks_active", frameworks.connected as f64),
         ("frameworks_connected", frameworks.connected as f64),
-        ("frameworks_inactive", away as f64),
-        ("frameworks_disconnected", away as f64),
+        ("frameworks_inactive", disconnected as f64),
+        ("frameworks_disconnected", disconnected as f64),
     ]);
     let own = metrics
         .into_iter()
         .map(|(name, value)| (format!("master/{name}"), value));
     own.chain(tasks(cluster))
         .chain(resources(cluster))
-        .chain(extensions(cluster, visibility, held_back))
+        .chain(extensions(cluster, visibility, throttled))
         .collect()
 }
 
@@ -70,13 +70,13 @@ fn tasks(cluster: &Cluster) -> Vec<Named> {
 }
 
 /// Returns the metrics without a Mesos name that the web UI and `proffer status` need.
-fn extensions(cluster: &Cluster, visibility: &Visibility, held_back: &[&FrameworkId]) -> Vec<Named> {
+fn extensions(cluster: &Cluster, visibility: &Visibility, throttled: &[&FrameworkId]) -> Vec<Named> {
     let waiting = cluster
         .roles
         .iter()
-        .filter(|(role, known)| known.waiting > 0 && visibility.knows(role));
-    let waiting = waiting.map(|(role, known)| (metric::waiting(role), known.waiting as f64));
-    let held_back = held_back.iter().map(|id| (metric::throttled(&id.value), 1.0));
+        .filter(|(role, metrics_of_role)| metrics_of_role.waiting > 0 && visibility.knows(role));
+    let waiting = waiting.map(|(role, metrics_of_role)| (metric::waiting(role), metrics_of_role.waiting as f64));
+    let throttled = throttled.iter().map(|id| (metric::throttled(&id.value), 1.0));
     let silent = cluster.silent.iter();
     let silent = silent.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
     let state = [
@@ -84,7 +84,7 @@ fn extensions(cluster: &Cluster, visibility: &Visibility, held_back: &[&Framewor
         (metric::STATE_BYTES.to_owned(), cluster.state_bytes as f64),
         (metric::STATE_BYTES_MAX.to_owned(), cluster.state_bytes_max as f64),
     ];
-    waiting.chain(held_back).chain(silent).chain(state).collect()
+    waiting.chain(throttled).chain(silent).chain(state).collect()
 }
 
 fn resources(cluster: &Cluster) -> Vec<Named> {
