@@ -33,8 +33,8 @@ impl Demand {
     /// Returns the unmet shapes that apply to a role.
     pub(super) fn shapes_for(&self, role: &str) -> Vec<Shape> {
         let requests = self.requests.iter();
-        let requests = requests.filter(|requests| requests.is_for(role) && requests.shape.count > 0);
-        requests.map(|requests| requests.shape.clone()).collect()
+        let requests = requests.filter(|request| request.is_for(role) && request.shape.count > 0);
+        requests.map(|request| request.shape.clone()).collect()
     }
 }
 
@@ -68,14 +68,14 @@ pub(crate) fn record_launch(
     };
     let launched = Quantities::from_resources(resources);
     let fits = |shape: &Shape| {
-        let mut requests = shape.resources.iter();
+        let mut amounts = shape.resources.iter();
         shape.count > 0
             && shape.agent.is_none_or(|pinned| pinned == agent)
-            && requests.all(|(name, amount)| launched.get(name).thousandths() >= amount)
+            && amounts.all(|(name, amount)| launched.get(name).thousandths() >= amount)
     };
     let mut candidates = demand.requests.iter_mut();
-    if let Some(requests) = candidates.find(|requests| requests.is_for(role) && fits(&requests.shape)) {
-        requests.shape.count -= 1;
+    if let Some(request) = candidates.find(|request| request.is_for(role) && fits(&request.shape)) {
+        request.shape.count -= 1;
         framework_roles::refresh_preferences(allocation, slot);
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn forget_agent(allocation: &mut Allocation, agent: AgentSlot) {
             continue;
         };
         let old_len = demand.requests.len();
-        demand.requests.retain(|requests| requests.shape.agent != Some(agent));
+        demand.requests.retain(|request| request.shape.agent != Some(agent));
         if demand.requests.len() < old_len {
             framework_roles::refresh_preferences(allocation, slot);
         }

@@ -157,37 +157,37 @@ fn build_event(leader: &LeaderState, change: TrackedChange) -> Option<Event> {
     Some(match change {
         TrackedChange::TaskAdded(task, _) => Event {
             task_added: Some(TaskAdded { task: *task }),
-            ..of(Type::TaskAdded)
+            ..empty_event(Type::TaskAdded)
         },
         TrackedChange::TaskUpdated(updated, _) => Event {
             task_updated: Some(*updated),
-            ..of(Type::TaskUpdated)
+            ..empty_event(Type::TaskUpdated)
         },
         TrackedChange::AgentAdded(id) => Event {
             agent_added: Some(AgentAdded { agent: agent(&id)? }),
-            ..of(Type::AgentAdded)
+            ..empty_event(Type::AgentAdded)
         },
         TrackedChange::AgentRemoved(agent_id) => Event {
             agent_removed: Some(AgentRemoved { agent_id }),
-            ..of(Type::AgentRemoved)
+            ..empty_event(Type::AgentRemoved)
         },
         TrackedChange::FrameworkAdded(id) => Event {
             framework_added: Some(FrameworkAdded {
                 framework: framework(&id)?,
             }),
-            ..of(Type::FrameworkAdded)
+            ..empty_event(Type::FrameworkAdded)
         },
         TrackedChange::FrameworkUpdated(id) => Event {
             framework_updated: Some(FrameworkUpdated {
                 framework: framework(&id)?,
             }),
-            ..of(Type::FrameworkUpdated)
+            ..empty_event(Type::FrameworkUpdated)
         },
         TrackedChange::FrameworkRemoved(framework_info) => Event {
             framework_removed: Some(FrameworkRemoved {
                 framework_info: *framework_info,
             }),
-            ..of(Type::FrameworkRemoved)
+            ..empty_event(Type::FrameworkRemoved)
         },
     })
 }

@@ -37,7 +37,7 @@ pub(crate) fn report_not_applied(
     let agent_id = agent.map(|slot| cluster.agents[slot].id.clone());
     let status = OperationStatus {
         message: Some(message),
-        ..of(id, state, agent_id)
+        ..new_status(id, state, agent_id)
     };
     send::event(cluster, step, framework, scheduler_events::operation(status));
 }

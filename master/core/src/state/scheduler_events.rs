@@ -20,49 +20,49 @@ pub(crate) fn subscribed(id: &v1::FrameworkId, heartbeat_seconds: f64, master: O
             heartbeat_interval_seconds: Some(heartbeat_seconds),
             master_info: master.cloned(),
         })),
-        ..of(event::Type::Subscribed)
+        ..empty(event::Type::Subscribed)
     }
 }
 
 pub(crate) fn offers(offers: Vec<v1::Offer>) -> Event {
     Event {
         offers: Some(event::Offers { offers }),
-        ..of(event::Type::Offers)
+        ..empty(event::Type::Offers)
     }
 }
 
 pub(crate) fn rescind(offer_id: v1::OfferId) -> Event {
     Event {
         rescind: Some(event::Rescind { offer_id }),
-        ..of(event::Type::Rescind)
+        ..empty(event::Type::Rescind)
     }
 }
 
 pub(crate) fn inverse_offers(inverse_offers: Vec<v1::InverseOffer>) -> Event {
     Event {
         inverse_offers: Some(event::InverseOffers { inverse_offers }),
-        ..of(event::Type::InverseOffers)
+        ..empty(event::Type::InverseOffers)
     }
 }
 
 pub(crate) fn rescind_inverse(inverse_offer_id: v1::OfferId) -> Event {
     Event {
         rescind_inverse_offer: Some(event::RescindInverseOffer { inverse_offer_id }),
-        ..of(event::Type::RescindInverseOffer)
+        ..empty(event::Type::RescindInverseOffer)
     }
 }
 
 pub(crate) fn update(status: TaskStatus) -> Event {
     Event {
         update: Some(event::Update { status }),
-        ..of(event::Type::Update)
+        ..empty(event::Type::Update)
     }
 }
 
 pub(crate) fn operation(status: v1::OperationStatus) -> Event {
     Event {
         update_operation_status: Some(event::UpdateOperationStatus { status }),
-        ..of(event::Type::UpdateOperationStatus)
+        ..empty(event::Type::UpdateOperationStatus)
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn message(agent_id: v1::AgentId, executor_id: v1::ExecutorId, data: 
             executor_id,
             data,
         }),
-        ..of(event::Type::Message)
+        ..empty(event::Type::Message)
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn failure(agent_id: v1::AgentId, executor: Option<(v1::ExecutorId, i
             executor_id,
             status,
         }),
-        ..of(event::Type::Failure)
+        ..empty(event::Type::Failure)
     }
 }
 
@@ -94,14 +94,14 @@ pub(crate) fn error(message: &str) -> Event {
         error: Some(event::Error {
             message: message.to_owned(),
         }),
-        ..of(event::Type::Error)
+        ..empty(event::Type::Error)
     }
 }
 
 pub(crate) fn ask(ask: event::Ask) -> Event {
     Event {
         ask: Some(ask),
-        ..of(event::Type::Ask)
+        ..empty(event::Type::Ask)
     }
 }
 

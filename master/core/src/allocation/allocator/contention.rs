@@ -64,7 +64,7 @@ impl HierarchicalAllocator {
             others.insert(framework_role.index());
         }
         let filter = CandidateFilter::RegularExcept(others);
-        if (0..self.active.words()).all_roles(|index| self.active.word(index) & filter.word(&self.last, index) == 0) {
+        if (0..self.active.words()).all(|index| self.active.word(index) & filter.word(&self.last, index) == 0) {
             return false;
         }
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {

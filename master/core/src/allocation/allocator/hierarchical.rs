@@ -74,11 +74,11 @@ pub(super) struct Agent {
 
 impl Agent {
     /// Creates a placeholder agent that has only free resources.
-    pub(super) fn from_free(free: Resources, all_roles: ResourceVector, plain: ResourceVector) -> Self {
+    pub(super) fn from_free(free: Resources, all: ResourceVector, plain: ResourceVector) -> Self {
         Agent {
             is_plain: free.iter().all(is_plain),
             free,
-            all: all_roles,
+            all,
             plain,
             ..Agent::default()
         }
@@ -442,27 +442,27 @@ impl HierarchicalAllocator {
 
     pub(super) fn grant(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, grant: Grant) -> Decision {
         let agent = self.agents[slot.index()].as_mut().expect("the chosen agent exists");
-        let (resources, all_roles, plain) = match grant {
+        let (resources, all, plain) = match grant {
             Grant::Whole => (
                 std::mem::take(&mut agent.free),
                 std::mem::take(&mut agent.all),
                 std::mem::take(&mut agent.plain),
             ),
             Grant::Part(part) => {
-                let (all_roles, plain) = self.kinds.sum_all_and_plain(&part);
+                let (all, plain) = self.kinds.sum_all_and_plain(&part);
                 agent.free = agent
                     .free
                     .checked_sub(&part)
                     .expect("a grant is part of the free resources");
-                agent.all.subtract(&all_roles);
+                agent.all.subtract(&all);
                 agent.plain.subtract(&plain);
                 agent.is_plain = agent.free.iter().all(is_plain);
-                (part, all_roles, plain)
+                (part, all, plain)
             }
         };
         agent.filter_cache_valid = false;
         self.available.subtract(&plain);
-        self.roles.charge(framework_role, &all_roles, &plain);
+        self.roles.charge(framework_role, &all, &plain);
         Decision {
             agent: slot,
             framework_role,
@@ -702,14 +702,14 @@ impl HierarchicalAllocator {
 
     /// Charges resources that `allocate` did not grant, such as a task that a reregistering agent reports.
     pub fn charge(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all_roles, plain) = self.kinds.sum_all_and_plain(resources);
-        self.roles.charge(framework_role, &all_roles, &plain);
+        let (all, plain) = self.kinds.sum_all_and_plain(resources);
+        self.roles.charge(framework_role, &all, &plain);
     }
 
     /// Subtracts resources from the framework role's allocation.
     pub fn credit(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all_roles, plain) = self.kinds.sum_all_and_plain(resources);
-        self.roles.credit(framework_role, &all_roles, &plain);
+        let (all, plain) = self.kinds.sum_all_and_plain(resources);
+        self.roles.credit(framework_role, &all, &plain);
     }
 
     /// Returns the framework role's allocation.
@@ -871,12 +871,12 @@ impl HierarchicalAllocator {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
         };
-        let (all_roles, plain) = self.kinds.sum_all_and_plain(&free);
+        let (all, plain) = self.kinds.sum_all_and_plain(&free);
         if agent.active {
             self.available.subtract(&agent.plain);
             self.available.add(&plain);
         }
-        (agent.all, agent.plain) = (all_roles, plain);
+        (agent.all, agent.plain) = (all, plain);
         agent.is_plain = free.iter().all(is_plain);
         agent.free = free;
         agent.filter_cache_valid = false;
