@@ -48,10 +48,7 @@ pub(crate) struct Parsed {
 
 /// The values of `--watch` and `--output` of whichever command has them.
 fn watch(matches: &ArgMatches) -> Option<(u64, Format)> {
-    let mut deepest = matches;
-    while let Some((_, subcommand)) = deepest.subcommand() {
-        deepest = subcommand;
-    }
+    let deepest = suggestion::deepest_subcommand(matches);
     let seconds = deepest.try_get_one("watch").ok()??;
     Some((*seconds, *deepest.try_get_one("output").ok()??))
 }

@@ -5,33 +5,26 @@ use std::process::ExitCode;
 
 use proffer_errors::with_causes;
 
-/// The class of a failure, which determines the exit code.
+/// The class of a failure, whose value is the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// Exit code 1: any other failure.
-    Failed,
-    /// Exit code 2, as in clap: invalid arguments.
-    Usage,
-    /// Exit code 3: no leading master or agent could be reached.
-    Unreachable,
-    /// Exit code 4: the requested object does not exist.
-    NotFound,
-    /// Exit code 5: the cluster rejected the request.
-    Rejected,
-    /// Exit code 6: this machine lacks a required feature.
-    Unsupported,
+    /// Any other failure.
+    Failed = 1,
+    /// Invalid arguments, with the same code as in clap.
+    Usage = 2,
+    /// No leading master or agent could be reached.
+    Unreachable = 3,
+    /// The requested object does not exist.
+    NotFound = 4,
+    /// The cluster rejected the request.
+    Rejected = 5,
+    /// This machine lacks a required feature.
+    Unsupported = 6,
 }
 
 impl FailureKind {
     pub fn code(self) -> u8 {
-        match self {
-            FailureKind::Failed => 1,
-            FailureKind::Usage => 2,
-            FailureKind::Unreachable => 3,
-            FailureKind::NotFound => 4,
-            FailureKind::Rejected => 5,
-            FailureKind::Unsupported => 6,
-        }
+        self as u8
     }
 }
 

@@ -44,12 +44,13 @@ pub(crate) fn text(message: &str) -> String {
         .map_or_else(|| message.to_owned(), |flags| flags.text(message))
 }
 
+pub(crate) fn deepest_subcommand(matches: &ArgMatches) -> &ArgMatches {
+    matches.subcommand().map_or(matches, |(_, sub)| deepest_subcommand(sub))
+}
+
 impl Flags {
     fn of(matches: &ArgMatches, command_tree: fn() -> clap::Command) -> Self {
-        let mut deepest = matches;
-        while let Some((_, subcommand)) = deepest.subcommand() {
-            deepest = subcommand;
-        }
+        let deepest = deepest_subcommand(matches);
         let flag = |id: &str| {
             let value = deepest.try_get_raw(id).ok()??.next()?.to_str()?;
             let is_flag = deepest.value_source(id) == Some(ValueSource::CommandLine);

@@ -43,9 +43,9 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// A cache directory: the public one, or a private one for a set of task credentials.
 #[derive(Debug)]
 pub(crate) struct ImageCache {
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The prefix of this cache's image ids. Empty for the public cache.
-    prefix: String,
+    pub(crate) prefix: String,
     state: Mutex<State>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct NameEntry {
 /// An unpacked layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
-    name: String,
+    pub(crate) name: String,
     pub(crate) path: PathBuf,
     short_path: String,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Record {
 #[derive(Debug)]
 pub struct Image {
     id: String,
-    record: Record,
+    pub(crate) record: Record,
     /// The layers without duplicates, uppermost first.
     layers: Vec<Arc<Layer>>,
     short_path: PathBuf,
@@ -99,17 +99,7 @@ pub struct Image {
     has_places: OnceLock<bool>,
 }
 
-impl Layer {
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-}
-
 impl Image {
-    pub(crate) fn record(&self) -> &Record {
-        &self.record
-    }
-
     /// Returns the id for [`Store::find`](crate::Store::find). It is stable across restarts.
     pub fn id(&self) -> &str {
         &self.id
@@ -397,19 +387,11 @@ impl ImageCache {
         Ok(removed)
     }
 
-    pub(crate) fn prefix(&self) -> &str {
-        &self.prefix
-    }
-
     /// Returns a path for a temporary file. Leftovers are removed at the next start.
     pub(crate) fn file(&self) -> PathBuf {
         let mut state = self.state.lock();
         state.count += 1;
         self.directory.join("short").join(format!(".file-{}", state.count))
-    }
-
-    pub(crate) fn directory(&self) -> &Path {
-        &self.directory
     }
 
     pub(crate) fn count(&self) -> (u64, u64) {

@@ -94,7 +94,7 @@ impl From<VersionedImage> for Pulled {
         // The version of a local file is not a digest.
         let digest = match version.parse::<Checksum>() {
             Ok(_) => version,
-            Err(_) => image.record().digest.to_string(),
+            Err(_) => image.record.digest.to_string(),
         };
         Pulled { image, digest }
     }
@@ -223,7 +223,7 @@ impl Store {
         }
         let request = self.request(spec)?;
         // A request that needs a tag check must not share a pull that accepts the cached image.
-        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, spec.cached);
+        let pull_key = format!("{} {} {}", request.cache.prefix, request.key, spec.cached);
         let mut active_pulls = self.active_pulls.lock();
         let shared = match active_pulls.get(&pull_key) {
             Some(shared) => Arc::clone(shared),

@@ -188,7 +188,7 @@ impl Networks {
         };
         Networks(Arc::new(Inner {
             resolver,
-            records: Records::new(settings.records.clone()),
+            records: Records(settings.records.clone()),
             default: DefaultNetwork::new(config),
             namespace_pool: NamespacePool::default(),
             sweep: DisconnectBatch::default(),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    Tcp,
-    Udp,
+    Tcp = 6,
+    Udp = 17,
 }
 
 impl Protocol {
@@ -21,10 +21,7 @@ impl Protocol {
 
     /// Returns the IP protocol number.
     pub(crate) fn number(self) -> u8 {
-        match self {
-            Protocol::Tcp => 6,
-            Protocol::Udp => 17,
-        }
+        self as u8
     }
 
     pub(crate) fn from_number(number: u8) -> Option<Self> {

@@ -67,13 +67,9 @@ pub(crate) struct Plugins {
 
 /// The record directory, with one file per container.
 #[derive(Debug)]
-pub(crate) struct Records(PathBuf);
+pub(crate) struct Records(pub(crate) PathBuf);
 
 impl Records {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Records(directory)
-    }
-
     fn path(&self, container: &str) -> PathBuf {
         self.0.join(format!("{container}.json"))
     }

@@ -10,9 +10,9 @@ use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
 use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
-use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, print_list};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Dual, OptionalText, columns, optional};
+use crate::output::{Dual, OptionalText, columns, optional};
 use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
@@ -34,26 +34,19 @@ pub(crate) enum AgentsCommand {
         no_wait: bool,
     },
     /// Stop offering the resources of an agent; its tasks keep running.
-    Deactivate {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        /// Agent: its id, a unique prefix of the id, or its host name.
-        agent: String,
-    },
+    Deactivate(AgentArgs),
     /// Offer the resources of a drained or deactivated agent again.
-    Reactivate {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        /// Agent: its id, a unique prefix of the id, or its host name.
-        agent: String,
-    },
+    Reactivate(AgentArgs),
     /// Remove an agent that will never return; its tasks are marked as gone.
-    Gone {
-        #[command(flatten)]
-        cluster: ClusterArgs,
-        /// Agent: its id, a unique prefix of the id, or its host name.
-        agent: String,
-    },
+    Gone(AgentArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AgentArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Agent: its id, a unique prefix of the id, or its host name.
+    agent: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -102,15 +95,15 @@ pub(crate) fn address(agent: &Agent) -> String {
 pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
     let (cluster, agent) = match &command {
         AgentsCommand::Drain { cluster, agent, .. }
-        | AgentsCommand::Deactivate { cluster, agent }
-        | AgentsCommand::Reactivate { cluster, agent }
-        | AgentsCommand::Gone { cluster, agent } => (cluster.clone(), agent),
+        | AgentsCommand::Deactivate(AgentArgs { cluster, agent })
+        | AgentsCommand::Reactivate(AgentArgs { cluster, agent })
+        | AgentsCommand::Gone(AgentArgs { cluster, agent }) => (cluster.clone(), agent),
     };
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(&cluster)?;
     let id = match &command {
         // Removal is permanent, so a host name must be unique among unreachable agents too.
-        AgentsCommand::Gone { .. } => choose(all(&agents), agent),
+        AgentsCommand::Gone(_) => choose(all(&agents), agent),
         _ => find_any(&agents, agent),
     }?;
     let is_unreachable = unreachable(&agents).any(|info| info.id.as_ref() == Some(&id));
@@ -119,9 +112,9 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
             let grace = grace.map(|seconds| Duration::from_secs(seconds.into()));
             operator.drain_agent(id.clone(), grace, *mark_gone).await
         }
-        AgentsCommand::Deactivate { .. } => operator.deactivate_agent(id.clone()).await,
-        AgentsCommand::Reactivate { .. } => operator.reactivate_agent(id.clone()).await,
-        AgentsCommand::Gone { .. } => operator.mark_agent_gone(id.clone()).await,
+        AgentsCommand::Deactivate(_) => operator.deactivate_agent(id.clone()).await,
+        AgentsCommand::Reactivate(_) => operator.reactivate_agent(id.clone()).await,
+        AgentsCommand::Gone(_) => operator.mark_agent_gone(id.clone()).await,
     };
     result.or_fail(&cluster)?;
     match command {
@@ -140,9 +133,8 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     loop {
         let agents = operator.get_agents().await.or_fail(cluster)?;
-        let is_target = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
         let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
-        match agents.agents.iter().find(is_target).map(|agent| agent.drain_info) {
+        match registered(&agents, id).map(|agent| agent.drain_info) {
             Some(Some(drain)) if drain.state() == DrainState::Drained => {
                 eprintln!("agent {id} is drained");
                 return Ok(());
@@ -164,6 +156,11 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
+}
+
+pub(crate) fn registered<'a>(agents: &'a GetAgents, id: &AgentId) -> Option<&'a Agent> {
+    let has_id = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
+    agents.agents.iter().find(has_id)
 }
 
 /// Returns all agents, including unreachable ones.
@@ -232,22 +229,14 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(
         .map(row)
         .collect();
     rows.extend(agents.recovered_agents.iter().map(|info| AgentRow {
-        id: info.id.clone().unwrap_or_default().value,
-        hostname: info.hostname.clone(),
         address: optional(""),
-        state: "away",
-        total: resources::field(&info.resources),
-        allocated: resources::field(&[]),
-        offered: resources::field(&[]),
-        version: optional(""),
-        reserved: resources::reserved(&info.resources),
-        attributes: attributes(&info.attributes),
-        unreachable_since_ms: None,
-        disk_full: false,
+        ..row(&Agent {
+            agent_info: info.clone(),
+            total_resources: info.resources.clone(),
+            ..Agent::default()
+        })
     }));
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }
 
 /// Returns the value of the STATE column.

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::exec::Signals;
-use super::session::stdio::{self, WriteError};
+use super::session::stdio;
 use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, logs, state_name};
@@ -90,12 +90,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
         }),
         ..Default::default()
     };
-    let mut messages = agent.output(output).await.map_err(|error| agent_failure(&error))?;
-    let raw = if tty && forwards_input {
-        Some(RawTerminal::new()?)
-    } else {
-        None
-    };
+    let mut messages = agent.output(output).await.map_err(agent_failure)?;
+    let raw = (tty && forwards_input).then(RawTerminal::new).transpose()?;
     if !forwards_input && !args.no_stdin {
         eprintln!(
             "proffer: task {} has no terminal and no standard input, so input is not forwarded",
@@ -120,19 +116,15 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     let mut is_input_closed = false;
     let finished = loop {
         tokio::select! {
-            message = messages.message() => match message {
-                Ok(Some(message)) => match session::show(&message) {
-                    Ok(()) => {}
-                    Err(WriteError::Closed) => break Ok(false),
-                    Err(WriteError::Failed(failure)) => break Err(failure),
-                },
-                Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
-            },
+            message = messages.message() => {
+                if let Some(end) = session::show(message.map_err(|status| status.message().to_owned())) {
+                    break end;
+                }
+            }
             input_result = &mut input_call, if forwards_input && !is_input_closed => {
                 is_input_closed = true;
                 if let Ok(Err(error)) = input_result {
-                    break Err(agent_failure(&error));
+                    break Err(agent_failure(error));
                 }
             }
             result = &mut detached => break result.map(|()| false),

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::ClusterArgs;
-use super::session::stdio::{self, BROKEN_PIPE_CODE, WriteError};
+use super::session::stdio::{self, BROKEN_PIPE_CODE};
 use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use crate::commands::name_and_value;
@@ -57,14 +57,8 @@ pub(crate) async fn run_in(
 ) -> Result<ExitCode, Failure> {
     let (_task, container, mut agent) = target.find(cluster).await?;
     let id = nested_container_id(container);
-    let mut messages = agent
-        .output(launch(args, id.clone()))
-        .await
-        .map_err(|error| agent_failure(&error))?;
-    let raw = match args.tty && args.interactive {
-        true => Some(RawTerminal::new()?),
-        false => None,
-    };
+    let mut messages = agent.output(launch(args, id.clone())).await.map_err(agent_failure)?;
+    let raw = (args.tty && args.interactive).then(RawTerminal::new).transpose()?;
     let (calls, outbound) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let mut input_call = {
         let mut agent = agent.clone();
@@ -76,15 +70,11 @@ pub(crate) async fn run_in(
     // True if all output was written.
     let finished = loop {
         tokio::select! {
-            message = messages.message() => match message {
-                Ok(Some(message)) => match session::show(&message) {
-                    Ok(()) => {}
-                    Err(WriteError::Closed) => break Ok(false),
-                    Err(WriteError::Failed(failure)) => break Err(failure),
-                },
-                Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
-            },
+            message = messages.message() => {
+                if let Some(end) = session::show(message.map_err(|status| status.message().to_owned())) {
+                    break end;
+                }
+            }
             result = &mut input_task, if is_forwarding => {
                 is_forwarding = false;
                 if let Ok(Err(failure)) = result {
@@ -235,7 +225,7 @@ async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitC
         }),
         ..Default::default()
     };
-    let response = agent.submit(wait).await.map_err(|error| agent_failure(&error))?;
+    let response = agent.submit(wait).await.map_err(agent_failure)?;
     let remove = Call {
         r#type: Some(call::Type::RemoveContainer.into()),
         remove_container: Some(call::RemoveContainer { container_id: id }),

@@ -8,7 +8,7 @@ use proffer_proto::v1::{FrameworkId, FrameworkInfo};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OrFail, OutputArgs, all_tasks, is_active, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, all_tasks, is_active, print_list, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, columns};
 
@@ -131,9 +131,7 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs, all: bool) 
                 .map(|framework| row(framework, true)),
         );
     }
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }
 
 fn row(framework: &Framework, completed: bool) -> FrameworkRow {

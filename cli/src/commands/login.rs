@@ -1,11 +1,9 @@
 //! `proffer login`, `proffer logout` and `proffer whoami`.
 
 use std::io::{IsTerminal as _, Read as _};
-use std::time::Duration;
 
 use proffer_identity::administrators;
 use proffer_sdk::Credential;
-use proffer_sdk::operator::GroupClient;
 use proffer_units::format_timestamp;
 use serde::Serialize;
 
@@ -37,8 +35,7 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     (context.token, context.user) = (Some(token), identity.name.clone());
     context.expires = identity.ends_ms.map(|expiry_ms| expiry_ms / 1000);
     // Listing the masters fails for a token without the `list` permission.
-    let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
-    let group = group.list().await.unwrap_or_default();
+    let group = cluster.group().list().await.unwrap_or_default();
     context.update_masters(&group);
     let addresses = context.addresses.join(",");
     let name = Contexts::update(|contexts| store(contexts, context, selection.context.as_deref(), &group.cluster))?;

@@ -124,11 +124,11 @@ pub(crate) async fn copy(
     if let Some(path) = &args.token_file {
         agent = agent
             .token(&session::read_token(path)?)
-            .map_err(|error| session::agent_failure(&error))?;
+            .map_err(session::agent_failure)?;
     } else {
         // Fetch the scoped token first: later, a denial would look like a missing file.
         let scoped_token = tokens.token(Right::Read).await;
-        scoped_token.map_err(|error| session::token_failure(&error))?;
+        scoped_token.map_err(session::token_failure)?;
     }
     let executor = super::executor_id(task);
     let pod_subdirectory = if is_in_pod(task) {
@@ -277,15 +277,12 @@ pub(crate) async fn connect_to_agent(
     tokens: &AgentTokens,
 ) -> Result<AgentClient, Failure> {
     let agents = operator.get_agents().await.or_fail(cluster)?;
-    let agent = agents
-        .agents
-        .iter()
-        .find(|agent| agent.agent_info.id.as_ref() == Some(&task.agent_id))
+    let agent = agents::registered(&agents, &task.agent_id)
         .ok_or_else(|| Failure::not_found(format!("the task's agent {} is not connected", task.agent_id)))?;
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, tokens.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
-        true => session::token_failure(&error),
+        true => session::token_failure(error),
         false => Failure::unreachable(format!(
             "agent {} does not respond at {address}: {error}",
             task.agent_id

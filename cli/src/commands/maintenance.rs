@@ -11,9 +11,9 @@ use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
 use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
-use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, print_list};
 use crate::exit::Failure;
-use crate::output::{self, columns, or_dash};
+use crate::output::{columns, or_dash};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MaintenanceCommand {
@@ -62,7 +62,7 @@ pub(crate) enum MaintenanceCommand {
     },
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct MachineRow {
     machine: String,
     state: &'static str,
@@ -135,16 +135,14 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             Ok(())
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
-        MaintenanceCommand::Start { cluster, machines } => cluster
-            .operator()
-            .start_maintenance(parse_machines(&machines))
-            .await
-            .or_fail(&cluster),
-        MaintenanceCommand::Stop { cluster, machines } => cluster
-            .operator()
-            .stop_maintenance(parse_machines(&machines))
-            .await
-            .or_fail(&cluster),
+        MaintenanceCommand::Start { cluster, machines } => {
+            let machines = parse_machines(&machines);
+            cluster.operator().start_maintenance(machines).await.or_fail(&cluster)
+        }
+        MaintenanceCommand::Stop { cluster, machines } => {
+            let machines = parse_machines(&machines);
+            cluster.operator().stop_maintenance(machines).await.or_fail(&cluster)
+        }
     }
 }
 
@@ -238,11 +236,7 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
                     .unavailability
                     .duration
                     .map(|span| span.nanoseconds / 1_000_000_000),
-                accepted: Vec::new(),
-                declined: Vec::new(),
-                asked: Vec::new(),
-                agents: None,
-                running: None,
+                ..MachineRow::default()
             };
             rows.insert(format_machine(machine), row);
         }
@@ -262,7 +256,5 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
         }
     }
     let rows: Vec<MachineRow> = rows.into_values().collect();
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }

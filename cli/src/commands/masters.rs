@@ -129,7 +129,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
         } => return backup::create(&cluster, &output, work_dir.as_deref(), &file).await,
         MastersCommand::Restore { output, work_dir, file } => return backup::restore(&output, &work_dir, &file),
         MastersCommand::Ls(ListArgs { cluster, output }) => {
-            let listed = group(&cluster).list().await;
+            let listed = cluster.group().list().await;
             (cluster, output, listed)
         }
         MastersCommand::Add {
@@ -176,12 +176,8 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
     Ok(output::print(output.output, &rows(list))?)
 }
 
-fn group(cluster: &ClusterArgs) -> GroupClient {
-    GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout))
-}
-
 fn client_with_wait(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
-    group(cluster).change_timeout(Duration::from_secs(wait.wait))
+    cluster.group().change_timeout(Duration::from_secs(wait.wait))
 }
 
 fn rows(list: MastersList) -> Vec<MasterRow> {

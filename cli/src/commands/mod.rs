@@ -46,13 +46,13 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use proffer_proto::access::Me;
 use proffer_proto::v1::{Resource, Task, TaskState, master};
-use proffer_sdk::operator::{AccessClient, GroupError, OperatorClient};
+use proffer_sdk::operator::{AccessClient, GroupClient, GroupError, OperatorClient};
 use proffer_sdk::{CallError, Masters};
 
 use crate::cluster_selection::ClusterSelection;
 use crate::credentials::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
-use crate::output::{Format, printable};
+use crate::output::{Format, Row, printable};
 
 /// The resolved target cluster of a command.
 #[derive(Debug, Clone)]
@@ -177,6 +177,10 @@ impl ClusterArgs {
         AccessClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
     }
 
+    pub(crate) fn group(&self) -> GroupClient {
+        GroupClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
+    }
+
     /// The caller's name and permissions.
     pub(crate) async fn whoami(&self) -> Result<Me, Failure> {
         self.access().whoami().await.or_fail(self)
@@ -258,6 +262,13 @@ impl<T> OrFail<T> for Result<T, CallError> {
     fn or_fail(self, cluster: &ClusterArgs) -> Result<T, Failure> {
         self.map_err(|error| cluster.failure(error))
     }
+}
+
+/// Prints rows that came from the masters, and warns if they are incomplete.
+pub(crate) fn print_list(args: &OutputArgs, rows: &[impl Row], operator: &OperatorClient) -> Result<(), Failure> {
+    crate::output::print(args.output, rows)?;
+    warn_incomplete(operator);
+    Ok(())
 }
 
 /// Warns on standard error if the last response was incomplete, because agents are still reregistering after an

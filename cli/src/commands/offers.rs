@@ -4,9 +4,9 @@ use proffer_proto::v1::Offer;
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, print_list};
 use crate::exit::Failure;
-use crate::output::{self, columns};
+use crate::output::columns;
 
 #[derive(Debug, Serialize)]
 struct OfferRow {
@@ -41,9 +41,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
                 .map(|offer| row(offer, &framework.framework_info.name))
         })
         .collect();
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }
 
 fn row(offer: &Offer, framework: &str) -> OfferRow {

@@ -8,7 +8,7 @@ use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
 use proffer_proto::v1::value;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, print_list};
 use crate::exit::Failure;
 use crate::output::{self, columns, dash_if_empty, yes_or_no};
 
@@ -162,9 +162,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             let mut operator = cluster.operator();
             let status = operator.get_quota().await;
             let rows = rows(&status.or_fail(&cluster)?);
-            output::print(output.output, &rows)?;
-            warn_incomplete(&operator);
-            Ok(())
+            print_list(&output, &rows, &operator)
         }
         QuotaCommand::Set {
             cluster,

@@ -79,10 +79,7 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &args.agent)?;
-    let agent = agents
-        .agents
-        .iter()
-        .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_id));
+    let agent = agents::registered(&agents, &agent_id);
     let reserved = reserved(agent, &args.role, args.id.as_deref());
     let resources = match &args.resources {
         None => reserved,

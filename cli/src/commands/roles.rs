@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use super::quota::{Amounts, amounts_of, show_amounts};
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OrFail, OutputArgs, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, print_list};
 use crate::exit::Failure;
-use crate::output::{self, columns};
+use crate::output::columns;
 
 #[derive(Debug, Serialize)]
 struct RoleRow {
@@ -54,7 +54,5 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
             }
         })
         .collect();
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }

@@ -49,7 +49,7 @@ impl TargetArgs {
             None => Some(read_agent_token_file(&mut agent).await?),
         };
         if let Some(token) = token {
-            agent = agent.token(&token).map_err(|error| agent_failure(&error))?;
+            agent = agent.token(&token).map_err(agent_failure)?;
         }
         Ok((task, container, agent))
     }
@@ -65,13 +65,11 @@ pub(crate) fn agent_tokens(cluster: &ClusterArgs, task: &Task) -> AgentTokens {
 /// agent no certificate.
 pub(crate) async fn has_scoped_token(tokens: &AgentTokens) -> Result<bool, Failure> {
     let token = tokens.token(Right::Exec).await;
-    token
-        .map(|token| token.is_some())
-        .map_err(|error| token_failure(&error))
+    token.map(|token| token.is_some()).map_err(token_failure)
 }
 
 /// Converts the error of a scoped token request.
-pub(crate) fn token_failure(error: &CallError) -> Failure {
+pub(crate) fn token_failure(error: CallError) -> Failure {
     match error {
         CallError::Rejected(text) => Failure::rejected(text),
         other => Failure::unreachable(other),
@@ -80,14 +78,12 @@ pub(crate) fn token_failure(error: &CallError) -> Failure {
 
 /// Reads the token of the agent at an address from the agent's own token file.
 pub(crate) async fn token_of(address: &str) -> Result<String, Failure> {
-    let mut agent = AgentClient::connect(address)
-        .await
-        .map_err(|error| agent_failure(&error))?;
+    let mut agent = AgentClient::connect(address).await.map_err(agent_failure)?;
     read_agent_token_file(&mut agent).await
 }
 
 async fn read_agent_token_file(agent: &mut AgentClient) -> Result<String, Failure> {
-    let flags = agent.get_flags().await.map_err(|error| agent_failure(&error))?;
+    let flags = agent.get_flags().await.map_err(agent_failure)?;
     let flag = flags.flags.into_iter().find(|flag| flag.name == "token-file");
     let path = flag.and_then(|flag| flag.value).unwrap_or_default();
     read_token(Path::new(&path)).map_err(|failure| {
@@ -115,7 +111,7 @@ async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerI
         return Ok(id);
     }
     let executor = super::executor_id(task);
-    let containers = agent.get_containers().await.map_err(|error| agent_failure(&error))?;
+    let containers = agent.get_containers().await.map_err(agent_failure)?;
     let found = containers.containers.into_iter().find(|container| {
         container.executor_id.as_ref().is_some_and(|id| id.value == executor)
             && container.framework_id.as_ref() == Some(&task.framework_id)
@@ -127,7 +123,7 @@ async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerI
 }
 
 /// Converts the error of an agent call.
-pub(crate) fn agent_failure(error: &CallError) -> Failure {
+pub(crate) fn agent_failure(error: CallError) -> Failure {
     match error {
         CallError::Rejected(text) | CallError::NotSubscribed(text) => Failure::rejected(text),
         other => Failure::unreachable(format!("the request to the agent failed: {other}")),
@@ -190,12 +186,22 @@ fn input_call(attach: AttachContainerInput) -> Call {
     }
 }
 
-/// Writes the data of a message to its stream.
-pub(crate) fn show(message: &ProcessIo) -> Result<(), WriteError> {
-    match &message.data {
-        Some(data) if data.r#type() == data::Type::Stderr => Stream::Stderr.write(data.data()),
-        Some(data) => Stream::Stdout.write(data.data()),
-        None => Ok(()),
+/// Writes the next message of an output stream. At the end, returns true if all output was written, or false for a closed pipe.
+pub(crate) fn show(message: Result<Option<ProcessIo>, String>) -> Option<Result<bool, Failure>> {
+    let data = match message {
+        Ok(Some(message)) => message.data?,
+        Ok(None) => return Some(Ok(true)),
+        Err(cause) => {
+            return Some(Err(Failure::unreachable(format!(
+                "the agent's output stream failed: {cause}"
+            ))));
+        }
+    };
+    let is_stderr = data.r#type() == data::Type::Stderr;
+    let stream = if is_stderr { Stream::Stderr } else { Stream::Stdout };
+    match stream.write(data.data()).err()? {
+        WriteError::Closed => Some(Ok(false)),
+        WriteError::Failed(failure) => Some(Err(failure)),
     }
 }
 

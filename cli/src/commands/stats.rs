@@ -114,7 +114,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
                     .filter(|current| seen.insert(current.container_id.value.clone()));
                 rows.extend(new.map(|current| row(current, &before)));
             }
-            Err(error) if error.is_rejection() => return Err(session::token_failure(&error)),
+            Err(error) if error.is_rejection() => return Err(session::token_failure(error)),
             Err(problem) => problems.push(format!(
                 "agent {} does not respond at {}: {problem}",
                 agent.agent_info.hostname,

@@ -10,7 +10,7 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{GroupClient, OperatorClient};
+use proffer_sdk::operator::OperatorClient;
 use proffer_units::unix_time;
 use serde::Serialize;
 
@@ -94,8 +94,11 @@ pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> Strin
 
 /// Fetches the data that findings are computed from. Without a leader, only the list of masters is available.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
-    let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
-    let masters = group.list().await.map_err(|error| cluster.group_failure(error))?;
+    let masters = cluster
+        .group()
+        .list()
+        .await
+        .map_err(|error| cluster.group_failure(error))?;
     let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
         return Ok(Model::from_masters(at, &masters));

@@ -8,9 +8,9 @@ use proffer_proto::v1::{AgentId, Task, TaskStatus};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OrFail, OutputArgs, agents, all_tasks, is_active, state_name, warn_incomplete};
+use super::{ClusterArgs, OrFail, OutputArgs, agents, all_tasks, is_active, print_list, state_name};
 use crate::exit::Failure;
-use crate::output::{self, OptionalText, columns, optional};
+use crate::output::{OptionalText, columns, optional};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TasksArgs {
@@ -59,9 +59,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Tasks
         .filter(|task| agent.as_ref().is_none_or(|agent| task.agent_id == *agent))
         .map(|task| row(task, &hosts))
         .collect();
-    output::print(output.output, &rows)?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows, &operator)
 }
 
 /// Returns the host name of each agent.

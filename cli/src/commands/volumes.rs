@@ -9,9 +9,9 @@ use proffer_sdk::operations;
 use serde::Serialize;
 
 use super::reservations::reserved;
-use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, agents, warn_incomplete};
+use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, agents, print_list};
 use crate::exit::Failure;
-use crate::output::{self, columns};
+use crate::output::columns;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum VolumesCommand {
@@ -104,10 +104,7 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &target.agent)?;
-    let agent = agents
-        .agents
-        .iter()
-        .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_id));
+    let agent = agents::registered(&agents, &agent_id);
     let volume = || find(agent, target);
     let mut call = Call::default();
     match &command {
@@ -229,7 +226,5 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
             }
         })
     });
-    output::print(output.output, &rows.collect::<Vec<_>>())?;
-    warn_incomplete(&operator);
-    Ok(())
+    print_list(output, &rows.collect::<Vec<_>>(), &operator)
 }

@@ -29,7 +29,7 @@ pub(crate) struct DemoCluster {
     directory: PathBuf,
     program: PathBuf,
     image: Option<Image>,
-    cluster: LocalCluster,
+    pub(crate) cluster: LocalCluster,
     services: Option<proffer_services::Handle>,
     streaming: Option<proffer_streaming::scheduler::Handle>,
 }
@@ -89,14 +89,6 @@ impl DemoCluster {
 
     pub(crate) fn masters(&self) -> Masters {
         self.cluster.masters()
-    }
-
-    pub(crate) fn cluster(&mut self) -> &mut LocalCluster {
-        &mut self.cluster
-    }
-
-    pub(crate) fn agent_addresses(&self) -> Vec<String> {
-        self.cluster.agent_addresses().to_vec()
     }
 
     /// Deploys the web service and waits until all its instances run.

@@ -42,11 +42,11 @@ pub(crate) async fn kill_leader(demo: &mut DemoCluster, load: &Load) -> Result<F
     )
     .await?;
     let running_before = running(&mut operator, "demo-witness").await?;
-    let leader = demo.cluster().leader(STEP_TIMEOUT).await?;
+    let leader = demo.cluster.leader(STEP_TIMEOUT).await?;
 
     let before = load.progress();
     announce(format!("kill -9 of the leader, master {leader}"));
-    demo.cluster().kill_master(leader);
+    demo.cluster.kill_master(leader);
     let killed = Instant::now();
     let answered = operator.get_master().await;
     let api_gap_ms = killed.elapsed().as_secs_f64() * 1e3;
@@ -59,7 +59,7 @@ pub(crate) async fn kill_leader(demo: &mut DemoCluster, load: &Load) -> Result<F
     ));
 
     let started = Instant::now();
-    demo.cluster().restart_master(leader).await?;
+    demo.cluster.restart_master(leader).await?;
     let rejoin_ms = started.elapsed().as_secs_f64() * 1e3;
     // A task without a terminal update at the timeout counts as lost.
     let ended = with_timeout(

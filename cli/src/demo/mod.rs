@@ -230,8 +230,8 @@ async fn kill_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> 
 /// Kills the process of a task.
 async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<(), Failure> {
     let mut operator = OperatorClient::new(demo.masters());
-    for address in demo.agent_addresses() {
-        let mut agent = operator.agent(&address).await.step("connect to an agent")?;
+    for address in demo.cluster.agent_addresses() {
+        let mut agent = operator.agent(address).await.step("connect to an agent")?;
         let containers = agent.get_containers().await.step("list containers")?.containers;
         let container = containers
             .iter()

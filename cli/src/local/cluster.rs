@@ -47,10 +47,7 @@ pub struct ClusterOptions {
 
 impl ClusterOptions {
     fn start(&self, spec: ProcessSpec) -> Result<LocalProcess, LocalError> {
-        match self.own_process_group {
-            true => LocalProcess::start_in_own_group(spec),
-            false => LocalProcess::start(spec),
-        }
+        LocalProcess::start_in(spec, self.own_process_group)
     }
 }
 

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use proffer_files::atomic::write_atomically;
 use proffer_files::modes;
-use proffer_images::checksum::{self, Hasher};
+use proffer_images::checksum;
 use serde_json::{Value, json};
 
 /// Builds an image whose entry point is `program`, and returns its size in bytes. An agent finds it if `layout` is in
@@ -28,12 +28,14 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     };
 
     let temporary = blobs.join("layer");
-    let mut layer = tar::Builder::new(HashingWriter::create(&temporary)?);
+    let mut layer = tar::Builder::new(BufWriter::with_capacity(1 << 20, File::create(&temporary)?));
     layer.mode(tar::HeaderMode::Deterministic);
     for file in libraries.iter().map(PathBuf::as_path).chain([program]) {
         layer.append_path_with_name(file, file.strip_prefix("/").unwrap_or(file))?;
     }
-    let (digest, size) = layer.into_inner()?.finish()?;
+    layer.into_inner()?.flush()?;
+    let digest = checksum::copy(&mut File::open(&temporary)?, &mut io::sink(), |_| Ok(()))?;
+    let size = fs::metadata(&temporary)?.len();
     modes::set(&temporary, modes::PUBLIC_FILE)?;
     fs::rename(temporary, blobs.join(digest.hex()))?;
 
@@ -75,39 +77,4 @@ fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
     let digest = checksum::of(text.as_bytes());
     write_atomically(&blobs.join(digest.hex()), &text)?;
     Ok(json!({ "mediaType": kind, "digest": digest, "size": text.len() }))
-}
-
-/// A file whose checksum is computed while it is written.
-struct HashingWriter {
-    file: BufWriter<File>,
-    hasher: Hasher,
-    size: u64,
-}
-
-impl HashingWriter {
-    fn create(path: &Path) -> io::Result<Self> {
-        Ok(HashingWriter {
-            file: BufWriter::with_capacity(1 << 20, File::create(path)?),
-            hasher: Hasher::new(),
-            size: 0,
-        })
-    }
-
-    fn finish(mut self) -> io::Result<(checksum::Checksum, u64)> {
-        self.file.flush()?;
-        Ok((self.hasher.finish(), self.size))
-    }
-}
-
-impl Write for HashingWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.hasher.update(&bytes[..written]);
-        self.size += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }

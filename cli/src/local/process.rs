@@ -104,7 +104,7 @@ impl LocalProcess {
         Self::start_in(spec, true)
     }
 
-    fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
+    pub(super) fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
         // Tasks pass through it to their sandboxes.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;

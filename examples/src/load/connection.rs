@@ -1,4 +1,6 @@
 //! The keep-alive connections of one load driver, one for each endpoint.
+//!
+//! A pooling client would not do: it resends requests, and does not report whether a failed one was written.
 
 use std::collections::HashMap;
 use std::time::Duration;

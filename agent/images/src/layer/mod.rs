@@ -48,7 +48,7 @@ impl Ids {
 }
 
 /// The size limit and the cancellation state that all layers of a pull share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Budget {
     pub(crate) bytes_max: u64,
     bytes_written: AtomicU64,
@@ -62,9 +62,7 @@ impl Budget {
     pub(crate) fn new(bytes_max: u64) -> Self {
         Budget {
             bytes_max,
-            bytes_written: AtomicU64::new(0),
-            cancel_reason: OnceLock::new(),
-            requested_space: OnceLock::new(),
+            ..Budget::default()
         }
     }
 

@@ -57,18 +57,12 @@ pub(super) struct StagedLayer {
 impl StagedLayer {
     pub(super) fn finish(self, lower_layers: &LayerStack, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
         self.pending.finish(lower_layers)?;
-        self.staging.commit_layer(cache, name)
+        cache.commit_layer(&self.staging.0, name)
     }
 }
 
 /// The temporary directory of a layer. It is removed on drop.
 struct StagingDirectory(PathBuf);
-
-impl StagingDirectory {
-    fn commit_layer(self, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
-        cache.commit_layer(&self.0, name)
-    }
-}
 
 impl Drop for StagingDirectory {
     fn drop(&mut self) {
@@ -136,14 +130,13 @@ impl Pull {
         let (staging, unpacked) = unpacked.map_err(|error| failed(&error))?;
         match (received, unpacked) {
             (Ok(()), Ok(pending)) => {
-                if pending.needs_lower_layers() {
-                    return Ok(UnpackedLayer::Staged(StagedLayer { pending, staging }));
+                let staged = StagedLayer { pending, staging };
+                if staged.pending.needs_lower_layers() {
+                    return Ok(UnpackedLayer::Staged(staged));
                 }
                 let (cache, name) = (Arc::clone(&self.cache), blob.name.clone());
-                let committed = tokio::task::spawn_blocking(move || {
-                    pending.finish(&LayerStack::default())?;
-                    staging.commit_layer(&cache, &name)
-                });
+                let committed =
+                    tokio::task::spawn_blocking(move || staged.finish(&LayerStack::default(), &cache, &name));
                 let layer = committed
                     .await
                     .map_err(|error| failed(&error))?

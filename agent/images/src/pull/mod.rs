@@ -96,7 +96,7 @@ impl Pull {
         let version = found.digest.to_string();
         let (digest, manifest) = self.choose(found).await?;
         if let Some(image) = self.cache.image(&digest) {
-            return self.store_image(image.record().clone(), version);
+            return self.store_image(image.record.clone(), version);
         }
         let config = parse_digest(&manifest.config)?;
         let document = self.try_sources(async |source| {
@@ -269,7 +269,7 @@ impl Pull {
 
     fn check_space(&self, bytes: u64) -> Result<(), String> {
         let needed = bytes.saturating_mul(UNPACKED_SIZE_FACTOR);
-        match Space::of(self.cache.directory()) {
+        match Space::of(&self.cache.directory) {
             Ok(space) if space.free < needed => {
                 // Nothing is evicted for an image that can never fit.
                 if needed <= space.size {
@@ -303,7 +303,7 @@ fn record(digest: Checksum, config: Config, layers: &[Arc<Layer>]) -> Record {
     Record {
         digest,
         config,
-        layers: layers.iter().map(|layer| layer.name().to_owned()).collect(),
+        layers: layers.iter().map(|layer| layer.name.clone()).collect(),
     }
 }
 

@@ -84,11 +84,8 @@ pub(super) async fn run(cluster: &ClusterArgs, args: &AddArgs) -> Result<(), Fai
         .ttl
         .unwrap_or((!args.runs_workloads() && !scrapes_metrics).then_some(DEFAULT_TTL));
     let grants = args.grants();
-    let token = cluster
-        .access()
-        .add(&args.name, grants.clone(), ttl)
-        .await
-        .or_fail(cluster)?;
+    let added = cluster.access().add(&args.name, grants.clone(), ttl).await;
+    let token = added.or_fail(cluster)?;
     print_token(&args.name, &token)?;
     eprintln!("permissions of {}: {}", args.name, grants::show(&grants));
     Ok(())

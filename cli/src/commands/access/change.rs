@@ -46,17 +46,11 @@ impl ChangeArgs {
 }
 
 pub(super) async fn grant(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    cluster
-        .access()
-        .grant(&args.name, args.grants()?)
-        .await
-        .or_fail(cluster)
+    let grants = args.grants()?;
+    cluster.access().grant(&args.name, grants).await.or_fail(cluster)
 }
 
 pub(super) async fn revoke(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    cluster
-        .access()
-        .revoke(&args.name, args.grants()?)
-        .await
-        .or_fail(cluster)
+    let grants = args.grants()?;
+    cluster.access().revoke(&args.name, grants).await.or_fail(cluster)
 }

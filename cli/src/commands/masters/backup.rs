@@ -11,7 +11,6 @@ use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
 use serde::Serialize;
 
-use super::group;
 use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, columns};
@@ -63,7 +62,8 @@ pub(super) async fn create(
             return Err(Failure::not_found(text));
         }
         Some(directory) => backup::from_work_directory(directory, VERSION).map_err(failed)?,
-        None => group(cluster)
+        None => cluster
+            .group()
             .backup()
             .await
             .map_err(|error| cluster.group_failure(error))?,

@@ -52,7 +52,7 @@ pub(super) async fn forward_stdin(access: AgentEndpoint, container: ContainerId)
             },
         };
         if has_sent || !matches!(error, CallError::Disconnected(_)) {
-            let text = format!("cannot forward standard input: {}", agent_failure(&error));
+            let text = format!("cannot forward standard input: {}", agent_failure(error));
             return Err(Failure::failed(text));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
