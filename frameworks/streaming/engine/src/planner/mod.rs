@@ -6,7 +6,7 @@
 /// Builds the `Err` of a planner error from its position and a format string.
 macro_rules! plan_err {
     ($at:expr, $($message:tt)+) => {
-        plan_err!($at, $($message)+)
+        Err(PlanError::new($at, format!($($message)+)))
     };
 }
 
