@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-use crate::full_name::rust_path;
+use crate::names::rust_path;
 use crate::required;
 
 /// The package whose messages have a JSON form.

@@ -62,7 +62,7 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("proffer-whole-file-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let path = directory.join("address");
-        fs::write(unfinished(&path), "left of a crash").unwrap();
+        fs::write(temporary_path(&path), "left of a crash").unwrap();
         write_private(&path, "one").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_FILE);
         for is_durable in [false, true] {
