@@ -200,8 +200,8 @@ mod tests {
         let expected = "1 a=1|2 b=\u{fc}";
         assert_eq!(shown("\u{FEFF}a = 1\r\nb = \"\u{fc}\"\r\n"), expected);
         assert_eq!(shown("a = 1\rb = \"\u{fc}\"\r"), expected);
-        let decode_utf16_with: Vec<u8> = "\u{FEFF}a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(&decode_utf16_with).unwrap().len(), 1);
+        let utf16: Vec<u8> = "\u{FEFF}a = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(&utf16).unwrap().len(), 1);
         let latin = read(b"a = 1\nb = \"\xFC\"\n").unwrap_err();
         assert_eq!(
             latin,
