@@ -121,7 +121,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
         .look(move |registry| registry.unwrap().damage(&id));
 
     // The framework's next change reads the record.
-    driver.ended(ClosedStream::Scheduler(stream));
+    driver.handle_closed_stream(ClosedStream::Scheduler(stream));
     settled(&mut driver).await.unwrap();
     assert!(driver.registry_writer.look(|registry| registry.is_none()));
     driver.run_until_idle().unwrap();
