@@ -51,6 +51,6 @@ pub use state::config::{Config, LEVEL};
 pub use state::effect::{Answer, Effect, Effects};
 pub use state::input::{ConnectionId, Dialect, Input, ProposalId, ReadId, RequestId, StreamId};
 pub use state::registry::{
-    Access, OWNED_PREFIX, REMOVED_MEMBERS_MAX, RegistrySnapshot, WEIGHT_DEFAULT, is_forgotten, spend,
+    Access, OWNED_PREFIX, REMOVED_MEMBERS_MAX, RegistrySnapshot, WEIGHT_DEFAULT, is_past_retention, spend,
 };
 pub use state::time::Timestamp;

@@ -71,7 +71,7 @@ impl Master {
     }
 
     /// Adds the event of an already applied change to the history.
-    pub fn recall(&mut self, index: u64, change: &wire::Change) {
+    pub fn restore_event(&mut self, index: u64, change: &wire::Change) {
         self.history.add(index, change);
     }
 
@@ -149,7 +149,7 @@ impl Master {
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Effects) {
         self.now = match input {
             // These inputs discard all timers, so the time may go back.
-            Input::BecameLeader { .. } | Input::ClockSet => now,
+            Input::BecameLeader { .. } | Input::ClockJumped => now,
             _ => self.now.max(now),
         };
         match input {
@@ -160,7 +160,7 @@ impl Master {
             } => self.committed(index, proposal, &change, effects),
             Input::BecameLeader { incarnation } => self.become_leader(incarnation, Counters::default(), effects),
             Input::LostLeadership => self.step_down(effects),
-            Input::ClockSet => self.rebuild_leader_state(effects),
+            Input::ClockJumped => self.rebuild_leader_state(effects),
             input => match self.handler_args(effects) {
                 Some((leader, mut step)) => handle(leader, &mut step, input),
                 None => handle_on_follower(&self.registry, input, effects),
@@ -335,7 +335,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             caller,
             stream,
         } => operator_events::subscribe(leader, step, request, &caller, stream),
-        Input::OperatorLeft { stream } => operator_events::unsubscribe(leader, stream),
+        Input::OperatorDisconnected { stream } => operator_events::unsubscribe(leader, stream),
         Input::Access { request, caller, call } => authorization::call(leader, step, request, &caller, *call),
         Input::State { request, caller, call } => framework_state::call(leader, step, request, &caller, *call),
         Input::Watch {
@@ -350,7 +350,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
         Input::Unreadable { read } => framework_state::on_read_failed(leader, step, read),
         Input::Probe => leader.offer_clock.advance(step.config),
         Input::Tick => tick(leader, step),
-        Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockSet => {}
+        Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockJumped => {}
     }
 }
 

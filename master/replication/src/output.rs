@@ -30,7 +30,7 @@ pub enum Outcome {
         proposal: u64,
     },
     /// This member is the leader, and has delivered everything committed before its term.
-    Led {
+    BecameLeader {
         term: u64,
     },
     LostLeadership,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proffer_master_core::{OWNED_PREFIX, REMOVED_MEMBERS_MAX, WEIGHT_DEFAULT, is_forgotten, spend};
+use proffer_master_core::{OWNED_PREFIX, REMOVED_MEMBERS_MAX, WEIGHT_DEFAULT, is_past_retention, spend};
 use proffer_proto::compiled::Compiled;
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{
@@ -168,7 +168,7 @@ impl<'a> Batch<'a> {
     fn spend_token(&mut self, change: &SpendToken) -> Result<(), Error> {
         for key in self.keys_with_prefix(&[keys::SPENT])? {
             let existing = self.get::<SpentToken>(&key)?;
-            if existing.is_some_and(|token| is_forgotten(&token, change.at_ms)) {
+            if existing.is_some_and(|token| is_past_retention(&token, change.at_ms)) {
                 self.delete(key);
             }
         }

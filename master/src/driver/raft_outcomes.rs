@@ -28,7 +28,7 @@ impl Driver {
                     self.inputs.push_back(Input::ProposalDropped { proposal });
                 }
             },
-            Outcome::Led { term } => {
+            Outcome::BecameLeader { term } => {
                 tracing::info!(term, "elected as leader");
                 // A term has one leader, so ids are unique across masters.
                 let cluster = self.me.cluster_id.split('-').next().unwrap_or_default();
@@ -80,7 +80,7 @@ impl Driver {
         let change = log_entry::decode(index, &data)?;
         faults::COMMITTED.pass();
         if index <= self.restored_index {
-            self.master.recall(index, &change);
+            self.master.restore_event(index, &change);
             return Ok(());
         }
         self.registry_writer.apply(index, data);

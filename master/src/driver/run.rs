@@ -160,7 +160,7 @@ impl Driver {
             self.member.tick();
             self.tick_group();
         } else {
-            self.member.beat();
+            self.member.send_heartbeat();
         }
     }
 
@@ -172,7 +172,7 @@ impl Driver {
         self.wake_at = None;
         if self.master.is_leader() {
             tracing::warn!("system clock jumped; agents and frameworks must resubscribe");
-            self.step(Input::ClockSet);
+            self.step(Input::ClockJumped);
         }
     }
 

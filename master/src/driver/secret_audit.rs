@@ -60,7 +60,7 @@ impl SecretWrites {
             Answer::State(_) => "version conflict".to_owned(),
             Answer::Rejected(rejection) => rejection.to_string(),
             Answer::Forbidden(reason) | Answer::Refused(reason) | Answer::Exhausted(reason) => reason.clone(),
-            Answer::Unidentified => WITHOUT_CREDENTIAL.to_owned(),
+            Answer::Unauthenticated => WITHOUT_CREDENTIAL.to_owned(),
             _ => "this master is not the leader; the change may have been made".to_owned(),
         };
         log.write(caller.name(), &action, result);

@@ -47,7 +47,7 @@ fn kind(input: &Input) -> &'static str {
         Input::Continue { .. } => "continue",
         Input::Operator { call, .. } => call.r#type().as_str_name(),
         Input::OperatorSubscribe { .. } => "operator SUBSCRIBE",
-        Input::OperatorLeft { .. } => "operator left",
+        Input::OperatorDisconnected { .. } => "operator left",
         Input::Access { .. } => "access",
         Input::State { .. } => "state",
         Input::Watch { .. } => "watch",
@@ -55,7 +55,7 @@ fn kind(input: &Input) -> &'static str {
         Input::Resumed => "resumed",
         Input::Readable { .. } => "readable",
         Input::Unreadable { .. } => "unreadable",
-        Input::ClockSet => "clock set",
+        Input::ClockJumped => "clock set",
         Input::Probe => "probe",
         Input::Tick => "tick",
     }

@@ -63,7 +63,7 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 /// Authorizes a call that does not reach the core.
 pub(super) fn check(handle: &Handle, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
     permit(&handle.access(), caller, required).map_err(|refusal| match refusal {
-        access::AuthError::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
+        access::AuthError::Unauthenticated => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
         access::AuthError::Forbidden(reason) => Refusal::new(StatusCode::FORBIDDEN, reason),
     })
 }

@@ -39,7 +39,7 @@ pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status
             Err(Status::failed_precondition(reason))
         }
         Answer::Exhausted(reason) => Err(Status::resource_exhausted(reason)),
-        Answer::Unidentified => Err(Status::unauthenticated(WITHOUT_CREDENTIAL)),
+        Answer::Unauthenticated => Err(Status::unauthenticated(WITHOUT_CREDENTIAL)),
         Answer::Forbidden(reason) => Err(Status::permission_denied(reason)),
         Answer::NotLeader => Err(not_leader(handle.leader())),
         answer => Ok(answer),

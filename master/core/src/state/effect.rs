@@ -60,7 +60,7 @@ pub enum Answer {
     State(Box<state::Answer>),
     Access(Box<access::Answer>),
     /// Authentication is required. HTTP 401, gRPC UNAUTHENTICATED.
-    Unidentified,
+    Unauthenticated,
     /// The caller is authenticated but lacks a permission. HTTP 403, gRPC PERMISSION_DENIED.
     Forbidden(String),
     /// The call is invalid, so a retry will fail too. HTTP 400.

@@ -142,7 +142,7 @@ pub enum Input {
         stream: StreamId,
     },
     /// An operator's event stream ended. Not needed, but harmless, after `Effect::CloseStream`.
-    OperatorLeft {
+    OperatorDisconnected {
         stream: StreamId,
     },
     /// An operator's call. SUBSCRIBE is rejected here.
@@ -188,7 +188,7 @@ pub enum Input {
     Resumed,
     /// The clock jumped forward or back, so all timers are wrong. A leader closes all streams and rebuilds its state,
     /// as after an election.
-    ClockSet,
+    ClockJumped,
     /// A probe passed through the transport and the request queue, after the delay from `Master::next_probe`.
     Probe,
     /// The last `Effect::Wake` is due. An early or unrequested tick is harmless.

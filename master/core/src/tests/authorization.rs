@@ -181,7 +181,7 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
                 RequiredPermission::Each(needed) | RequiredPermission::Cluster(needed) => has(needed),
                 other => panic!("{kind:?} needs {other:?}"),
             };
-            let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unidentified);
+            let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unauthenticated);
             assert_eq!(is_refused, !may, "{kind:?} by {name}: {answer:?}");
             if let Answer::Forbidden(why) = answer {
                 assert!(why.starts_with(&format!("{name} may not ")), "{why}");
@@ -193,7 +193,7 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
         world.line("as nobody");
         let answer = world.answer(&format!("1ms operator asks {}", kind.as_str_name()));
         assert_eq!(
-            answer == Answer::Unidentified,
+            answer == Answer::Unauthenticated,
             need != RequiredPermission::Nothing,
             "{kind:?}: {answer:?}"
         );
@@ -307,11 +307,11 @@ fn closing_names_those_who_would_be_refused() {
     world.line("as nobody");
     assert_eq!(
         world.answer("86500001ms f1 subscribes roles=web timeout=100"),
-        Answer::Unidentified
+        Answer::Unauthenticated
     );
     assert_eq!(
         world.answer("86500001ms operator asks GET_AGENTS"),
-        Answer::Unidentified
+        Answer::Unauthenticated
     );
     world.line("as admin");
     world.line("86500002ms access open");
@@ -374,7 +374,7 @@ fn a_task_uses_the_keys_that_its_scheduler_may_use_and_gives_it() {
         ("2ms operator asks GET_AGENTS", false),
     ] {
         let answer = world.answer(line);
-        let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unidentified);
+        let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unauthenticated);
         assert_eq!(is_refused, !may, "{line}: {answer:?}");
     }
 }

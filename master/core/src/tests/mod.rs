@@ -480,7 +480,7 @@ impl World {
             "tick" => return Some(Input::Tick),
             "probe" => return Some(Input::Probe),
             "resumed" => return Some(Input::Resumed),
-            "clock" => return Some(Input::ClockSet),
+            "clock" => return Some(Input::ClockJumped),
             "commit" => return self.commit(),
             "commit-dropped" => {
                 let (_, change) = self.pending.pop_front().expect("a proposal");

@@ -297,7 +297,7 @@ fn secrets_are_managed_by_those_who_may_run_in_their_role() {
         ("anna", &put("a/staging/key"), "ok"),
         ("anna", &put("password"), "key"),
         ("services", &put("all/ca"), "forbidden"),
-        ("nobody", &get("a/password"), "Unidentified"),
+        ("nobody", &get("a/password"), "Unauthenticated"),
     ]);
     for caller in ["anna", "rita"] {
         for name in ["b/password", "b/missing", "all/ca", "a2/key"] {

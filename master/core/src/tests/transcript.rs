@@ -37,7 +37,7 @@ impl World {
                 Answer::Refused(why) => format!("answer refused: {why}"),
                 Answer::Exhausted(why) => format!("answer exhausted: {why}"),
                 Answer::Access(answer) => format!("answer {:?}", answer.body),
-                Answer::Unidentified => "answer unidentified".to_owned(),
+                Answer::Unauthenticated => "answer unidentified".to_owned(),
                 Answer::Forbidden(why) => format!("answer forbidden: {why}"),
                 Answer::NotLeader => "answer not leader".to_owned(),
             },

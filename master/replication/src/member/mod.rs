@@ -76,7 +76,7 @@ pub struct Member {
     pub(crate) delivered_bytes: u64,
     /// The term in which the last `drive` saw this member lead, or 0.
     pub(crate) leader_term: u64,
-    /// True once `Led` was reported for that term.
+    /// True once `BecameLeader` was reported for that term.
     pub(crate) leadership_reported: bool,
     pub(crate) reported_leader: u64,
     pub(crate) removed: bool,
@@ -144,7 +144,7 @@ impl Member {
     }
 
     /// Sends the leader's heartbeat without advancing time.
-    pub fn beat(&mut self) {
+    pub fn send_heartbeat(&mut self) {
         if !self.removed && self.is_leader() {
             self.node.ping();
             self.reset_election_timeout();

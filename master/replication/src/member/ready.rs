@@ -125,7 +125,7 @@ impl Member {
             }
             if !self.leadership_reported && self.is_leader() && self.leader_term == entry.term {
                 self.leadership_reported = true;
-                outcomes.push(Outcome::Led { term: entry.term });
+                outcomes.push(Outcome::BecameLeader { term: entry.term });
             }
         }
     }

@@ -208,7 +208,7 @@ impl Cluster {
                 self.machine(id).state = decode_state(&data);
                 self.tell(id, "restored".to_owned());
             }
-            Outcome::Led { term } => {
+            Outcome::BecameLeader { term } => {
                 let leader = *self.leaders.entry(term).or_insert(id);
                 assert_eq!(leader, id, "two leaders in term {term}");
                 self.tell(id, "led".to_owned());

@@ -53,7 +53,7 @@ impl Api {
             Answer::Removed(rejection) => refuse(StatusCode::CONFLICT, rejection.to_string()),
             Answer::Refused(reason) => refuse(StatusCode::CONFLICT, reason),
             Answer::Exhausted(reason) => refuse(StatusCode::SERVICE_UNAVAILABLE, reason),
-            Answer::Unidentified => refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
+            Answer::Unauthenticated => refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
             Answer::Forbidden(reason) => refuse(StatusCode::FORBIDDEN, reason),
             Answer::NotLeader => self.not_leader(uri),
             Answer::Response(_) | Answer::State(_) | Answer::Access(_) => refuse(

@@ -115,7 +115,7 @@ impl Api {
             Answer::Accepted => Body::from_stream(Records::new(reader, encoding)),
             Answer::NotLeader => return Err(self.not_leader(&head.uri)),
             Answer::Exhausted(reason) => return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, reason)),
-            Answer::Unidentified => return Err(refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL)),
+            Answer::Unauthenticated => return Err(refuse(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL)),
             Answer::Forbidden(reason) => return Err(refuse(StatusCode::FORBIDDEN, reason)),
             refusal => Body::from_stream(only(error(refusal), encoding)),
         };

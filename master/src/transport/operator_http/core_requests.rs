@@ -38,7 +38,7 @@ pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {
         Answer::Refused(reason) => (StatusCode::CONFLICT, reason),
         Answer::NotSubscribed(reason) | Answer::WrongStream(reason) => (StatusCode::FORBIDDEN, reason),
         Answer::Exhausted(reason) => (StatusCode::INSUFFICIENT_STORAGE, reason),
-        Answer::Unidentified => (StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()),
+        Answer::Unauthenticated => (StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()),
         Answer::Forbidden(reason) => (StatusCode::FORBIDDEN, reason),
         Answer::NotLeader => {
             let text = "this master is not the leader, or lost leadership before it could respond; the change may \

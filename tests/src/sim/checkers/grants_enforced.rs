@@ -40,7 +40,7 @@ impl GrantsHeeded {
         };
         let is_done = match answer {
             Answer::Accepted => true,
-            Answer::Forbidden(_) | Answer::Unidentified => false,
+            Answer::Forbidden(_) | Answer::Unauthenticated => false,
             _ => return Ok(false),
         };
         let at_call = self

@@ -35,7 +35,7 @@ pub(crate) enum Output {
         index: u64,
         hash: u64,
     },
-    Led {
+    BecameLeader {
         term: u64,
     },
     Restored {
@@ -310,9 +310,9 @@ impl Process {
             Outcome::Dropped { proposal } => self.input(Input::ProposalDropped {
                 proposal: ProposalId(proposal),
             }),
-            Outcome::Led { term } => {
+            Outcome::BecameLeader { term } => {
                 self.leads = true;
-                outputs.push(Output::Led { term });
+                outputs.push(Output::BecameLeader { term });
                 let incarnation = format!("sim-{term}");
                 self.step(clock, Input::BecameLeader { incarnation }, outputs);
             }

@@ -192,7 +192,7 @@ impl World {
                 }
             }
             Output::State { index, hash } => self.states.seen(&format!("member {member}"), index, hash)?,
-            Output::Led { term } => {
+            Output::BecameLeader { term } => {
                 self.note(format_args!("member {member} leads term {term}"));
                 self.leaders.leads(term, member)?;
                 self.committed.led(member, term)?;

@@ -67,7 +67,7 @@ impl Access {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthError {
     /// Authentication is required.
-    Unidentified,
+    Unauthenticated,
     /// The caller is authenticated but lacks a permission.
     Forbidden(String),
 }
@@ -75,7 +75,7 @@ pub enum AuthError {
 impl From<AuthError> for Answer {
     fn from(refusal: AuthError) -> Self {
         match refusal {
-            AuthError::Unidentified => Answer::Unidentified,
+            AuthError::Unauthenticated => Answer::Unauthenticated,
             AuthError::Forbidden(reason) => Answer::Forbidden(reason),
         }
     }
@@ -97,7 +97,7 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
     };
     match (required, permissions) {
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
-        (_, Permissions::None) => Err(AuthError::Unidentified),
+        (_, Permissions::None) => Err(AuthError::Unauthenticated),
         (
             RequiredPermission::Known
             | RequiredPermission::Stream
@@ -138,7 +138,7 @@ pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermis
         ) => deny(right),
         (RequiredPermission::Run, _) => deny(Right::Run),
         // Machines authenticate with certificates, which the transport checks.
-        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(AuthError::Unidentified),
+        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(AuthError::Unauthenticated),
     }
 }
 

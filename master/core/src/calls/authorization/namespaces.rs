@@ -71,7 +71,7 @@ pub(super) fn may_use(
     }
     let name = caller.name();
     let accepted = match Permissions::of(&registry.access, caller) {
-        Permissions::None => return Err(Answer::Unidentified),
+        Permissions::None => return Err(Answer::Unauthenticated),
         Permissions::Task(scope) if is_in_scope(registry, scope, namespace, keys) => return Ok(()),
         Permissions::Task(_) => "the keys in the task's token, as long as its scheduler may write them".to_owned(),
         permissions if is_granted(registry, permissions, right, namespace) => return Ok(()),

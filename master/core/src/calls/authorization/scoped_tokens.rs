@@ -70,7 +70,7 @@ fn find_agent<'a>(registry: &'a Registry, request: &PassRequest) -> Result<&'a w
 fn is_granted_everywhere(registry: &Registry, caller: &Caller, request: &PassRequest) -> Result<bool, Answer> {
     let permissions = Permissions::of(&registry.access, caller);
     if matches!(permissions, Permissions::None) {
-        return Err(Answer::Unidentified);
+        return Err(Answer::Unauthenticated);
     }
     match (request.right, request.right()) {
         (None, _) => Ok(true),

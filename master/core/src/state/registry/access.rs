@@ -44,7 +44,7 @@ pub fn spend(access: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Opti
 }
 
 /// Returns true if a join token expired so long ago that its record can be dropped.
-pub fn is_forgotten(token: &wire::SpentToken, now_ms: i64) -> bool {
+pub fn is_past_retention(token: &wire::SpentToken, now_ms: i64) -> bool {
     token
         .ends_ms
         .is_some_and(|end| end.saturating_add(RETENTION_MS) < now_ms)
@@ -158,7 +158,10 @@ impl Access {
 
     /// Counts one use of a join token, unless it is used up.
     pub(super) fn spend(&mut self, change: &wire::SpendToken) {
-        let expired = self.spent.values().filter(|token| is_forgotten(token, change.at_ms));
+        let expired = self
+            .spent
+            .values()
+            .filter(|token| is_past_retention(token, change.at_ms));
         let expired: Vec<_> = expired.map(|token| token.id.clone()).collect();
         for id in expired {
             self.spent.remove(&id[..]);

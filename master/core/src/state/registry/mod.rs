@@ -19,7 +19,7 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1;
 
-pub use access::{Access, is_forgotten, spend};
+pub use access::{Access, is_past_retention, spend};
 pub(crate) use key_value::{Entry, KeyValueStore, WriteResult, cost};
 pub(crate) use members::Members;
 pub use members::REMOVED_MEMBERS_MAX;
