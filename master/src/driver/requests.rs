@@ -189,7 +189,7 @@ impl Driver {
         let input = match self.remove_stream(stream) {
             Some(Stream::Scheduler(..)) => Input::SchedulerDisconnected { stream },
             Some(Stream::Watch(_)) => Input::WatchEnded { stream },
-            Some(Stream::Operator(_)) => Input::OperatorLeft { stream },
+            Some(Stream::Operator(_)) => Input::OperatorDisconnected { stream },
             None => return,
         };
         self.inputs.push_back(input);

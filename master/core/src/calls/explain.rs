@@ -143,7 +143,7 @@ fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -
             .into_iter()
             .map(|(key, summary)| summary.into_wire(leader, key))
             .collect(),
-        penalized_until: leader.framework_allocations[framework_role.framework]
+        last_until: leader.framework_allocations[framework_role.framework]
             .trust
             .penalized_until()
             .map(Timestamp::to_wire),
@@ -397,7 +397,7 @@ impl ReasonSummary {
 
 #[cfg(test)]
 mod tests {
-    use super::leave_out;
+    use super::truncate_to_limit;
 
     #[test]
     fn beyond_500_000_pairs_claims_are_only_counted() {

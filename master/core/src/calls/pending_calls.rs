@@ -59,7 +59,7 @@ pub(crate) fn on_committed(
     match pending {
         Pending::Convert(agent, conversion) => operations::on_committed(leader, step, agent, *conversion),
         Pending::Roles(request, role_names) => roles::on_committed(leader, step, request, &role_names),
-        Pending::Write(write) => framework_state::on_applied(leader, step, &write, index, applied),
+        Pending::Write(write) => framework_state::on_written(leader, step, &write, index, applied),
         Pending::Access(request, answer) => authorization::on_committed(leader, step, request, *answer),
     }
 }

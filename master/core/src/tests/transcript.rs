@@ -592,9 +592,7 @@ impl World {
                 .iter()
                 .map(|reason| self.reason(reason))
                 .collect();
-            let last = framework_role
-                .penalized_until
-                .map(|until| until.nanoseconds / 1_000_000);
+            let last = framework_role.last_until.map(|until| until.nanoseconds / 1_000_000);
             let last = last.map(|until| format!(" (last until {until}ms)"));
             parts.push(format!(
                 "{} {}{}: {}",

@@ -134,7 +134,7 @@ fn max_growth(leader: &LeaderState, step: &Step<'_>, name: &EntryKey, value: Opt
 }
 
 /// Responds to a write that the log entry `index` has applied.
-pub(crate) fn on_applied(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
+pub(crate) fn on_written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
     leader.state.pending_writes.end(write);
     let (namespace, key) = &*write.name;
     match applied {
