@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::{DurationInfo, KillPolicy, master};
 
-use super::{ClusterArgs, OrFail, all_tasks, find_task, is_active, state_name};
+use super::{ClusterArgs, OrFail, all_tasks, ensure_active, find_task, state_name};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -24,10 +24,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
     let mut operator = cluster.operator();
     let tasks = operator.get_tasks().await.or_fail(cluster)?;
     let task = find_task(&all_tasks(tasks), &args.task, args.framework.as_deref())?;
-    if !is_active(&task) {
-        let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
-        return Err(Failure::not_found(text));
-    }
+    ensure_active(&task)?;
     let kill_policy = args.grace.map(|seconds| KillPolicy {
         grace_period: Some(DurationInfo {
             nanoseconds: i64::from(seconds) * 1_000_000_000,

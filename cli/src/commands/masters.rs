@@ -21,11 +21,7 @@ pub(crate) enum MastersCommand {
     /// Promote a master that has joined (`proffer master --join`) to a voting member.
     Add {
         #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        wait: WaitArgs,
+        change: ChangeArgs,
         /// Master: its `host:port` or id.
         #[arg(id = "member", value_name = "MASTER")]
         master: String,
@@ -36,11 +32,7 @@ pub(crate) enum MastersCommand {
     /// Remove a master from the group.
     Rm {
         #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        wait: WaitArgs,
+        change: ChangeArgs,
         /// Master: its `host:port` or id.
         #[arg(id = "member", value_name = "MASTER")]
         master: String,
@@ -48,11 +40,7 @@ pub(crate) enum MastersCommand {
     /// Transfer leadership to another master.
     Transfer {
         #[command(flatten)]
-        cluster: ClusterArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-        #[command(flatten)]
-        wait: WaitArgs,
+        change: ChangeArgs,
         /// New leader, by `host:port` or id; by default the current leader chooses.
         #[arg(id = "member", value_name = "MASTER")]
         master: Option<String>,
@@ -86,9 +74,13 @@ pub(crate) enum MastersCommand {
     },
 }
 
-/// Timeout of a membership change.
+/// Options of a membership change.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct WaitArgs {
+pub(crate) struct ChangeArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    output: OutputArgs,
     /// Seconds to wait for the change.
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     wait: u64,
@@ -133,39 +125,25 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             (cluster, output, listed)
         }
         MastersCommand::Add {
-            cluster,
-            output,
-            wait,
+            change,
             master,
             replaces,
         } => {
-            let added = client_with_wait(&cluster, &wait)
-                .add(&master, replaces.as_deref())
-                .await;
-            (cluster, output, added)
+            let added = change.client().add(&master, replaces.as_deref()).await;
+            (change.cluster, change.output, added)
         }
-        MastersCommand::Rm {
-            cluster,
-            output,
-            wait,
-            master,
-        } => {
-            let removed = client_with_wait(&cluster, &wait).remove(&master).await;
+        MastersCommand::Rm { change, master } => {
+            let removed = change.client().remove(&master).await;
             if removed.is_ok() {
                 eprintln!(
                     "the removed master still has cluster.key; run `proffer access rotate-key` to replace the key"
                 );
             }
-            (cluster, output, removed)
+            (change.cluster, change.output, removed)
         }
-        MastersCommand::Transfer {
-            cluster,
-            output,
-            wait,
-            master,
-        } => {
-            let transferred = client_with_wait(&cluster, &wait).transfer(master.as_deref()).await;
-            (cluster, output, transferred)
+        MastersCommand::Transfer { change, master } => {
+            let transferred = change.client().transfer(master.as_deref()).await;
+            (change.cluster, change.output, transferred)
         }
     };
     let list = result.map_err(|error| cluster.group_failure(error))?;
@@ -176,8 +154,10 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
     Ok(output::print(output.output, &rows(list))?)
 }
 
-fn client_with_wait(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
-    cluster.group().change_timeout(Duration::from_secs(wait.wait))
+impl ChangeArgs {
+    fn client(&self) -> GroupClient {
+        self.cluster.group().change_timeout(Duration::from_secs(self.wait))
+    }
 }
 
 fn rows(list: MastersList) -> Vec<MasterRow> {

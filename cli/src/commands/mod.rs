@@ -319,6 +319,11 @@ pub(crate) fn is_active(task: &Task) -> bool {
     !proffer_sdk::is_terminal(task.state())
 }
 
+pub(crate) fn ensure_active(task: &Task) -> Result<(), Failure> {
+    let ended = || format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
+    is_active(task).then_some(()).ok_or_else(|| Failure::not_found(ended()))
+}
+
 /// Every task that the master lists, active ones first.
 pub(crate) fn all_tasks(tasks: master::response::GetTasks) -> Vec<Task> {
     [tasks.tasks, tasks.unreachable_tasks, tasks.completed_tasks].concat()

@@ -13,7 +13,7 @@ use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, AgentTokens};
 
 use self::stdio::{Stream, WriteError};
-use super::{ClusterArgs, is_active, logs, state_name};
+use super::{ClusterArgs, ensure_active, logs, state_name};
 use crate::exit::Failure;
 
 /// The target task, and the token for its agent.
@@ -36,10 +36,7 @@ impl TargetArgs {
         let mut operator = cluster.operator();
         let framework = self.framework.as_deref();
         let task = cluster.task(&mut operator, &self.task, framework).await?;
-        if !is_active(&task) {
-            let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
-            return Err(Failure::not_found(text));
-        }
+        ensure_active(&task)?;
         let tokens = agent_tokens(cluster, &task);
         let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &tokens).await?;
         let container = container_of(&mut agent, &task).await?;

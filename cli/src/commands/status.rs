@@ -94,11 +94,8 @@ pub(super) fn format_findings(headline: &Headline, findings: &Findings) -> Strin
 
 /// Fetches the data that findings are computed from. Without a leader, only the list of masters is available.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
-    let masters = cluster
-        .group()
-        .list()
-        .await
-        .map_err(|error| cluster.group_failure(error))?;
+    let masters = cluster.group().list().await;
+    let masters = masters.map_err(|error| cluster.group_failure(error))?;
     let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
         return Ok(Model::from_masters(at, &masters));

@@ -29,8 +29,7 @@ impl BlockingChain {
             Hook::Input => &["in"],
             Hook::Output => &["out"],
         };
-        let per_direction =
-            |command: &dyn Fn(&str) -> String| directions.iter().map(|direction| command(direction)).collect();
+        let per_direction = |command: &dyn Fn(&str) -> String| directions.iter().map(|side| command(side)).collect();
         let is_iptables = table.family != Some("inet")
             && ["filter", "mangle", "raw", "security"].contains(&name.as_str())
             && ["FORWARD", "INPUT", "OUTPUT"].contains(&chain.name.as_str());
@@ -39,7 +38,7 @@ impl BlockingChain {
             ("firewalld".to_owned(), vec![trust("--permanent "), trust("")], None)
         } else if is_iptables && has_chain("ufw-user-input") {
             let route = if hook == Hook::Forward { "route " } else { "" };
-            let allow = |direction: &str| format!("ufw {route}prepend allow {direction} on {NAME_PREFIX}+");
+            let allow = |side: &str| format!("ufw {route}prepend allow {side} on {NAME_PREFIX}+");
             ("ufw".to_owned(), per_direction(&allow), None)
         } else if is_iptables {
             let program = table.family.map_or("iptables-legacy", |_| "iptables");
@@ -52,21 +51,12 @@ impl BlockingChain {
             } else {
                 format!("-t {name} ")
             };
-            let insert = |direction: &str| {
-                format!(
-                    "{program} {table}-I {chain} -{} {NAME_PREFIX}+ -j ACCEPT",
-                    &direction[..1]
-                )
-            };
+            let insert = |side: &str| format!("{program} {table}-I {chain} -{} {NAME_PREFIX}+ -j ACCEPT", &side[..1]);
             (firewall.to_owned(), per_direction(&insert), Some(SAVE_IPTABLES))
         } else {
             let table = format!("{} {name}", table.family.unwrap_or_default());
-            let insert = |direction: &str| {
-                let rule = format!(
-                    "{table} {} {}ifname \"{NAME_PREFIX}*\" accept",
-                    chain.name,
-                    &direction[..1]
-                );
+            let insert = |side: &str| {
+                let rule = format!("{table} {} {}ifname \"{NAME_PREFIX}*\" accept", chain.name, &side[..1]);
                 format!("nft 'insert rule {}'", rule.replace('\'', r"'\''"))
             };
             (
