@@ -281,7 +281,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         // The link exits once its last messages are sent and the master has closed the stream.
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
         shutdown_launcher.persistent.release_mounts(&shutdown_launcher.layout);
-        if let Err(error) = shutdown_launcher.networks.leave() {
+        if let Err(error) = shutdown_launcher.networks.tear_down() {
             tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }

@@ -211,7 +211,7 @@ impl ImageRoot {
     /// Creates the writable layer, with the mount points that the image lacks.
     pub(crate) fn create_writable_layer(&self, sandbox: &Path) -> std::io::Result<()> {
         let upper = self.upper(sandbox);
-        upper.make()?;
+        upper.create()?;
         match self.has_places {
             true => Ok(()),
             false => upper.create_mount_points(&self.working_directory),

@@ -238,10 +238,7 @@ pub fn main() -> ExitCode {
         #[cfg(feature = "demo")]
         Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
         Command::Config(command) => exit(commands::config::run(command)),
-        command => match run_async(command) {
-            Ok(code) => code,
-            Err(failure) => failure.report(),
-        },
+        command => run_async(command).unwrap_or_else(|failure| failure.report()),
     }
 }
 

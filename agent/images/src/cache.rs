@@ -93,10 +93,10 @@ pub struct Image {
     /// The layers without duplicates, uppermost first.
     layers: Vec<Arc<Layer>>,
     short_path: PathBuf,
-    note: PathBuf,
+    record_file: PathBuf,
     /// A cache of small files. Every container reads the same ones, and images are immutable.
     read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
-    has_places: OnceLock<bool>,
+    has_mount_points: OnceLock<bool>,
 }
 
 impl Image {
@@ -123,11 +123,11 @@ impl Image {
     }
 
     /// Returns true if the image, with the mount point layer, has all standard mount points and its working directory.
-    pub fn has_places(&self) -> bool {
-        *self.has_places.get_or_init(|| {
+    pub fn has_mount_points(&self) -> bool {
+        *self.has_mount_points.get_or_init(|| {
             let mut stack = self.stack();
             stack.0.push(self.short_path.join(MOUNT_POINT_LAYER));
-            writable_layer::has_places(&stack, &self.config().working_directory())
+            writable_layer::has_mount_points(&stack, &self.config().working_directory())
         })
     }
 
@@ -169,14 +169,14 @@ impl Image {
 
     /// Records the time of last use on disk, so that it survives an agent restart.
     fn touch(&self) {
-        let touched = File::open(&self.note).and_then(|note| note.set_modified(SystemTime::now()));
+        let touched = File::open(&self.record_file).and_then(|record_file| record_file.set_modified(SystemTime::now()));
         if let Err(error) = touched {
             tracing::debug!(%error, "failed to record the last use of an image");
         }
     }
 
     fn unused_for(&self) -> Duration {
-        let used = fs::metadata(&self.note).and_then(|note| note.modified());
+        let used = fs::metadata(&self.record_file).and_then(|record_file| record_file.modified());
         used.ok().and_then(|used| used.elapsed().ok()).unwrap_or_default()
     }
 }
@@ -256,17 +256,18 @@ impl ImageCache {
     }
 
     /// Returns the image and version that a name last resolved to.
-    pub(crate) fn named(&self, name: &str) -> Option<(Arc<Image>, String)> {
+    pub(crate) fn lookup(&self, name: &str) -> Option<(Arc<Image>, String)> {
         let state = self.state.lock();
-        let named = state.names.get(name).or_else(|| {
+        let name_entry = state.names.get(name).or_else(|| {
             // For a digest, any name in the same repository that resolved to it will do.
             let (_, digest) = name.split_once('@')?;
             let mut names = state.names.iter();
-            let found = names.find(|(other, named)| named.version == digest && repository(other) == repository(name));
-            found.map(|(_, named)| named)
+            let found =
+                names.find(|(other, name_entry)| name_entry.version == digest && repository(other) == repository(name));
+            found.map(|(_, name_entry)| name_entry)
         })?;
-        let image = Arc::clone(state.images.get(&named.image)?);
-        let version = named.version.clone();
+        let image = Arc::clone(state.images.get(&name_entry.image)?);
+        let version = name_entry.version.clone();
         drop(state);
         image.touch();
         Some((image, version))
@@ -311,17 +312,17 @@ impl ImageCache {
             None => {
                 let text = serde_json::to_vec(&record)?;
                 let image = self.assemble(&state, record).ok_or(io::ErrorKind::NotFound)?;
-                replace_file(&image.note, &text)?;
+                replace_file(&image.record_file, &text)?;
                 state.images.insert(digest, Arc::clone(&image));
                 image
             }
         };
-        let named = NameEntry {
+        let name_entry = NameEntry {
             image: digest,
             version: version.to_owned(),
         };
-        if state.names.get(name) != Some(&named) {
-            if let Some(old) = state.names.insert(name.to_owned(), named)
+        if state.names.get(name) != Some(&name_entry) {
+            if let Some(old) = state.names.insert(name.to_owned(), name_entry)
                 && old.version.parse::<Checksum>().is_ok()
             {
                 // Services still request the old image by its digest, even while the registry is down.
@@ -354,11 +355,11 @@ impl ImageCache {
         let mut state = self.state.lock();
         let (mut retained, mut removed) = (HashMap::new(), 0);
         for (digest, image) in std::mem::take(&mut state.images) {
-            let names = state.names.iter().filter(|(_, named)| named.image == digest);
+            let names = state.names.iter().filter(|(_, name_entry)| name_entry.image == digest);
             let names: Vec<&str> = names.map(|(name, _)| name.as_str()).collect();
             if Arc::strong_count(&image) > 1 {
                 image.touch();
-            } else if !should_keep(image.unused_for(), &names) && fs::remove_file(&image.note).is_ok() {
+            } else if !should_keep(image.unused_for(), &names) && fs::remove_file(&image.record_file).is_ok() {
                 removed += 1;
                 continue;
             }
@@ -388,7 +389,7 @@ impl ImageCache {
     }
 
     /// Returns a path for a temporary file. Leftovers are removed at the next start.
-    pub(crate) fn file(&self) -> PathBuf {
+    pub(crate) fn temporary_path(&self) -> PathBuf {
         let mut state = self.state.lock();
         state.count += 1;
         self.directory.join("short").join(format!(".file-{}", state.count))
@@ -413,9 +414,9 @@ impl ImageCache {
             id: format!("{}{hex}", self.prefix),
             layers,
             short_path: self.directory.join("short"),
-            note: self.directory.join("images").join(format!("{hex}.json")),
+            record_file: self.directory.join("images").join(format!("{hex}.json")),
             read: Mutex::default(),
-            has_places: OnceLock::new(),
+            has_mount_points: OnceLock::new(),
             record,
         }))
     }
@@ -445,7 +446,8 @@ impl ImageCache {
 impl State {
     fn prune_names(&mut self) {
         let images = &self.images;
-        self.names.retain(|_, named| images.contains_key(&named.image));
+        self.names
+            .retain(|_, name_entry| images.contains_key(&name_entry.image));
     }
 }
 

@@ -62,9 +62,9 @@ struct Layout {
 
 /// Finds an image in the image directory. Returns its path, and a version that changes with the file.
 pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
-    let place = name.place();
-    let archive = directory.join(format!("{place}:{}.tar", name.tag()));
-    let layout = directory.join(place);
+    let host_and_path = name.host_and_path();
+    let archive = directory.join(format!("{host_and_path}:{}.tar", name.tag()));
+    let layout = directory.join(host_and_path);
     let (path, versioned_file) = if archive.is_file() {
         (archive.clone(), archive)
     } else if layout.join("index.json").is_file() {

@@ -36,7 +36,7 @@ impl Name {
     }
 
     /// Returns `[HOST/]PATH` as written.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn host_and_path(&self) -> String {
         match &self.host {
             Some(host) => format!("{host}/{}", self.path),
             None => self.path.clone(),
@@ -64,7 +64,7 @@ impl Name {
 
 impl fmt::Display for Name {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.place())?;
+        formatter.write_str(&self.host_and_path())?;
         if let Some(tag) = &self.tag {
             write!(formatter, ":{tag}")?;
         }

@@ -75,7 +75,7 @@ impl ImageRequest {
         match &self.source {
             Source::Docker(name) => {
                 let digest = name.digest().map_or_else(String::new, |digest| format!("@{digest}"));
-                format!("{}:{}{digest}", name.place(), name.tag())
+                format!("{}:{}{digest}", name.host_and_path(), name.tag())
             }
             Source::Appc(name, version) => format!("appc:{name}:{}", version.as_deref().unwrap_or_default()),
         }
@@ -193,13 +193,13 @@ impl Store {
     }
 
     /// Returns the image if it is cached and needs no registry check. Does not wait for the network.
-    pub fn present(&self, spec: &ImageRequest) -> Option<Pulled> {
+    pub fn cached(&self, spec: &ImageRequest) -> Option<Pulled> {
         let local = self.local(spec);
         if spec.credentials.is_some() || !spec.cached && local.is_none() {
             return None;
         }
         let cache = Arc::clone(self.caches.lock().get("")?);
-        let cached_image = cache.named(&spec.key())?;
+        let cached_image = cache.lookup(&spec.key())?;
         let is_same = local.is_none_or(|(_, version)| version == cached_image.1);
         is_same.then(|| Pulled::from(cached_image))
     }
@@ -218,7 +218,7 @@ impl Store {
         is_wanted: &dyn Fn() -> bool,
         report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
-        if let Some(pulled) = self.present(spec) {
+        if let Some(pulled) = self.cached(spec) {
             return Ok(pulled);
         }
         let request = self.request(spec)?;
@@ -270,7 +270,7 @@ impl Store {
         caches.iter().map(|cache| cache.sweep(should_keep)).sum()
     }
 
-    pub fn figures(&self) -> StoreMetrics {
+    pub fn metrics(&self) -> StoreMetrics {
         let caches = self.caches();
         let counts = caches.iter().map(|cache| cache.count());
         let (images, layers) = counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
@@ -299,7 +299,7 @@ impl Store {
         }
         let cache = match (&login, &spec.source) {
             (Some(login), Source::Docker(name)) => {
-                let secret = format!("{}\n{}", name.place(), login.secret());
+                let secret = format!("{}\n{}", name.host_and_path(), login.secret());
                 checksum::of(secret.as_bytes()).hex()
             }
             _ => String::new(),
@@ -393,7 +393,7 @@ impl Store {
         budget: &Arc<Budget>,
         pinned: &Arc<Mutex<Vec<Arc<Layer>>>>,
     ) -> Result<VersionedImage, String> {
-        let cached_image = request.cache.named(&request.key);
+        let cached_image = request.cache.lookup(&request.key);
         let mut pull = Pull {
             cache: Arc::clone(&request.cache),
             ids: self.settings.ids,
@@ -452,13 +452,15 @@ impl Store {
                         &aci::archive_path(directory, name, version.as_deref())?,
                         Some(directory),
                     )?;
-                    let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
-                    return pull.import_aci(&images, version).await;
+                    return pull.import_aci(&images).await;
                 }
                 if let (Some(cached_image), true) = (&cached_image, request.spec.cached) {
                     return Ok(cached_image.clone());
                 }
-                let (file, redacted_url) = (TemporaryFile(request.cache.file()), transport::without_query(name));
+                let (file, redacted_url) = (
+                    TemporaryFile(request.cache.temporary_path()),
+                    transport::without_query(name),
+                );
                 match (self.fetch(name, &file.0, budget).await, cached_image) {
                     (Err(transport::Error::Transient(outage)), Some(cached_image)) => {
                         return fall_back(cached_image, format!("{redacted_url}: {outage}"));
@@ -466,8 +468,7 @@ impl Store {
                     (fetched, _) => fetched.map_err(|error| format!("{redacted_url}: {error}"))?,
                 }
                 let images = aci::read(&file.0, directory)?;
-                let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
-                pull.import_aci(&images, version).await
+                pull.import_aci(&images).await
             }
         }
     }

@@ -41,7 +41,7 @@ fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Moun
 }
 
 /// Returns true if these layers already have everything that [`WritableLayer::create_mount_points`] would create.
-pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
+pub(crate) fn has_mount_points(layers: &LayerStack, working_directory: &Path) -> bool {
     mount_points(working_directory).all(|(path, mount_point)| {
         let entry = layers.find(&path, true).ok().flatten();
         entry.is_some_and(|entry| entry.metadata.is_dir() == (mount_point != MountPoint::File))
@@ -59,7 +59,7 @@ pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Re
         return Ok(());
     }
     let upper = WritableLayer::new(&staging, std::iter::empty(), ids);
-    upper.make()?;
+    upper.create()?;
     upper.create_mount_points(Path::new("/"))?;
     fs::rename(staging.join("upper"), layer)?;
     fs::remove_dir_all(staging)
@@ -85,7 +85,7 @@ impl WritableLayer {
     }
 
     /// Creates the overlayfs directories `upper` and `work`, in a parent that only root can enter.
-    pub fn make(&self) -> io::Result<()> {
+    pub fn create(&self) -> io::Result<()> {
         DirBuilder::new().mode(0o700).create(&self.directory)?;
         for name in ["upper", "work"] {
             DirBuilder::new().mode(0o755).create(self.directory.join(name))?;

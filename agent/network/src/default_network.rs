@@ -282,7 +282,7 @@ impl DefaultNetwork {
 
     /// Removes the table once no container is left. Restores the host's forwarding setting, unless other agents need
     /// it.
-    pub(crate) fn leave(&self) -> io::Result<()> {
+    pub(crate) fn tear_down(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(table) = state.table.clone() else {
             return Ok(());

@@ -12,7 +12,7 @@ pub enum Error {
     },
     /// The request is invalid for this network.
     #[error("network {network}: {problem}")]
-    Refused {
+    Rejected {
         network: String,
         /// The reason, and how to correct the request.
         problem: String,
@@ -32,7 +32,7 @@ pub enum Error {
 impl Error {
     /// Returns true if the request is at fault rather than the host.
     pub fn is_invalid_request(&self) -> bool {
-        matches!(self, Error::Unknown { .. } | Error::Refused { .. })
+        matches!(self, Error::Unknown { .. } | Error::Rejected { .. })
     }
 
     pub(crate) fn failed(network: &str, problem: impl Into<String>) -> Self {

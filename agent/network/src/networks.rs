@@ -126,11 +126,11 @@ pub struct Joined {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Not a known container address.
-    Elsewhere,
+    External,
     /// This container, or one that shares its network. The address cannot be spoofed.
     Container(String),
     /// Some container, which cannot be identified.
-    Somebody,
+    UnknownContainer,
 }
 
 /// The networks that containers can join.
@@ -229,7 +229,7 @@ impl Networks {
     }
 
     /// Returns the network setup of a connected container.
-    pub fn of(&self, container: &str) -> Option<Network> {
+    pub fn get(&self, container: &str) -> Option<Network> {
         let containers = self.0.containers.lock();
         let entry = containers.get(container).filter(|entry| entry.is_ready);
         entry.map(|entry| self.0.network(entry))
@@ -336,7 +336,7 @@ impl Networks {
         }
         pending_disconnects
             .iter()
-            .for_each(|record| self.0.leave(record, ConntrackState::Tracked));
+            .for_each(|record| self.0.undo_attachments(record, ConntrackState::Tracked));
     }
 
     /// Returns the owner of an address.
@@ -349,16 +349,16 @@ impl Networks {
         });
         match networks.find(|(_, network)| has_address(network)) {
             Some((container, network)) if network.plugins.is_none() => Origin::Container(container.clone()),
-            Some(_) => Origin::Somebody,
+            Some(_) => Origin::UnknownContainer,
             None => match address {
-                IpAddr::V4(address) if self.0.settings.subnet.contains(address) => Origin::Somebody,
-                _ => Origin::Elsewhere,
+                IpAddr::V4(address) if self.0.settings.subnet.contains(address) => Origin::UnknownContainer,
+                _ => Origin::External,
             },
         }
     }
 
     /// Removes the agent's network setup from the host. All containers must have terminated.
-    pub fn leave(&self) -> io::Result<()> {
+    pub fn tear_down(&self) -> io::Result<()> {
         self.0.sweep();
         let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.0.containers.lock();
@@ -371,7 +371,7 @@ impl Networks {
             self.0.changed.wait_for(&mut containers, remaining);
         }
         drop(containers);
-        self.0.default.leave()?;
+        self.0.default.tear_down()?;
         namespace::unmount_all(&self.0.settings.runtime)
     }
 }
@@ -452,7 +452,7 @@ impl Inner {
                 },
             };
             if configuration.is_none() && !requested.addresses.is_empty() {
-                return Err(Error::Refused {
+                return Err(Error::Rejected {
                     network: DEFAULT.into(),
                     problem: "addresses are assigned automatically and cannot be requested".into(),
                 });
@@ -461,7 +461,7 @@ impl Inner {
                 && !requested.ports.is_empty()
                 && !configuration.maps_ports()
             {
-                return Err(Error::Refused {
+                return Err(Error::Rejected {
                     network: requested.name.clone(),
                     problem:
                         "none of its plugins has the capability `portMappings`; publish no port, or add the plugin \
@@ -671,7 +671,7 @@ impl Inner {
                 .any(|assigned| assigned.address == *requested)
         };
         if let Some(missing) = requested.addresses.iter().find(|requested| !is_assigned(requested)) {
-            return Err(Error::Refused {
+            return Err(Error::Rejected {
                 network: requested.name.clone(),
                 problem: format!(
                     "its plugins did not assign the address {missing}; request no address, or give a plugin \

@@ -51,7 +51,7 @@ impl Routes {
         };
         let default_interfaces = interfaces(Route::is_default);
         let mut uplinks = Vec::new();
-        for index in interfaces(|route| route.kind == UNICAST && route.destination.bits() < 32) {
+        for index in interfaces(|route| route.kind == UNICAST && route.destination.bits < 32) {
             let interface = links::interface(socket, index)?;
             uplinks.extend(interface.filter(|interface| !interface.is_bridge || default_interfaces.contains(&index)));
         }
@@ -115,6 +115,6 @@ impl Route {
 
     fn is_default(&self) -> bool {
         // VPNs override the default route with its two halves.
-        self.kind == UNICAST && self.destination.bits() <= 1
+        self.kind == UNICAST && self.destination.bits <= 1
     }
 }

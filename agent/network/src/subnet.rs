@@ -9,7 +9,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subnet {
     address: Ipv4Addr,
-    bits: u8,
+    pub(crate) bits: u8,
 }
 
 impl Subnet {
@@ -26,10 +26,6 @@ impl Subnet {
     /// The first address.
     pub fn address(self) -> Ipv4Addr {
         self.address
-    }
-
-    pub(crate) fn bits(self) -> u8 {
-        self.bits
     }
 
     pub fn contains(self, address: Ipv4Addr) -> bool {

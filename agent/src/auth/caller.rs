@@ -98,9 +98,9 @@ impl Caller {
             };
             match networks.origin(caller.ip()) {
                 Origin::Container(id) => CallerOrigin::Container(ContainerId(id)),
-                Origin::Somebody => CallerOrigin::Unknown,
-                Origin::Elsewhere if is_local(caller) => locate(caller, local, hierarchy),
-                Origin::Elsewhere => CallerOrigin::Outside,
+                Origin::UnknownContainer => CallerOrigin::Unknown,
+                Origin::External if is_local(caller) => locate(caller, local, hierarchy),
+                Origin::External => CallerOrigin::Outside,
             }
         })
     }

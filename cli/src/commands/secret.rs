@@ -1,13 +1,12 @@
 //! `proffer secret`: manages secrets, which the masters store encrypted and pass to the tasks that reference them.
 
 use std::io::{IsTerminal as _, Read as _};
-use std::time::Duration;
 
 use proffer_proto::secrets::{BYTES_MAX, NAMESPACE};
-use proffer_sdk::state::{Key, State};
+use proffer_sdk::state::Key;
 use serde::Serialize;
 
-use super::state::failure;
+use super::state::{failure, state};
 use super::{ClusterArgs, ListArgs};
 use crate::exit::Failure;
 use crate::output::{self, columns};
@@ -46,13 +45,13 @@ columns!(row: SecretRow {
 pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
     match command {
         SecretCommand::Put { cluster, name } => {
-            let put = secrets(&cluster).put(name.as_str(), read()?).await;
+            let put = state(&cluster, NAMESPACE.to_owned()).put(name.as_str(), read()?).await;
             let version = put.map_err(failure(&cluster))?;
             eprintln!("{name} is stored as version {version}");
             Ok(())
         }
         SecretCommand::Ls(ListArgs { cluster, output }) => {
-            let keys = secrets(&cluster).keys("").await;
+            let keys = state(&cluster, NAMESPACE.to_owned()).keys("").await;
             let keys = keys.map_err(failure(&cluster))?;
             let row = |key: Key| SecretRow {
                 name: key.name,
@@ -62,7 +61,7 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
             Ok(output::print(output.output, &rows)?)
         }
         SecretCommand::Rm { cluster, name } => {
-            let secrets = secrets(&cluster);
+            let secrets = state(&cluster, NAMESPACE.to_owned());
             let existing = secrets.get(name.as_str()).await.map_err(failure(&cluster))?;
             if existing.is_none() {
                 return Err(Failure::not_found(format!("there is no secret `{name}`")));
@@ -71,10 +70,6 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
             removed.map_err(failure(&cluster))
         }
     }
-}
-
-fn secrets(cluster: &ClusterArgs) -> State {
-    State::of(cluster.master.clone(), NAMESPACE).timeout(Duration::from_secs(cluster.timeout))
 }
 
 /// Reads the secret from standard input, because an argument would stay in the shell history. From a terminal it reads

@@ -242,7 +242,7 @@ async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, pr
     }
 }
 
-fn state(cluster: &ClusterArgs, namespace: String) -> State {
+pub(super) fn state(cluster: &ClusterArgs, namespace: String) -> State {
     State::of(cluster.master.clone(), namespace).timeout(Duration::from_secs(cluster.timeout))
 }
 

@@ -85,7 +85,7 @@ impl LocalCluster {
     pub async fn start(options: ClusterOptions) -> Result<Self, LocalError> {
         check_masters(&options)?;
         let ports = ReservedPort::consecutive(&options.master_listen, options.masters)?;
-        let master_addresses: Vec<String> = ports.iter().map(|port| port.address().to_string()).collect();
+        let master_addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
         share_key(&options)?;
         let page_code: String = random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
         let mut masters = Vec::new();
@@ -203,7 +203,7 @@ impl LocalCluster {
     fn agent_spec(&mut self, index: usize) -> Result<ProcessSpec, LocalError> {
         // A restarted agent must keep its address.
         let port = ReservedPort::consecutive("127.0.0.1:0", 1)?.remove(0);
-        let address = port.address().to_string();
+        let address = port.address.to_string();
         self.ports.push(port);
         let mut environment = self.options.environment.clone();
         // Set it even if empty, so that the agent does not inherit this process's credential.

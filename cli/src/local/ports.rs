@@ -13,7 +13,7 @@ use super::process::LocalError;
 /// never assigns it as an ephemeral port. So it stays reserved while the listening process restarts.
 #[derive(Debug)]
 pub(crate) struct ReservedPort {
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     _socket: TcpSocket,
 }
 
@@ -52,10 +52,6 @@ impl ReservedPort {
             .collect()
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
-    }
-
     fn take(address: SocketAddr) -> std::io::Result<Self> {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -81,10 +77,10 @@ mod tests {
         let reserved = ReservedPort::consecutive("127.0.0.1:0", 3).expect("three free ports");
         for port in &reserved {
             for _ in 0..2 {
-                let refused = TcpStream::connect(port.address()).expect_err("nobody listens");
+                let refused = TcpStream::connect(port.address).expect_err("nobody listens");
                 assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
-                let listener = TcpListener::bind(port.address()).expect("the owner may listen");
-                TcpStream::connect(port.address()).expect("somebody listens");
+                let listener = TcpListener::bind(port.address).expect("the owner may listen");
+                TcpStream::connect(port.address).expect("somebody listens");
                 drop(listener);
             }
         }

@@ -142,7 +142,7 @@ impl Pull {
     }
 
     /// Imports AppC images. Each becomes one layer on top of its dependencies.
-    pub(crate) async fn import_aci(&self, images: &[Aci], version: String) -> Result<VersionedImage, String> {
+    pub(crate) async fn import_aci(&self, images: &[Aci]) -> Result<VersionedImage, String> {
         let blobs: Vec<Blob> = images
             .iter()
             .map(|image| Blob {
@@ -156,7 +156,7 @@ impl Pull {
             .collect();
         let layers = self.layers(&blobs).await?;
         let top = images.last().ok_or("the archive contains no image")?;
-        self.store_image(record(top.digest, top.config.clone(), &layers), version)
+        self.store_image(record(top.digest, top.config.clone(), &layers), top.digest.to_string())
     }
 
     fn store_image(&self, record: Record, version: String) -> Result<VersionedImage, String> {

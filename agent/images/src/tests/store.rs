@@ -24,7 +24,7 @@ fn those_who_want_an_image_at_once_share_one_pull() {
         }
     });
     assert_eq!((server.count("/manifests/"), server.count("/blobs/")), (1, 2));
-    assert_eq!(test.store.figures().images, 1);
+    assert_eq!(test.store.metrics().images, 1);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_pull_that_nobody_waits_for_ends_at_once() {
         wanted.store(false, Ordering::Relaxed);
         assert!(waiting.join().unwrap().unwrap_err().contains("cancelled"));
     });
-    while test.store.figures().failed == 0 {
+    while test.store.metrics().failed == 0 {
         std::thread::yield_now();
     }
     assert_eq!(test.layers(), [""; 0]);
@@ -68,7 +68,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     let first = test.get(&name).unwrap();
     assert_eq!(first.image.config().command, ["/a"]);
     assert_eq!(first.image.config().user, "33");
-    assert!(test.store.present(&order(&name)).is_some() && test.store.present(&newest).is_none());
+    assert!(test.store.cached(&order(&name)).is_some() && test.store.cached(&newest).is_none());
     let again = test.store.get(&newest, &|| true, &mut |_| {}).unwrap();
     let heads = old.heads().len();
     assert_eq!(
@@ -149,7 +149,7 @@ fn only_what_nobody_uses_is_removed() {
     assert_eq!(Mounted::new(&used.image).read("a"), "1");
     drop(used);
     assert_eq!(test.store.sweep(&|_, _| false).unwrap(), 1);
-    assert_eq!((test.layers().len(), test.store.figures().images), (0, 0));
+    assert_eq!((test.layers().len(), test.store.metrics().images), (0, 0));
     assert!(test.get(&name(2)).is_ok());
 }
 
@@ -177,7 +177,7 @@ fn a_restart_keeps_what_is_whole() {
     std::fs::remove_file(written).unwrap();
     test.settings.boot_id = "a third".into();
     test.restart();
-    assert_eq!((test.layers().len(), test.store.figures().images), (0, 0));
+    assert_eq!((test.layers().len(), test.store.metrics().images), (0, 0));
     assert_eq!(test.store.find(&id).map(|image| image.id().to_owned()), None);
     test.get(&name).unwrap();
 }
@@ -197,7 +197,7 @@ fn a_container_makes_only_the_places_that_its_image_hides() {
         .map(|name| directory.join(name));
     let own = test.settings.directory.with_file_name("own");
     let upper = crate::WritableLayer::new(&own, layers, test.settings.ids);
-    upper.make().unwrap();
+    upper.create().unwrap();
     upper.create_mount_points("/".as_ref()).unwrap();
     let made = std::fs::read_dir(own.join("upper")).unwrap();
     assert_eq!(

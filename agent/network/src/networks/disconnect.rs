@@ -58,10 +58,10 @@ impl Networks {
 
     fn disconnect_unbatched(&self, record: Record) {
         let (this, has_plugins) = (self.clone(), has_plugins(&record));
-        let leave = move || this.0.leave(&record, ConntrackState::Tracked);
+        let undo_attachments = move || this.0.undo_attachments(&record, ConntrackState::Tracked);
         match has_plugins {
-            false => leave(),
-            true => drop(thread::spawn(leave)),
+            false => undo_attachments(),
+            true => drop(thread::spawn(undo_attachments)),
         }
     }
 }
@@ -103,7 +103,7 @@ impl Inner {
             Err(_) => ConntrackState::Tracked,
         };
         for record in records {
-            self.leave(&record, connections);
+            self.undo_attachments(&record, connections);
             if let Some(entry) = self.containers.lock().get_mut(&record.container) {
                 entry.is_batched = false;
             }
@@ -111,7 +111,7 @@ impl Inner {
     }
 
     /// Undoes the attachments of a record. Failures are retried by [`Networks::reconcile`].
-    pub(super) fn leave(&self, record: &Record, connections: ConntrackState) {
+    pub(super) fn undo_attachments(&self, record: &Record, connections: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;
         faults::DISCONNECTING.pass();

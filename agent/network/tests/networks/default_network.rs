@@ -101,7 +101,7 @@ fn the_host_is_no_router_for_others() {
         for container in ["guest", "web"] {
             networks.disconnect(container);
         }
-        networks.leave().unwrap();
+        networks.tear_down().unwrap();
         assert_eq!(
             std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap().trim(),
             "0"
@@ -185,7 +185,7 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
             !run("nft", &["list", "ruleset"]).contains("31001"),
             "its port is free at once"
         );
-        wait_until(|| match ending.iter().find(|name| networks.of(name).is_some()) {
+        wait_until(|| match ending.iter().find(|name| networks.get(name).is_some()) {
             Some(name) => Err(format!("{name} has not left")),
             None => Ok(()),
         });
@@ -250,8 +250,11 @@ fn a_caller_is_known_by_its_address() {
         });
         let (_, caller) = listener.accept().unwrap();
         assert_eq!(networks.origin(caller.ip()), Origin::Container("web".into()));
-        assert_eq!(networks.origin("10.77.0.250".parse().unwrap()), Origin::Somebody);
-        assert_eq!(networks.origin(HOST.parse().unwrap()), Origin::Elsewhere);
+        assert_eq!(
+            networks.origin("10.77.0.250".parse().unwrap()),
+            Origin::UnknownContainer
+        );
+        assert_eq!(networks.origin(HOST.parse().unwrap()), Origin::External);
     });
 }
 
@@ -292,7 +295,7 @@ fn a_link_goes_though_a_socket_keeps_the_network_of_its_container() {
         networks.reconcile();
         assert_eq!(links(), 1);
         networks.disconnect("second");
-        networks.leave().unwrap();
+        networks.tear_down().unwrap();
         assert_eq!(links(), 0);
         drop(sockets);
     });

@@ -105,7 +105,7 @@ impl ContainerImage {
             directory,
             layers,
             working_directory: self.settings.config.working_directory(),
-            has_places: self.image.as_ref().is_some_and(|image| image.has_places()),
+            has_places: self.image.as_ref().is_some_and(|image| image.has_mount_points()),
             ids: self.settings.ids,
             is_pid_1: !command::is_shell_line(command),
         }
@@ -142,7 +142,7 @@ impl Images {
     /// Returns true if the task's image must be pulled.
     pub(crate) fn is_missing(&self, task: &v1::TaskInfo) -> bool {
         let image_request = task.container.as_deref().map(request::parse);
-        matches!(image_request, Some(Ok(Some((image_request, _)))) if self.store.present(&image_request).is_none())
+        matches!(image_request, Some(Ok(Some((image_request, _)))) if self.store.cached(&image_request).is_none())
     }
 
     /// Pulls the task's image if necessary, and pins it for the container. `on_progress` receives progress messages.
@@ -272,7 +272,7 @@ impl Images {
     }
 
     pub(crate) fn metrics(&self) -> StoreMetrics {
-        self.store.figures()
+        self.store.metrics()
     }
 
     fn resolve_settings(

@@ -175,7 +175,7 @@ impl Launcher {
         info: &v1::ExecutorInfo,
         token: &str,
     ) -> Vec<(&'static str, String)> {
-        let address = match self.networks.of(container.as_str()) {
+        let address = match self.networks.get(container.as_str()) {
             Some(network) => self.endpoint.within_network(&network, self.config.address),
             None => self.endpoint.address.clone(),
         };

@@ -73,15 +73,15 @@ impl Launcher {
 
     /// Returns the network of a container or its pod; `None` for the host network.
     pub(super) fn private_network(&self, container: &ContainerId) -> Option<Network> {
-        let network = self.networks.of(container.as_str());
-        network.or_else(|| self.networks.of(container.pod()?.as_str()))
+        let network = self.networks.get(container.as_str());
+        network.or_else(|| self.networks.get(container.pod()?.as_str()))
     }
 
     /// Reports the networks to the core, which puts them in status updates.
     pub(super) fn report_networks(&self, launch: &Launch) {
         let container = &launch.request.container;
         for container in [Some(container.clone()), container.pod()].into_iter().flatten() {
-            if let Some(network) = self.networks.of(container.as_str()) {
+            if let Some(network) = self.networks.get(container.as_str()) {
                 launch.report(Input::Joined(container, networks::infos(&network)));
             }
         }

@@ -13,7 +13,7 @@ impl Launcher {
     /// Applies the new ports, cgroup limits and disk limit. The disk limit is attempted even if the cgroup limits fail.
     fn resize(&self, request: &ResizeRequest) -> Result<UpdateOutcome, String> {
         let sum = self.total_resources(&request.parts)?;
-        if let Some(network) = self.networks.of(request.container.as_str()) {
+        if let Some(network) = self.networks.get(request.container.as_str()) {
             let resources: Vec<_> = request.parts.iter().map(|part| &part.resources[..]).collect();
             let forwarded = self.networks.forward_ports(
                 request.container.as_str(),
@@ -25,7 +25,9 @@ impl Launcher {
             Err(containerizer::Error::UnknownContainer(_)) => return Ok(UpdateOutcome::Complete),
             result => result.map_err(|error| with_causes(&error)),
         };
-        let disk = self.resize_disk(request, &sum).map_err(|error| format!("disk: {error}"));
+        let disk = self
+            .resize_disk(request, &sum)
+            .map_err(|error| format!("disk: {error}"));
         match (limits, disk) {
             (Ok(change), Ok(())) => Ok(change),
             (Err(limits), Err(disk)) => Err(format!("{limits}; {disk}")),

@@ -274,16 +274,15 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     let constraints = args.constraints(cluster).await;
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();
-    let driver = Driver::new(
-        RunScheduler::new(
-            args.task(),
-            args.interactive,
-            args.network(),
-            constraints.network.clone(),
-            events,
-        ),
-        args.options(cluster, &role)?,
-    );
+    let scheduler = RunScheduler {
+        task: args.task(),
+        has_input: args.interactive,
+        network: args.network(),
+        required_network: constraints.network.clone(),
+        launched: None,
+        events,
+    };
+    let driver = Driver::new(scheduler, args.options(cluster, &role)?);
     let mut run = Run::new(cluster, args, constraints, driver.sender());
     let mut driver_task = tokio::spawn(driver.run());
     let ended = loop {

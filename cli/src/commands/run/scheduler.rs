@@ -54,34 +54,17 @@ pub(super) struct TaskLocation {
 
 /// Launches one task and reports its progress as events.
 pub(super) struct RunScheduler {
-    task: Task,
+    pub(super) task: Task,
     /// True if the task's standard input is a pipe.
-    has_input: bool,
-    network: Network,
+    pub(super) has_input: bool,
+    pub(super) network: Network,
     /// Offers of agents without this network are declined.
-    required_network: Option<String>,
-    launched: Option<TaskId>,
-    events: mpsc::UnboundedSender<Event>,
+    pub(super) required_network: Option<String>,
+    pub(super) launched: Option<TaskId>,
+    pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
 impl RunScheduler {
-    pub(super) fn new(
-        task: Task,
-        has_input: bool,
-        network: Network,
-        required_network: Option<String>,
-        events: mpsc::UnboundedSender<Event>,
-    ) -> Self {
-        RunScheduler {
-            task,
-            has_input,
-            network,
-            required_network,
-            launched: None,
-            events,
-        }
-    }
-
     fn emit(&self, event: Event) {
         // The receiver is gone only when the process is exiting.
         let _ = self.events.send(event);

@@ -36,18 +36,14 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
         Some(file) => local::spec(file)?,
         None => {
             change.if_version = change.if_version.or(current["version"].as_u64());
-            ServiceSpec::from_value(current["spec"].clone()).map_err(|rejection| rejected(&rejection))?
+            ServiceSpec::from_value(current["spec"].clone()).map_err(Failure::rejected)?
         }
     };
-    let spec = spec.with(&args.set).map_err(|rejection| rejected(&rejection))?;
+    let spec = spec.with(&args.set).map_err(Failure::rejected)?;
     if spec.id != *id {
         let text = format!("the specification has the id {:?}; expected {id:?}", spec.id);
         return Err(Failure::rejected(text));
     }
     let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;
     submit_change(client, id, "PUT", "", Some(body), &change).await
-}
-
-fn rejected(reason: &dyn std::fmt::Display) -> Failure {
-    Failure::rejected(reason.to_string())
 }

@@ -94,9 +94,7 @@ impl SpecArgs {
             None => return Err(rejected(&"only scripts have parameters; a program takes arguments")),
         }
         set(&mut spec.name, &self.name);
-        if let Some(workers) = self.workers {
-            spec.workers = workers;
-        }
+        set(&mut spec.workers, &self.workers);
         spec.workers_min = self.workers_min.or(spec.workers_min);
         spec.workers_max = self.workers_max.or(spec.workers_max);
         set(&mut spec.cpus, &self.cpus);
