@@ -38,7 +38,6 @@ const VERSION_JUMP: u64 = 1 << 40;
 pub struct Backup {
     /// The cluster and the time of the backup.
     pub head: BackupHead,
-    /// The registry.
     pub registry: Registry,
 }
 
@@ -50,7 +49,6 @@ pub enum Error {
     Io {
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The file is not a valid backup.
@@ -58,7 +56,6 @@ pub enum Error {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The cause.
         problem: &'static str,
     },
     /// The work directory cannot be used.
@@ -76,7 +73,6 @@ pub enum Error {
     Occupied {
         /// The directory.
         path: PathBuf,
-        /// The cluster's id.
         cluster_id: String,
     },
 }
@@ -173,23 +169,25 @@ impl Backup {
     /// The content is not a valid backup.
     pub fn decode(bytes: Bytes) -> Result<Self, &'static str> {
         if !bytes.starts_with(&MAGIC[..MAGIC.len() - 1]) {
-            return Err("it has the wrong file signature");
+            return Err("the file does not start with the signature of a Proffer backup");
         }
         if !bytes.starts_with(MAGIC) {
-            return Err("it was written by a newer version");
+            return Err("the backup was written by a newer version; restore it with that version");
         }
         let start = MAGIC.len() + CHECKSUM_LENGTH;
         let end = bytes.len().saturating_sub(CHECKSUM_LENGTH);
         if end < start || bytes[end..] != crc32c::crc32c(&bytes[..end]).to_le_bytes() {
-            return Err("it is truncated or corrupt");
+            return Err("the backup's checksum does not match, so the file is truncated or corrupt");
         }
         let length = bytes[MAGIC.len()..start].try_into().map(u32::from_le_bytes);
         let head_end = start.saturating_add(length.map_or(usize::MAX, |length| length as usize));
         if head_end > end {
-            return Err("its header is too long");
+            return Err("the backup header is longer than the file");
         }
-        let head = BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "its header cannot be decoded")?;
-        let registry = Registry::decode(bytes.slice(head_end..end)).map_err(|_| "its registry cannot be decoded")?;
+        let head =
+            BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "the backup header cannot be decoded")?;
+        let registry =
+            Registry::decode(bytes.slice(head_end..end)).map_err(|_| "the registry in the backup cannot be decoded")?;
         Ok(Self { head, registry })
     }
 

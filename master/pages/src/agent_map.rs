@@ -24,7 +24,6 @@ const NARROW_WIDTH: u32 = 333;
 /// The agent map.
 #[derive(Debug, Clone, Default)]
 pub struct Map {
-    /// Its zones.
     pub zones: Vec<Zone>,
     /// The legend entries for agents that have a state symbol instead of a colour.
     pub legend: Vec<LegendEntry>,
@@ -50,7 +49,6 @@ pub struct Zone {
     pub note: String,
     /// The accessible description.
     pub label: String,
-    /// Its size.
     pub size: (u32, u32),
     /// The tiles without links, by colour.
     pub paths: Vec<Path>,
@@ -74,7 +72,6 @@ pub struct Path {
 /// A shape with a link.
 #[derive(Debug, Clone)]
 pub struct Tile {
-    /// The link target.
     pub href: String,
     /// The tooltip.
     pub title: String,

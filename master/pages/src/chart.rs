@@ -102,7 +102,6 @@ pub struct Chart {
     pub values: [String; 3],
     /// The labels of the time axis: start, middle and end.
     pub times: [String; 3],
-    /// The lines.
     pub lines: Vec<RenderedLine>,
     /// The accessible description.
     pub label: String,

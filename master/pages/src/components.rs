@@ -12,7 +12,6 @@ use crate::text;
 pub struct Link {
     /// The link text.
     pub text: String,
-    /// The URL.
     pub href: String,
 }
 
@@ -33,7 +32,6 @@ pub struct Choice {
     pub text: String,
     /// The number of matching rows; may be empty.
     pub count: String,
-    /// The URL.
     pub href: String,
     /// True if it is selected.
     pub selected: bool,
@@ -191,7 +189,6 @@ pub(crate) fn header(text: &'static str, class: &'static str) -> ColumnHeader {
 pub struct Row {
     /// A stable key that identifies the row across live updates.
     pub key: String,
-    /// Its cells.
     pub cells: Vec<TableCell>,
 }
 
@@ -229,7 +226,6 @@ pub struct Table {
     pub choices: Vec<Choice>,
     /// The headings.
     pub headers: Vec<ColumnHeader>,
-    /// The rows.
     pub rows: Vec<Row>,
     /// The content shown if there are no rows.
     pub empty: Vec<Cell>,
@@ -246,7 +242,6 @@ pub struct Table {
 pub struct Stat {
     /// The label.
     pub name: &'static str,
-    /// The value.
     pub value: String,
     /// The unit or a remark.
     pub more: String,
@@ -266,7 +261,6 @@ impl Stat {
 /// The capacity of one resource.
 #[derive(Debug, Clone)]
 pub struct Resource {
-    /// Its name.
     pub name: &'static str,
     /// Its utilization.
     pub bar: Bar,
@@ -358,7 +352,6 @@ pub struct FindingRow {
 pub struct Log {
     /// The file's name.
     pub name: String,
-    /// The text.
     pub text: String,
     /// The file offset of the text's end.
     pub end: u64,
@@ -375,7 +368,6 @@ pub struct Log {
 pub struct Field {
     /// Its name in the form.
     pub name: &'static str,
-    /// The label.
     pub label: String,
     /// The initial value.
     pub value: String,
@@ -390,7 +382,6 @@ pub struct Field {
 pub struct Confirmation {
     /// The form's target URL.
     pub action: String,
-    /// The hidden fields.
     pub hidden_fields: Vec<(String, String)>,
     /// The consequences of the action.
     pub consequences: Vec<String>,
@@ -532,7 +523,6 @@ impl Section {
 /// The heading of a page.
 #[derive(Debug, Clone, Default)]
 pub struct Heading {
-    /// The breadcrumbs.
     pub breadcrumbs: Vec<Link>,
     /// The state symbol of the page's object.
     pub shape: Option<Icon>,

@@ -20,7 +20,6 @@ const ORDERING_PASSES: usize = 4;
 /// A step of a dataflow, before layout.
 #[derive(Debug, Clone, Default)]
 pub struct Step {
-    /// Its name.
     pub name: String,
     /// The indices of its input steps.
     pub inputs: Vec<usize>,
@@ -39,7 +38,6 @@ pub struct Step {
 /// A step with its position.
 #[derive(Debug, Clone)]
 pub struct PositionedStep {
-    /// The step.
     pub step: Step,
     /// Its name, truncated to fit.
     pub label: String,
@@ -74,7 +72,6 @@ impl Edge {
 pub struct Flow {
     /// The size in pixels.
     pub size: (usize, usize),
-    /// The steps.
     pub steps: Vec<PositionedStep>,
     /// The edges.
     pub lines: Vec<Edge>,

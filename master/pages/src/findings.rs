@@ -56,7 +56,6 @@ pub const KINDS: [(&str, Severity); 19] = [
 pub struct Finding {
     /// Its kind, one of [`KINDS`].
     pub kind: &'static str,
-    /// Its severity.
     pub severity: Severity,
     /// The description.
     pub sentence: String,

@@ -31,7 +31,6 @@ pub struct Model {
     pub term: u64,
     /// The group of masters.
     pub masters: Vec<Master>,
-    /// The agents.
     pub agents: Vec<Agent>,
     /// The frameworks, without removed ones.
     pub frameworks: Vec<Framework>,
@@ -141,7 +140,6 @@ pub struct Master {
     pub role: &'static str,
     /// True if it is the leader.
     pub is_leader: bool,
-    /// Its version.
     pub version: String,
     /// The highest registry level that it supports.
     pub level: u32,
@@ -178,15 +176,12 @@ pub enum AgentState {
 /// An agent.
 #[derive(Debug, Clone, Default)]
 pub struct Agent {
-    /// Its id.
     pub id: String,
     /// Its host name.
     pub host: String,
     /// Its `host:port`; empty if unknown.
     pub address: String,
-    /// Its version.
     pub version: String,
-    /// Its state.
     pub state: AgentState,
     /// When it became unresponsive, or its drain started.
     pub since: Option<Millis>,
@@ -206,7 +201,6 @@ pub struct Agent {
     pub offered: Amounts,
     /// The reserved resources, by role.
     pub reserved: BTreeMap<String, Amounts>,
-    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
     /// The number of active tasks.
     pub tasks: u64,
@@ -243,9 +237,7 @@ pub enum FrameworkState {
 /// A framework.
 #[derive(Debug, Clone, Default)]
 pub struct Framework {
-    /// Its id.
     pub id: String,
-    /// Its name.
     pub name: String,
     /// The Unix user of its tasks.
     pub user: String,
@@ -255,7 +247,6 @@ pub struct Framework {
     pub host: String,
     /// The URL of its own web UI.
     pub page: String,
-    /// Its state.
     pub state: FrameworkState,
     /// When it entered that state.
     pub since: Option<Millis>,
@@ -263,11 +254,9 @@ pub struct Framework {
     pub failover_timeout: Millis,
     /// When it first subscribed.
     pub registered: Option<Millis>,
-    /// Its roles.
     pub roles: Vec<String>,
     /// True if it is a shared scheduler, which runs the workloads of many principals.
     pub is_shared: bool,
-    /// Its capabilities.
     pub capabilities: Vec<String>,
     /// The resources allocated to its tasks and executors.
     pub allocated: Amounts,
@@ -280,7 +269,6 @@ pub struct Framework {
 /// A task status update.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
-    /// The state.
     pub state: TaskState,
     /// The timestamp.
     pub at: Option<Millis>,
@@ -288,7 +276,6 @@ pub struct Status {
     pub source: &'static str,
     /// The API's reason, without the prefix `REASON_`.
     pub reason: &'static str,
-    /// The message.
     pub message: String,
     /// The exit status, as from waitpid(2).
     pub exit: Option<i32>,
@@ -301,21 +288,16 @@ pub struct Status {
 pub struct Task {
     /// Its id, unique within its framework.
     pub id: String,
-    /// Its name.
     pub name: String,
     /// Its framework's index in [`Model::frameworks`].
     pub framework: Option<usize>,
-    /// Its framework's id.
     pub framework_id: String,
     /// Its agent's index in [`Model::agents`].
     pub agent: Option<usize>,
-    /// Its agent's id.
     pub agent_id: String,
     /// The role that its resources are allocated to.
     pub role: String,
-    /// Its state.
     pub state: TaskState,
-    /// Its resources.
     pub resources: Amounts,
     /// Its port numbers.
     pub ports: Vec<u64>,
@@ -325,7 +307,6 @@ pub struct Task {
     pub in_pod: bool,
     /// Its status history.
     pub statuses: Statuses,
-    /// Its labels.
     pub labels: Vec<(String, String)>,
 }
 
@@ -395,11 +376,9 @@ pub struct Role {
 /// An outstanding offer.
 #[derive(Debug, Clone, Default)]
 pub struct Offer {
-    /// Its id.
     pub id: String,
     /// Its framework's index in [`Model::frameworks`].
     pub framework: usize,
-    /// Its agent's id.
     pub agent_id: String,
     /// Its agent's host name.
     pub host: String,

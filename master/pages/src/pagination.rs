@@ -130,7 +130,6 @@ type Id<'a> = (&'a str, &'a str);
 
 /// The definition of a table.
 pub(crate) struct List<'a, T> {
-    /// Its columns.
     pub columns: Vec<Column<'a, T>>,
     /// The id of a row.
     pub id: fn(&T) -> Id<'a>,

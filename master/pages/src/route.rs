@@ -17,14 +17,12 @@ pub enum PageRoute {
     Task {
         /// Its framework's id.
         framework: String,
-        /// Its id.
         id: String,
     },
     /// A file or directory in a task's sandbox.
     File {
         /// Its framework's id.
         framework: String,
-        /// Its id.
         id: String,
         /// The path in the sandbox.
         path: String,
@@ -43,7 +41,6 @@ pub enum PageRoute {
     Service {
         /// Its framework's id.
         framework: String,
-        /// Its name.
         name: String,
     },
     /// All streaming jobs.
@@ -52,7 +49,6 @@ pub enum PageRoute {
     Job {
         /// Its framework's id.
         framework: String,
-        /// Its name.
         name: String,
     },
     /// All offers.

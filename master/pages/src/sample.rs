@@ -512,11 +512,11 @@ fn fill_roles(model: &mut Model) {
 
 fn events(model: &Model) -> Vec<Event> {
     let agent = model.agents.first().cloned().unwrap_or_default();
-    let event = |number, minutes, kind: &str, workload: &str, message: &str| Event {
+    let event = |number, minutes, kind: &str, subject: &str, message: &str| Event {
         number,
         at: NOW - minutes * MINUTE,
         kind: kind.to_owned(),
-        workload: workload.to_owned(),
+        subject: subject.to_owned(),
         message: message.to_owned(),
         ..Event::default()
     };

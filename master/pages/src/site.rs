@@ -60,17 +60,14 @@ impl Theme {
 /// A request for a page.
 #[derive(Debug, Clone, Copy)]
 pub struct RenderRequest<'a> {
-    /// The path.
     pub path: &'a str,
     /// The query string.
     pub query: &'a str,
-    /// The theme.
     pub theme: Theme,
     /// The user.
     pub viewer: &'a Viewer,
     /// The master that the browser is connected to.
     pub served_by: &'a str,
-    /// Its version.
     pub version: &'a str,
     /// The external links.
     pub links: &'a [PageLink],

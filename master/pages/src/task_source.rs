@@ -28,7 +28,6 @@ pub enum Active<'a> {
     OfFramework {
         /// The framework.
         framework_id: &'a str,
-        /// The role.
         role: &'a str,
         /// The number of tasks.
         tasks: u64,

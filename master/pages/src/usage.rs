@@ -48,7 +48,6 @@ pub struct PressureSample {
 /// The container of a task or an executor.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub struct Container {
-    /// Its framework's id.
     pub framework_id: String,
     /// Its task's id; `None` for an executor's container.
     pub task_id: Option<String>,

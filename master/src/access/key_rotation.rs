@@ -5,7 +5,8 @@
 //! 3. The leader restarts with the new key. Any master that sees a peer use the staged key does the same.
 //!
 //! Nothing takes effect before step 3. After it, each master switches as soon as it reaches one that has the new key.
-//! Old certificates and tokens then become invalid, because the old key may be compromised.
+//! Old certificates and tokens then become invalid, because the old key may be compromised. A pin is the fingerprint by
+//! which clients recognize a key.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -58,11 +59,10 @@ pub enum RotationError {
     Master {
         /// The master's address.
         address: String,
-        /// The cause.
         reason: String,
     },
     /// The membership changed, so a new master could miss the key.
-    #[error("the group of masters changed during the rotation: try again")]
+    #[error("the group of masters changed during the key rotation: try again")]
     GroupChanged,
     /// The agent is unknown, or has already renewed its certificate.
     #[error("no certificate renewal is pending for this agent")]
@@ -247,7 +247,7 @@ impl Rotation {
             let mut client = self.dial.connect_for_keys(address).await?;
             let cluster_key = cluster_key.clone();
             let staged = timeout(REQUEST_TIMEOUT, client.stage(StageKey { cluster_key })).await;
-            let staged = staged.map_err(|_| "request timed out".to_owned())?;
+            let staged = staged.map_err(|_| "the request to stage the key timed out".to_owned())?;
             staged.map_err(|status| reason_of(&status))
         };
         let mut requests = Vec::new();

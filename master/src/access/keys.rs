@@ -23,11 +23,9 @@ pub enum Error {
     /// The file system failed.
     #[error("failed to {action} {}", path.display())]
     Io {
-        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The file does not contain a valid key.
@@ -35,7 +33,6 @@ pub enum Error {
     Unusable {
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: KeyError,
     },
     /// The master used a key before, and the file is gone.

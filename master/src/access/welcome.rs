@@ -24,7 +24,6 @@ pub fn master_line(token: &str, masters: &str) -> String {
 /// The new cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Cluster<'a> {
-    /// Its name.
     pub name: &'a str,
     /// The address of its first master.
     pub address: &'a str,

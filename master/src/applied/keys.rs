@@ -1,4 +1,4 @@
-//! The keys of the records: a letter for the kind, then the id.
+//! The keys of the registry cache's records: a letter for the kind, then the id.
 
 use proffer_proto::v1;
 

@@ -63,10 +63,10 @@ const GROWTH_BYTES: u64 = 64 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// sled failed.
-    #[error("sled failed")]
+    #[error("the registry cache's database (sled) reported an error")]
     Sled(#[from] sled::Error),
     /// sled panicked.
-    #[error("sled panicked")]
+    #[error("the registry cache's database (sled) panicked")]
     Panicked,
     /// The files could not be read, removed or created.
     #[error("failed to access the registry cache files")]
@@ -92,10 +92,10 @@ impl AppliedRegistry {
     pub fn open(directory: &Path) -> Result<(Self, Registry, u64), Error> {
         let marker = marker_path(directory);
         if marker.exists() {
-            return Err(Error::Unusable("the process crashed while opening it last time"));
+            return Err(Error::Unusable("the previous process crashed while opening the cache"));
         }
         if !directory.exists() {
-            return Err(Error::Unusable("it does not exist yet"));
+            return Err(Error::Unusable("the cache directory does not exist yet"));
         }
         std::fs::write(&marker, "")?;
         let opened = catch_panic(|| {
@@ -198,13 +198,17 @@ impl AppliedRegistry {
             computed.add(&key, &value);
             contents.take(&key, &value, &values)?;
         }
-        let summary = stored.ok_or(Error::Unusable("its summary is missing"))?;
+        let summary = stored.ok_or(Error::Unusable("the cache has no summary record"))?;
         computed.applied = summary.applied;
         if computed != summary {
-            return Err(Error::Unusable("its records do not match its checksum"));
+            return Err(Error::Unusable(
+                "the cache's records do not match the checksum in its summary",
+            ));
         }
         if db.size_on_disk()? > GROWTH_BYTES.max(bytes * GROWTH_MAX) {
-            return Err(Error::Unusable("its files are much larger than its data"));
+            return Err(Error::Unusable(
+                "the cache files have grown far beyond the size of the live data",
+            ));
         }
         values.retain_files(&contents.files)?;
         let applied = Self { db, values, summary };
@@ -271,7 +275,7 @@ struct Contents {
 impl Contents {
     /// Adds one record. Records arrive in key order.
     fn take(&mut self, key: &[u8], value: &[u8], values: &ValueStore) -> Result<(), Error> {
-        let bad_key = Error::Unusable("a record has an invalid key");
+        let bad_key = Error::Unusable("a cache record has an invalid key");
         match key.first() {
             Some(&keys::AGENT) => self.registry.agents.push(decode::<Agent>(value)?),
             Some(&keys::FRAMEWORK) => self.registry.frameworks.push(decode::<Framework>(value)?),
@@ -304,7 +308,7 @@ impl Contents {
             _ if key == keys::LEVEL => {
                 let level = value
                     .try_into()
-                    .map_err(|_| Error::Unusable("its compatibility level is invalid"))?;
+                    .map_err(|_| Error::Unusable("the cached compatibility level is not a 32-bit number"))?;
                 self.registry.level = Some(u32::from_be_bytes(level));
             }
             Some(&keys::QUOTA) => self.registry.quotas.push(decode::<Quota>(value)?),
@@ -317,7 +321,11 @@ impl Contents {
             }
             _ if key == keys::ACCESS => self.registry.access = Some(decode(value)?),
             _ if key == keys::MAINTENANCE => self.registry.maintenance = Some(decode(value)?),
-            _ => return Err(Error::Unusable("a record has an unknown type")),
+            _ => {
+                return Err(Error::Unusable(
+                    "a cache record has an unknown type; a newer version may have written it",
+                ));
+            }
         }
         Ok(())
     }
@@ -410,12 +418,12 @@ fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
 fn split_order(value: &[u8]) -> Result<(u64, &[u8]), Error> {
     let (order, body) = value
         .split_first_chunk::<8>()
-        .ok_or(Error::Unusable("a record is truncated"))?;
+        .ok_or(Error::Unusable("a cache record is truncated"))?;
     Ok((u64::from_be_bytes(*order), body))
 }
 
 fn decode<T: Compiled>(record: &[u8]) -> Result<T, Error> {
-    T::decode_from(record).map_err(|_| Error::Unusable("failed to decode a record"))
+    T::decode_from(record).map_err(|_| Error::Unusable("failed to decode a cache record"))
 }
 
 fn marker_path(directory: &Path) -> PathBuf {
@@ -435,7 +443,7 @@ fn open_sled(directory: &Path) -> Result<sled::Db, Error> {
             // sled holds its file lock until its background threads drop the previous handle in this process. No other
             // process can hold it, because the work directory is locked.
             Err(sled::Error::Io(error)) if error.kind() == ErrorKind::Other && started.elapsed() < LOCK_WAIT_MAX => {
-                tracing::debug!(%error, "failed to open sled; retrying");
+                tracing::debug!(%error, "failed to open the registry cache's database; retrying");
                 std::thread::sleep(LOCK_RETRY);
             }
             opened => return Ok(opened?),

@@ -35,7 +35,7 @@ impl Summary {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let valid = bytes.len() == 28 && crc32c::crc32c(&bytes[..24]).to_be_bytes() == bytes[24..];
         if !valid {
-            return Err(Error::Unusable("its summary is corrupt"));
+            return Err(Error::Unusable("the cache's summary record is corrupt"));
         }
         let word = |at: usize| {
             bytes[at..at + 8]

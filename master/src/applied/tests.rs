@@ -405,7 +405,12 @@ fn a_missing_or_changed_record_is_noticed() {
         drop(applied);
         let opened = AppliedRegistry::open(&path);
         assert!(
-            matches!(opened, Err(Error::Unusable("its records do not match its checksum"))),
+            matches!(
+                opened,
+                Err(Error::Unusable(
+                    "the cache's records do not match the checksum in its summary"
+                ))
+            ),
             "{opened:?}"
         );
     }

@@ -84,7 +84,9 @@ impl ValueStore {
             Record::InFile { length, checksum } => {
                 let value = std::fs::read(self.path(version))?;
                 if value.len() as u64 != length || crc32c::crc32c(&value) != checksum {
-                    return Err(Error::Unusable("a value file does not match its checksum"));
+                    return Err(Error::Unusable(
+                        "a cached framework state file does not match its checksum",
+                    ));
                 }
                 value.into()
             }
@@ -150,7 +152,7 @@ pub(super) fn directory(registry: &Path) -> PathBuf {
 }
 
 fn decode(record: &[u8]) -> Result<(u64, Record<'_>), Error> {
-    let truncated = || Error::Unusable("a record is truncated");
+    let truncated = || Error::Unusable("a cached framework state record is truncated");
     let (version, rest) = record.split_first_chunk::<8>().ok_or_else(truncated)?;
     let decoded = match rest.split_first() {
         Some((&INLINE, value)) => Record::Inline(value),

@@ -44,7 +44,6 @@ pub struct AuditAction {
 /// The audit event of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEvent {
-    /// The action.
     pub action: AuditAction,
     /// The HTTP status of the scheduler's response, for a proxied request.
     pub status: Option<u32>,

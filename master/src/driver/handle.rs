@@ -1,4 +1,5 @@
-//! The driver's handle and request types, used by the transport.
+//! The handle and the request types with which the transport talks to the driver, the event loop that owns the master's
+//! state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +37,6 @@ pub(super) type ViewReply = oneshot::Sender<Result<Arc<View>, Answer>>;
 pub enum Request {
     /// A scheduler's SUBSCRIBE.
     Subscribe {
-        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
@@ -44,36 +44,28 @@ pub enum Request {
         text: String,
         /// The API dialect, which applies while the stream is open.
         dialect: Dialect,
-        /// The call.
         call: Box<v1::scheduler::Call>,
         /// The event sink.
         subscriber: Box<dyn Subscriber>,
-        /// The reply channel.
         reply: Reply,
     },
     /// Any other call of a scheduler.
     SchedulerCall {
-        /// The caller.
         caller: Caller,
         /// The stream id that the caller sent.
         stream: Option<String>,
-        /// The call.
         call: Box<v1::scheduler::Call>,
-        /// The reply channel.
         reply: Reply,
     },
     /// A batch of scheduler calls.
     SchedulerCalls {
-        /// The caller.
         caller: Caller,
         /// The stream id that the caller sent.
         stream: Option<String>,
-        /// The calls.
         calls: Vec<(Ticket, Box<v1::scheduler::Call>)>,
     },
     /// An operator's SUBSCRIBE.
     OperatorSubscribe {
-        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
@@ -84,11 +76,8 @@ pub enum Request {
     },
     /// An operator's call.
     Operator {
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<v1::master::Call>,
-        /// The reply channel.
         reply: Reply,
     },
     /// The first message of an agent's stream.
@@ -108,39 +97,29 @@ pub enum Request {
     AgentMessage {
         /// The stream's number.
         connection: ConnectionId,
-        /// The message.
         message: Box<link::AgentMessage>,
         /// Counts against the agent's limit of queued messages until dropped.
         permit: OwnedSemaphorePermit,
     },
     /// A call to the framework state store.
     State {
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<state::Call>,
-        /// The reply channel.
         reply: Reply,
     },
     /// A batch of calls to the framework state store.
     StateCalls {
-        /// The caller.
         caller: Caller,
-        /// The calls.
         calls: Vec<(Ticket, state::Call)>,
     },
     /// An access control call.
     Access {
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<access::Call>,
-        /// The reply channel.
         reply: Reply,
     },
     /// A watch on the framework state store.
     Watch {
-        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
@@ -148,7 +127,6 @@ pub enum Request {
         watch: Box<state::Watch>,
         /// The event queue.
         outbox: Outbox<state::Event>,
-        /// The reply channel.
         reply: Reply,
     },
     /// A request for a view of the cluster.
@@ -158,19 +136,16 @@ pub enum Request {
     },
     /// An operator's call about the group of masters.
     Masters {
-        /// The call.
         call: MastersCall,
         /// Receives the resulting list of masters.
         reply: oneshot::Sender<Result<masters::MastersList, MastersError>>,
     },
     /// A request for metrics.
     Metrics {
-        /// The reply channel.
         reply: oneshot::Sender<MasterMetrics<PendingMetrics>>,
     },
     /// A request for a backup of the registry.
     Backup {
-        /// The reply channel.
         reply: oneshot::Sender<Result<RegistryBackup, MastersError>>,
     },
     /// Another master's introduction.
@@ -184,7 +159,6 @@ pub enum Request {
     Join {
         /// The new master.
         new_member: raft::Introduction,
-        /// The reply channel.
         reply: oneshot::Sender<raft::JoinAnswer>,
     },
     /// Records one use of a limited-use join token.

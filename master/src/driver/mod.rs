@@ -1,4 +1,5 @@
-//! The event loop around the core and the raft member: receive inputs, step, execute effects.
+//! The driver: the event loop around the core (the master's state machine, without I/O) and the raft member. It
+//! receives inputs, steps both, and executes their effects.
 //!
 //! One thread owns both. It handles all queued inputs as a batch, so the proposals of many callers share one log sync.
 //! It never blocks: outbound messages go into bounded queues, and the log and the registry cache have their own
@@ -81,17 +82,11 @@ pub enum Error {
     Undecodable {
         /// The kind of data.
         what: &'static str,
-        /// The cause.
         source: prost::DecodeError,
     },
     /// An entry is of an unknown kind.
     #[error("raft log entry {index} has unknown type {kind}")]
-    UnknownEntry {
-        /// Its index.
-        index: u64,
-        /// Its kind.
-        kind: u8,
-    },
+    UnknownEntry { index: u64, kind: u8 },
     /// A change is of an unknown kind.
     #[error(
         "raft log entry {index} was written by a newer version and contains an unknown change; start that \

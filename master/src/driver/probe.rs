@@ -1,5 +1,5 @@
-//! Probes that advance the core's offer clock. A probe is delayed like a scheduler's response: by the transport's
-//! runtime and by the request queue.
+//! Probes that advance the core's offer clock, which measures offer timeouts without counting the master's own delays.
+//! A probe is delayed like a scheduler's response: by the transport's runtime and by the request queue.
 
 use std::time::Duration;
 

@@ -19,7 +19,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Refused {
     /// The master's address.
     pub address: String,
-    /// The reason.
     pub reason: String,
 }
 
@@ -74,12 +73,13 @@ async fn request_key(dial: &Dial, address: &str, token: &str, pin: Pin) -> Resul
         public_key: None,
     };
     let response = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
-    let response = response.map_err(|_| FetchError::Transient("request timed out".to_owned()))?;
+    let response =
+        response.map_err(|_| FetchError::Transient("the request for the cluster key timed out".to_owned()))?;
     let response = response.map_err(|status| classify_error(&status))?.into_inner();
     let authority = response.cluster_key.and_then(|key| Authority::from_pem(&key).ok());
-    authority
-        .filter(|authority| authority.pin() == pin)
-        .ok_or_else(|| FetchError::Refused("its response does not contain the expected key".to_owned()))
+    authority.filter(|authority| authority.pin() == pin).ok_or_else(|| {
+        FetchError::Refused("the master's response does not contain the key that the token names".to_owned())
+    })
 }
 
 fn classify_error(status: &Status) -> FetchError {

@@ -161,7 +161,7 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_s
                     failed => {
                         let problem = match failed {
                             Ok(Err(status)) => reason_of(&status),
-                            _ => "request timed out".to_owned(),
+                            _ => "the introduction request timed out".to_owned(),
                         };
                         tracing::debug!(peer, problem, "failed to get a peer's introduction");
                         client = None;
@@ -184,7 +184,9 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, input_s
 pub async fn announce(dial: &Dial, address: &str, founding: Founding) -> Result<(), String> {
     let mut client = dial.connect(address).await?;
     let call = tokio::time::timeout(2 * REQUEST_TIMEOUT, client.found(founding));
-    let answer = call.await.map_err(|_| "request timed out".to_owned())?;
+    let answer = call
+        .await
+        .map_err(|_| "the announcement of the new group timed out".to_owned())?;
     let answer = answer.map_err(|status| reason_of(&status))?.into_inner();
     answer.refusal.map_or(Ok(()), Err)
 }

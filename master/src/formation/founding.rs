@@ -24,11 +24,11 @@ pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
         ));
     }
     if cluster_id.is_empty() {
-        return Err("the cluster id is missing".to_owned());
+        return Err("the initial group configuration has no cluster id".to_owned());
     }
     let ids: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
     if ids.len() != members.len() || ids.contains(&0) {
-        return Err("member ids must be unique and not 0".to_owned());
+        return Err("the member ids of the initial group must be unique and not 0".to_owned());
     }
     if !ids.contains(&member) {
         return Err(format!(

@@ -85,9 +85,9 @@ async fn request_join(dial: &Dial, address: &str, me: &Introduction) -> Result<j
     let mut client = dial.connect(address).await?;
     let request = JoinRequest { newcomer: me.clone() };
     let response = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
-    let response = response.map_err(|_| "request timed out".to_owned())?;
+    let response = response.map_err(|_| "the join request timed out".to_owned())?;
     let JoinAnswer { body } = response.map_err(|status| reason_of(&status))?.into_inner();
-    body.ok_or_else(|| "its response is empty".to_owned())
+    body.ok_or_else(|| "the master sent an empty response to the join request".to_owned())
 }
 
 /// Returns the introduction of a master without a cluster.

@@ -19,7 +19,6 @@ pub enum Input {
     Introduced {
         /// The address that was dialled, if this master asked.
         dialed: Option<String>,
-        /// The introduction.
         introduction: Introduction,
     },
     /// A peer is unreachable.

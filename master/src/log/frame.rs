@@ -145,7 +145,7 @@ pub(super) fn read(segment: &SegmentId, bytes: &[u8], offset: usize) -> Read {
         return Read::Empty;
     }
     let Some((length, payload_crc)) = header_at(segment, bytes, offset) else {
-        return Read::Damaged("invalid frame header");
+        return Read::Damaged("the frame header is invalid");
     };
     let end = (offset + HEADER_LENGTH + length).next_multiple_of(ALIGNMENT);
     let stored = bytes.get(offset + HEADER_LENGTH..end);
@@ -155,7 +155,7 @@ pub(super) fn read(segment: &SegmentId, bytes: &[u8], offset: usize) -> Read {
         let payload: Vec<u8> = stored[..length].iter().map(|byte| byte ^ WHITENING).collect();
         return match records(&payload) {
             Some(records) => Read::Frame { records, next: end },
-            None => Read::Damaged("unknown record type"),
+            None => Read::Damaged("the frame contains a record of an unknown type"),
         };
     }
     if has_unwritten_sector(bytes, offset, end) {

@@ -70,11 +70,9 @@ pub enum Error {
     /// A disk operation failed.
     #[error("failed to {action} {name} of the raft log")]
     Io {
-        /// The operation.
         action: &'static str,
         /// The file.
         name: String,
-        /// The cause.
         source: io::Error,
     },
     /// The log is corrupt in a way that a crash cannot cause.

@@ -68,7 +68,7 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     }
     let (Some(mut replay), Some((segment_file, offset))) = (replay, tail) else {
         return Err(Error::Incomplete {
-            problem: "it has no segment".to_owned(),
+            problem: "the log directory has no segment file".to_owned(),
         });
     };
     replay.finish()?;
@@ -235,7 +235,11 @@ impl ReplayState {
         match record {
             Record::Entry(entry) if entry.index == self.last() + 1 => self.entries.push_back(entry),
             Record::Entry(entry) => {
-                return Err(format!("entry {} follows entry {}", entry.index, self.last()));
+                return Err(format!(
+                    "entry {} follows entry {}, but log indexes must be consecutive",
+                    entry.index,
+                    self.last()
+                ));
             }
             Record::HardState(state) => self.hard_state = state,
             Record::Truncate(0) => return Err("invalid truncation at entry 0".to_owned()),
@@ -270,7 +274,7 @@ impl ReplayState {
         if self.last() < self.snapshot.index || self.last() < self.hard_state.commit {
             return Err(Error::Incomplete {
                 problem: format!(
-                    "it ends at entry {}, but the snapshot index is {} and the commit index is {}",
+                    "the log ends at entry {}, but the snapshot index is {} and the commit index is {}",
                     self.last(),
                     self.snapshot.index,
                     self.hard_state.commit

@@ -30,11 +30,9 @@ pub enum Error {
     /// The disk failed.
     #[error("failed to {action} snapshot {}", path.display())]
     Io {
-        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The snapshot is missing or corrupt.
@@ -42,7 +40,6 @@ pub enum Error {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The cause.
         problem: &'static str,
     },
 }
@@ -79,7 +76,7 @@ impl Snapshots {
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
-                let problem = "it is missing";
+                let problem = "the snapshot file is missing";
                 return Err(Error::Damaged { path, problem });
             }
             Err(source) => {
@@ -92,7 +89,7 @@ impl Snapshots {
             problem,
         })?;
         if proffer_replication::position(&snapshot) != position {
-            let problem = "its content does not match its file name";
+            let problem = "the snapshot's index and term do not match its file name";
             return Err(Error::Damaged { path, problem });
         }
         Ok(snapshot)
@@ -131,12 +128,14 @@ impl Snapshots {
 }
 
 fn decode(bytes: &[u8]) -> Result<Snapshot, &'static str> {
-    let body = bytes.strip_prefix(MAGIC).ok_or("it has an unknown format")?;
-    let (crc, body) = body.split_at_checked(4).ok_or("it is truncated")?;
+    let body = bytes
+        .strip_prefix(MAGIC)
+        .ok_or("the file does not start with the snapshot signature")?;
+    let (crc, body) = body.split_at_checked(4).ok_or("the snapshot file is truncated")?;
     if crc != crc32c::crc32c(body).to_le_bytes() {
         return Err("checksum mismatch");
     }
-    Snapshot::parse_from_bytes(body).map_err(|_| "it cannot be decoded")
+    Snapshot::parse_from_bytes(body).map_err(|_| "the snapshot cannot be decoded")
 }
 
 #[cfg(test)]

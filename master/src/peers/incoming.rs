@@ -175,7 +175,9 @@ impl Incoming {
             piece.map_err(|_| Status::deadline_exceeded("timed out waiting for the next piece of the snapshot"))?;
         match piece.transpose()? {
             Some(SnapshotPiece { body: Some(body) }) => Ok(Some(body)),
-            Some(SnapshotPiece { body: None }) => Err(Status::invalid_argument("body: expected a head or data")),
+            Some(SnapshotPiece { body: None }) => Err(Status::invalid_argument(
+                "body: a snapshot piece must contain a head or data",
+            )),
             None => Ok(None),
         }
     }

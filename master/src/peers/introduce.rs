@@ -1,4 +1,5 @@
-//! Introductions to the leader, which records each master's address and version in the registry.
+//! Introductions: messages in which a master reports its id, address and version to the leader, which records them in
+//! the registry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,14 +95,14 @@ async fn introduce_repeatedly(shared: &Shared, id: u64) {
 }
 
 async fn introduce_to_leader(shared: &Shared, id: u64) -> Result<(), String> {
-    let address = shared.book.address(id).ok_or("its address is not known yet")?;
+    let address = shared.book.address(id).ok_or("the leader's address is not known yet")?;
     let peer = send_introduction(shared, &address).await?;
     if peer.member != id {
-        return Err(format!("member {} is at its address", peer.member));
+        return Err(format!("member {} responded at the leader's address", peer.member));
     }
     // A new leader ignores introductions until it has committed an entry in its term.
     if peer.leader.as_ref() != Some(&peer.address) {
-        return Err("it is not the leader yet".to_owned());
+        return Err("the elected master is not serving as the leader yet".to_owned());
     }
     Ok(())
 }
@@ -111,7 +112,7 @@ async fn send_introduction(shared: &Shared, address: &str) -> Result<Introductio
     let mut client = shared.dial.connect(address).await?;
     let call = client.introduce(shared.me.introduction(None));
     let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-    let response = response.map_err(|_| "request timed out")?;
+    let response = response.map_err(|_| "the introduction request timed out")?;
     let response = response.map_err(|status| dial::reason_of(&status))?.into_inner();
     if response.cluster_id.as_ref() != Some(&shared.me.cluster_id) {
         return Err("the master at this address belongs to another cluster".to_owned());

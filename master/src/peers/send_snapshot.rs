@@ -32,7 +32,7 @@ pub(super) async fn send_all(shared: Arc<Shared>, id: u64, mut messages: mpsc::U
 }
 
 async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Result<(), String> {
-    let address = shared.book.address(id).ok_or("its address is not known")?;
+    let address = shared.book.address(id).ok_or("the peer's address is not known")?;
     let mut client = shared.dial.connect(&address).await?;
     let head = SnapshotHead {
         protocol: PROTOCOL,
@@ -67,11 +67,11 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
         is_complete = feed => is_complete,
     };
     if !is_complete {
-        return Err("the transfer stalled".to_owned());
+        return Err("the snapshot transfer stalled: the peer stopped reading".to_owned());
     }
     match tokio::time::timeout(shared.snapshot_timeouts.answer, call).await {
         Ok(response) => transfer_result(response),
-        Err(_) => Err("timed out waiting for the acknowledgement".to_owned()),
+        Err(_) => Err("timed out waiting for the peer to acknowledge the snapshot".to_owned()),
     }
 }
 

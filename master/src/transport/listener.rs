@@ -153,7 +153,7 @@ async fn connection(
             Box::pin(serve_http(stream, slot, caller(true, machine), port, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
-        Err(_) => tracing::debug!(%address, "closing a connection that sent nothing"),
+        Err(_) => tracing::debug!(%address, "closing a connection that sent no request before the handshake timeout"),
     }
 }
 
@@ -216,7 +216,7 @@ where
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, %address, "connection failed");
+        tracing::debug!(%error, %address, "client connection failed");
     }
 }
 

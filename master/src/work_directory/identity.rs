@@ -110,7 +110,7 @@ pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
     if !(1..=FORMAT).contains(&record.format) {
         let format = record.format;
         return Err(invalid(format!(
-            "its format is {format}, and this version supports 1 to {FORMAT}"
+            "the `identity` file has format {format}, but this version supports only formats 1 to {FORMAT}"
         )));
     }
     membership(record)
@@ -223,7 +223,10 @@ mod tests {
         };
         assert_eq!((identity.member, identity.cluster_id.as_str()), (1, "c"));
         for (text, problem) in [
-            (r#"{"format":3,"member":1}"#, "this version supports 1 to 2"),
+            (
+                r#"{"format":3,"member":1}"#,
+                "this version supports only formats 1 to 2",
+            ),
             (r#"{"format":2,"member":1}"#, "a field is missing"),
             (r#"{"format":2,"#, "is corrupt"),
         ] {

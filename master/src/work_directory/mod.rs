@@ -62,11 +62,9 @@ pub enum Error {
     /// A file system operation failed.
     #[error("failed to {action} {}", path.display())]
     Io {
-        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The directory's contents are invalid.
@@ -74,7 +72,6 @@ pub enum Error {
     Invalid {
         /// The directory.
         path: PathBuf,
-        /// The reason.
         problem: String,
     },
     /// The log cannot be used.
@@ -82,7 +79,6 @@ pub enum Error {
     Log {
         /// The log directory.
         path: PathBuf,
-        /// The cause.
         source: log::Error,
     },
     /// The snapshot cannot be used.

@@ -14,11 +14,9 @@ pub const JOB: &str = "job";
 /// A workload that a framework has published.
 #[derive(Debug, Clone, Default)]
 pub struct Workload {
-    /// Its kind.
     pub kind: String,
     /// Its name, unique within its framework.
     pub name: String,
-    /// Its framework's id.
     pub framework_id: String,
     /// Its framework's name.
     pub framework: String,
@@ -36,7 +34,6 @@ pub struct Workload {
     pub finding: String,
     /// When it entered that state.
     pub since: Option<Millis>,
-    /// Its metrics.
     pub metrics: Vec<WorkloadMetric>,
     /// Its instances or workers.
     pub instances: Vec<Instance>,
@@ -49,18 +46,14 @@ pub struct Workload {
 /// A metric of a workload.
 #[derive(Debug, Clone, Default)]
 pub struct WorkloadMetric {
-    /// Its name.
     pub name: String,
-    /// Its value.
     pub value: f64,
-    /// Its unit.
     pub unit: String,
 }
 
 /// An instance, worker or similar member of a workload.
 #[derive(Debug, Clone, Default)]
 pub struct Instance {
-    /// Its name.
     pub name: String,
     /// Its task's id; empty if it has none.
     pub task: String,

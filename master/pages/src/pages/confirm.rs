@@ -30,7 +30,7 @@ pub(super) fn show(view: &View<'_>, verb: &str) -> PageContent {
     for field in confirmation
         .fields
         .iter_mut()
-        .filter(|field| view.query.contains_ignoring_case(field.name))
+        .filter(|field| view.query.has(field.name))
     {
         view.query
             .get(field.name)

@@ -80,7 +80,7 @@ pub(super) fn show(view: &View<'_>) -> PageResult {
     let needle = requested.to_lowercase();
     let mut sections = Vec::new();
     let mut match_count = 0;
-    let mut add = |id, title: &str, hits: Vec<SearchResult>, all: usize| {
+    let mut add = |id, title: &str, results: Vec<SearchResult>, total: usize| {
         match_count += total;
         if !results.is_empty() {
             let note = if total > results.len() {

@@ -157,7 +157,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
         usages.clear();
     }
     let (is_measured, usages) = (!usages.is_empty(), Rc::new(usages));
-    let in_use = |key, what: fn(&UsageSample) -> u64, shown: fn(u64) -> String| {
+    let in_use = |key, measure: fn(&UsageSample) -> u64, shown: fn(u64) -> String| {
         let (usages, cell_usages) = (Rc::clone(&usages), Rc::clone(&usages));
         let measured = move |usages: &UsageByTask<'_>, task: &Task| task_usage(usages, task).as_ref().map(measure);
         Col::number(

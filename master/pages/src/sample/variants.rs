@@ -88,6 +88,6 @@ pub fn named(text: &str) -> Model {
         (workload.name, workload.text, workload.reason) = (text.to_owned(), text.to_owned(), text.to_owned());
         workload.details = serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text});
     }
-    model.events[0].workload = text.to_owned();
+    model.events[0].subject = text.to_owned();
     model
 }

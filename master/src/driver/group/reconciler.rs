@@ -1,4 +1,5 @@
-//! The leader's reconciliation of member records and the registry's compatibility level.
+//! The leader's reconciliation of member records and the registry's compatibility level. The level is the newest
+//! registry format that all masters support; each master reports its own in an introduction.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -80,10 +80,10 @@ impl Forwarding {
     /// Forwards a request to the leader.
     pub(in crate::transport) async fn forward(&self, leader: &str, request: Request) -> Result<Response, String> {
         let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.dial.open(leader)).await;
-        let connection = opening.map_err(|_| "connection timed out".to_owned())??;
+        let connection = opening.map_err(|_| "the connection to the leader timed out".to_owned())??;
         let response = send_once(connection, self.rewrite_request(leader, request)?);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
-        let response = response.map_err(|_| "request timed out".to_owned())?;
+        let response = response.map_err(|_| "the leader did not respond in time".to_owned())?;
         let mut response = response.map_err(|error| error.to_string())?.map(Body::new);
         strip_headers(response.headers_mut());
         // This master adds its own cluster header.

@@ -246,7 +246,12 @@ pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &s
     };
     let stream = match sandbox.request("download", path, "").await.open().await {
         Ok(stream) if stream.status.is_success() => stream,
-        Ok(stream) => return refused(stream.status, "The agent has no such file.".to_owned()),
+        Ok(stream) => {
+            return refused(
+                stream.status,
+                "The agent has no such file in this task's sandbox.".to_owned(),
+            );
+        }
         Err(error) => return refused(StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")),
     };
     let name = path.rsplit('/').next().unwrap_or_default();
