@@ -192,7 +192,7 @@ impl Pull {
             return Some(index + 1);
         }
         let cause = cause.describe(failed);
-        tracing::info!(cause, "skipping a registry mirror");
+        tracing::info!(problem = cause, "skipping a registry mirror");
         self.progress.note(&format!("skipping a mirror: {cause}"));
         Some(index + 1 + usize::from(has_second_layout))
     }

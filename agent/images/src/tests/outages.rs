@@ -138,7 +138,7 @@ fn a_digest_on_disk_needs_no_registry_after_its_tag_has_moved() {
     }
     assert!(
         test.store
-            .present(&order(&format!("{repository}-other@{new}")))
+            .cached(&order(&format!("{repository}-other@{new}")))
             .is_none()
     );
 }

@@ -206,12 +206,12 @@ fn a_plugin_that_fails_is_named_and_the_others_are_undone() {
             (
                 "rubbish",
                 "[ $CNI_COMMAND = DEL ] || echo rubbish",
-                "network web: rubbish: output is not a JSON object: rubbish",
+                "network web: rubbish: the plugin's output is not a JSON object: rubbish",
             ),
             (
                 "loud",
                 "[ $CNI_COMMAND = DEL ] || exec yes",
-                "network web: loud: output is larger than 1 MiB",
+                "network web: loud: the plugin's output is larger than 1 MiB",
             ),
             (
                 "silent",
