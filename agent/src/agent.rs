@@ -171,10 +171,8 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         .local_addr()
         .map_err(system_error("read the listening address"))?;
 
-    let boot_id =
-        std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
     let layers = layout.layers();
-    let settings = config.images.settings(&layers, &config.fetch, boot_id.trim());
+    let settings = config.images.settings(&layers, &config.fetch, containerizer.boot_id());
     let images = Images::open(&layers, settings).map_err(system_error(format!("open {}", layers.display())))?;
 
     let config = Arc::new(config);
@@ -328,8 +326,6 @@ async fn recover(
     containerizer: &Containerizer,
     networks: &Networks,
 ) -> Result<(Core, Vec<Effect>), Error> {
-    let boot_id =
-        std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system_error("read the boot id"))?;
     let settings = Settings {
         agent: v1::AgentInfo {
             hostname: config.hostname.clone(),
@@ -340,7 +336,7 @@ async fn recover(
             ..v1::AgentInfo::default()
         },
         address: config.address,
-        boot_id: boot_id.trim().to_owned(),
+        boot_id: containerizer.boot_id().to_owned(),
         kill_grace: config.kill_grace,
         executors: config.executors,
     };

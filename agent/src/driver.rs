@@ -29,7 +29,6 @@ use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
 use full_disk::FullDisk;
 
-const SIGTERM: i32 = 15;
 /// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
 /// How long a leaving agent waits for the cleanup of its containers.
@@ -328,7 +327,7 @@ impl Driver {
             Effect::Watch(container) => self.watch(container),
             Effect::Terminate(container) => {
                 let image = self.launcher.images.get(&container);
-                let signal = image.and_then(|image| image.stop_signal()).unwrap_or(SIGTERM);
+                let signal = image.and_then(|image| image.stop_signal()).unwrap_or(libc::SIGTERM);
                 if let Err(error) = containerizer.signal(&container, signal) {
                     tracing::warn!(container_id = %container, %error, "failed to signal the task");
                 }
@@ -426,10 +425,7 @@ impl Driver {
         tokio::spawn(async move {
             let exit = launcher.containerizer.wait(&container).await.unwrap_or_else(|error| {
                 tracing::error!(container_id = %container, %error, "failed to wait for the container");
-                Exit {
-                    lost: true,
-                    ..Exit::default()
-                }
+                Exit::lost()
             });
             faults::EXITED.pass();
             let _ = events.send(Event::Input(Input::Exited(container, exit))).await;

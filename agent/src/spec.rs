@@ -456,6 +456,14 @@ pub struct Exit {
 }
 
 impl Exit {
+    /// Returns the exit of a container whose supervisor died.
+    pub(crate) fn lost() -> Self {
+        Self {
+            lost: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the status as `waitpid` encodes it, if it is known.
     pub(crate) fn wait_status(&self) -> Option<i32> {
         match (self.code, self.signal) {
@@ -544,6 +552,16 @@ pub struct EnforcementNote {
     pub text: String,
     /// True if it is fully enforced. Otherwise the agent logs a warning.
     pub enforced: bool,
+}
+
+impl EnforcementNote {
+    pub(crate) fn enforced(isolator: &'static str, text: impl Into<String>) -> Self {
+        Self {
+            isolator,
+            text: text.into(),
+            enforced: true,
+        }
+    }
 }
 
 #[cfg(test)]

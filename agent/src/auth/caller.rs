@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use proffer_network::{Networks, Origin};
 use tokio::net::UnixStream;
+use tokio_util::either::Either;
 
 use crate::auth::listener::Connection;
 use crate::container::cgroups::Hierarchy;
@@ -41,10 +42,13 @@ enum CallerOrigin {
 impl Caller {
     /// Identifies the peer of a connection to the agent's port.
     pub(crate) fn from_tcp(connection: &Connection, address: SocketAddr) -> Self {
-        let local = connection.local_addr();
+        let (local, is_encrypted) = match connection {
+            Either::Left(stream) => (stream.local_addr(), false),
+            Either::Right(stream) => (stream.get_ref().0.local_addr(), true),
+        };
         Caller {
             addresses: local.ok().map(|local| (unmapped(address), unmapped(local))),
-            is_encrypted: connection.is_encrypted(),
+            is_encrypted,
             ..Caller::default()
         }
     }

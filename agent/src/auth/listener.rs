@@ -4,18 +4,16 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::serve::Listener;
 use proffer_http::first_byte;
 use proffer_http::pending_connections::PendingConnections;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 use crate::auth::access::Access;
 
@@ -31,11 +29,8 @@ pub(crate) struct DualListener {
     ready: mpsc::Receiver<(Connection, SocketAddr)>,
 }
 
-#[derive(Debug)]
-pub(crate) enum Connection {
-    Plain(TcpStream),
-    Encrypted(Box<TlsStream<TcpStream>>),
-}
+/// A plaintext or a TLS connection.
+pub(crate) type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 impl DualListener {
     /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
@@ -81,10 +76,10 @@ async fn open(stream: TcpStream, access: &Access) -> io::Result<Connection> {
     match access.tls() {
         Some(settings) if first_byte::is_tls(&stream).await? => {
             let stream = TlsAcceptor::from(settings).accept(stream).await?;
-            Ok(Connection::Encrypted(Box::new(stream)))
+            Ok(Either::Right(Box::new(stream)))
         }
         // A TLS client gets an HTTP error if there is no certificate.
-        _ => Ok(Connection::Plain(stream)),
+        _ => Ok(Either::Left(stream)),
     }
 }
 
@@ -102,68 +97,5 @@ impl Listener for DualListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
-    }
-}
-
-impl Connection {
-    pub(crate) fn is_encrypted(&self) -> bool {
-        matches!(self, Connection::Encrypted(_))
-    }
-
-    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        match self {
-            Connection::Plain(stream) => stream.local_addr(),
-            Connection::Encrypted(stream) => stream.get_ref().0.local_addr(),
-        }
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_read(context, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, buffers),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Connection::Plain(stream) => stream.is_write_vectored(),
-            Connection::Encrypted(stream) => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_flush(context),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_flush(context),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Connection::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            Connection::Encrypted(stream) => Pin::new(stream).poll_shutdown(context),
-        }
     }
 }

@@ -31,7 +31,7 @@ use crate::storage::disk::{BACK_ENDS, Choice};
 
 pub use fetch::{Fetch, FetchArgs};
 pub use images::{ImageArgs, Images, Uids};
-pub use network::{Network, NetworkArgs};
+pub use network::NetworkArgs;
 
 /// The one isolator that is outside the containerizer.
 const DISK: &str = "disk";
@@ -397,7 +397,7 @@ pub struct Config {
     pub logs: LogLimits,
     pub fetch: Fetch,
     pub images: Images,
-    pub network: Network,
+    pub network: NetworkArgs,
     pub pids_max: u64,
     pub stop_tasks_on_exit: bool,
     pub address_file: Option<PathBuf>,
@@ -528,7 +528,7 @@ impl Config {
             logs: log_limits(args.max_log_bytes, args.log_files)?,
             fetch: Fetch::resolve(args.fetch)?,
             images: Images::resolve(args.images)?,
-            network: Network::resolve(args.network),
+            network: args.network,
             pids_max: args.pids_max,
             stop_tasks_on_exit: args.stop_tasks_on_exit,
             address_file: args.address_file,

@@ -55,7 +55,7 @@ pub struct NetworkArgs {
         value_parser = ["enforce", "warn"]
     )]
     pub firewall_check: String,
-    /// Packets that the host forwards if the agent enabled forwarding: `containers` or `wildcard`
+    /// Packets that the host forwards if the agent enabled forwarding: `containers` or `all`
     #[arg(
         long,
         env = "PROFFER_AGENT_HOST_FORWARDING",
@@ -82,87 +82,58 @@ pub struct NetworkArgs {
     pub cni_plugin_dir: String,
 }
 
-/// The validated settings.
-#[derive(Debug, Clone)]
-pub struct Network {
-    pub subnet: Subnet,
-    pub dns_servers: Vec<SocketAddrV4>,
-    pub search: Vec<String>,
-    pub mtu: Option<u16>,
-    pub enforces_firewall_check: bool,
-    pub forwards_for_others: bool,
-    pub cni_configurations: PathBuf,
-    pub cni_plugins: Vec<PathBuf>,
-}
-
-impl Network {
-    pub(super) fn resolve(args: NetworkArgs) -> Self {
-        Network {
-            subnet: args.container_subnet,
-            dns_servers: args.container_dns,
-            search: args
-                .container_search
-                .into_iter()
-                .filter(|domain| !domain.is_empty())
-                .collect(),
-            mtu: args.container_mtu,
-            enforces_firewall_check: args.firewall_check == "enforce",
-            forwards_for_others: args.host_forwarding == "all",
-            cni_configurations: args.cni_config_dir,
-            cni_plugins: std::env::split_paths(&args.cni_plugin_dir)
-                .filter(|path| !path.as_os_str().is_empty())
-                .collect(),
-        }
+impl NetworkArgs {
+    fn search_domains(&self) -> Vec<String> {
+        let domains = self.container_search.iter().filter(|domain| !domain.is_empty());
+        domains.cloned().collect()
     }
 
-    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listen_address` is its
+    fn plugin_directories(&self) -> impl Iterator<Item = PathBuf> {
+        std::env::split_paths(&self.cni_plugin_dir).filter(|path| !path.as_os_str().is_empty())
+    }
+
+    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listen` is its
     /// address.
-    pub(crate) fn settings(
-        &self,
-        records: PathBuf,
-        runtime: PathBuf,
-        table: String,
-        listen_address: SocketAddr,
-    ) -> Settings {
+    pub(crate) fn settings(&self, records: PathBuf, runtime: PathBuf, table: String, listen: SocketAddr) -> Settings {
         Settings {
             records,
             runtime,
             table,
-            subnet: self.subnet,
-            names: self.dns_servers.clone(),
-            search: self.search.clone(),
-            agent: match listen_address {
+            subnet: self.container_subnet,
+            names: self.container_dns.clone(),
+            search: self.search_domains(),
+            agent: match listen {
                 SocketAddr::V4(address) => Some(address),
                 SocketAddr::V6(address) => {
                     let wildcard = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, address.port());
                     address.ip().is_unspecified().then_some(wildcard)
                 }
             },
-            mtu: self.mtu,
-            forwards_for_others: self.forwards_for_others,
-            enforces_firewall_check: self.enforces_firewall_check,
-            cni_configurations: self.cni_configurations.clone(),
-            cni_plugins: self.cni_plugins.clone(),
+            mtu: self.container_mtu,
+            forwards_for_others: self.host_forwarding == "all",
+            enforces_firewall_check: self.firewall_check == "enforce",
+            cni_configurations: self.cni_config_dir.clone(),
+            cni_plugins: self.plugin_directories().collect(),
         }
     }
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
-        let names: Vec<String> = self.dns_servers.iter().map(SocketAddrV4::to_string).collect();
-        let plugins: Vec<String> = self.cni_plugins.iter().map(|path| path.display().to_string()).collect();
-        let check = if self.enforces_firewall_check {
-            "enforce"
-        } else {
-            "warn"
-        };
-        let forwarding = if self.forwards_for_others { "all" } else { "containers" };
+        let names: Vec<String> = self.container_dns.iter().map(SocketAddrV4::to_string).collect();
+        let plugins: Vec<String> = self
+            .plugin_directories()
+            .map(|path| path.display().to_string())
+            .collect();
         vec![
-            ("container-subnet", self.subnet.to_string()),
+            ("container-subnet", self.container_subnet.to_string()),
             ("container-dns", names.join(",")),
-            ("container-search", self.search.join(",")),
-            ("container-mtu", self.mtu.map(|mtu| mtu.to_string()).unwrap_or_default()),
-            ("firewall-check", check.to_owned()),
-            ("host-forwarding", forwarding.to_owned()),
-            ("cni-config-dir", self.cni_configurations.display().to_string()),
+            ("container-search", self.search_domains().join(",")),
+            (
+                "container-mtu",
+                self.container_mtu.map(|mtu| mtu.to_string()).unwrap_or_default(),
+            ),
+            ("firewall-check", self.firewall_check.clone()),
+            ("host-forwarding", self.host_forwarding.clone()),
+            ("cni-config-dir", self.cni_config_dir.display().to_string()),
             ("cni-plugin-dir", plugins.join(":")),
         ]
     }

@@ -169,30 +169,15 @@ pub(super) fn format_resources(resources: &[v1::Resource]) -> String {
 
 /// Formats attributes in the flag's syntax.
 pub(super) fn format_attributes(attributes: &[v1::Attribute]) -> String {
-    let formatted = attributes.iter().map(|attribute| {
-        format_attribute(
-            &attribute.name,
-            attribute.scalar.as_ref(),
-            attribute.ranges.as_ref(),
-            attribute.set.as_ref(),
-            attribute.text.as_ref(),
-        )
-    });
-    formatted.collect::<Vec<_>>().join(";")
+    attributes.iter().map(format_attribute).collect::<Vec<_>>().join(";")
 }
 
-fn format_attribute(
-    name: &str,
-    scalar: Option<&Scalar>,
-    ranges: Option<&Ranges>,
-    set: Option<&Set>,
-    text: Option<&Text>,
-) -> String {
-    let mut formatted = format!("{name}:");
-    if let Some(scalar) = scalar {
+fn format_attribute(attribute: &v1::Attribute) -> String {
+    let mut formatted = format!("{}:", attribute.name);
+    if let Some(scalar) = &attribute.scalar {
         let _ = write!(formatted, "{}", scalar.value);
     }
-    if let Some(ranges) = ranges {
+    if let Some(ranges) = &attribute.ranges {
         let parts: Vec<_> = ranges
             .range
             .iter()
@@ -200,10 +185,10 @@ fn format_attribute(
             .collect();
         let _ = write!(formatted, "[{}]", parts.join(","));
     }
-    if let Some(set) = set {
+    if let Some(set) = &attribute.set {
         let _ = write!(formatted, "{{{}}}", set.item.join(","));
     }
-    if let Some(text) = text {
+    if let Some(text) = &attribute.text {
         formatted.push_str(&text.value);
     }
     formatted

@@ -27,16 +27,20 @@ fn lookup(name: &str, passwd: &str, group: &str) -> Option<User> {
     let mut fields = line.split(':').skip(1);
     let uid = fields.next()?.parse().ok()?;
     let gid = fields.next()?.parse().ok()?;
-    let mut groups = vec![gid];
-    for line in group.lines() {
-        let mut fields = line.split(':').skip(2);
-        let id: Option<u32> = fields.next().and_then(|id| id.parse().ok());
-        let is_member = fields
-            .next()
-            .is_some_and(|members| members.split(',').any(|member| member == name));
-        groups.extend(id.filter(|id| is_member && *id != gid));
-    }
+    let groups = std::iter::once(gid)
+        .chain(supplementary_groups(name, gid, group))
+        .collect();
     Some(User { uid, gid, groups })
+}
+
+/// Returns the groups in a group(5) file that list the user as a member, except its `primary` one.
+pub(super) fn supplementary_groups(user: &str, primary: u32, file: &str) -> impl Iterator<Item = u32> {
+    file.lines().filter_map(move |line| {
+        let mut fields = line.split(':').skip(2);
+        let id: u32 = fields.next()?.parse().ok()?;
+        let is_member = fields.next()?.split(',').any(|member| member == user);
+        (is_member && id != primary).then_some(id)
+    })
 }
 
 fn read(path: &str) -> Result<String, Error> {

@@ -4,32 +4,21 @@
 //! if everything that runs still fits. Otherwise the agent does not start, because the master would account tasks
 //! against resources that do not exist.
 
-use std::fmt;
-
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 use super::Core;
 
 /// The agent's resources are less than its running tasks use.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{total} is less than the {held} that running tasks use; restart the agent with its previous resources and let \
+     these tasks finish before you reduce them"
+)]
 pub struct InsufficientResources {
     held: Resources,
     total: Resources,
 }
-
-impl fmt::Display for InsufficientResources {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { held, total } = self;
-        write!(
-            formatter,
-            "{total} is less than the {held} that running tasks use; restart the agent with its previous \
-             resources and let these tasks finish before you reduce them"
-        )
-    }
-}
-
-impl std::error::Error for InsufficientResources {}
 
 /// Checks that the configured resources cover the resources in use.
 ///

@@ -7,6 +7,7 @@ use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
+use crate::container::images::SIGNAL_NAMES;
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
 
@@ -30,11 +31,7 @@ pub(super) fn launched(
             status_updates::push(core, now, name, StatusDraft::new(v1::TaskState::TaskRunning), effects);
         }
         (Ok(pid), Some(cause)) => {
-            task.phase = Phase::Terminating(Termination {
-                pid,
-                cause,
-                kill_at: None,
-            });
+            task.phase = Phase::Terminating(Termination::new(pid, cause, None));
             effects.push(Effect::Watch(container.clone()));
             effects.push(Effect::Destroy(container.clone()));
         }
@@ -201,25 +198,8 @@ fn describe(exit: &Exit) -> String {
 }
 
 fn signal_name(signal: i32) -> String {
-    const NAMES: [(i32, &str); 15] = [
-        (1, "SIGHUP"),
-        (2, "SIGINT"),
-        (3, "SIGQUIT"),
-        (4, "SIGILL"),
-        (5, "SIGTRAP"),
-        (6, "SIGABRT"),
-        (7, "SIGBUS"),
-        (8, "SIGFPE"),
-        (9, "SIGKILL"),
-        (10, "SIGUSR1"),
-        (11, "SIGSEGV"),
-        (12, "SIGUSR2"),
-        (13, "SIGPIPE"),
-        (15, "SIGTERM"),
-        (31, "SIGSYS"),
-    ];
-    match NAMES.iter().find(|(number, _)| *number == signal) {
-        Some((number, name)) => format!("{number} ({name})"),
-        None => signal.to_string(),
+    match signal {
+        1..=13 | 15 | 31 => format!("{signal} (SIG{})", SIGNAL_NAMES[signal as usize - 1]),
+        _ => signal.to_string(),
     }
 }

@@ -28,10 +28,7 @@ pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effe
         return executors::launch(core, now, &framework_id, launch, effects);
     }
     for task in launch.tasks {
-        let name = TaskName {
-            framework: framework_id.clone(),
-            task: task.task_id.value.clone(),
-        };
+        let name = TaskName::new(&framework_id, &task.task_id.value);
         if core.tasks.contains_key(&name) {
             // A duplicate from the master: a task ID is launched at most once.
             tracing::warn!(framework_id, task_id = name.task, "ignored a duplicate launch");

@@ -48,6 +48,7 @@ use crate::storage::checkpoint::state::has_tasks_or_executors;
 pub use crate::storage::checkpoint::record::{ExecutorName, TaskName};
 pub use executors::{Executor, ExecutorCall, Rejection, Timeouts};
 pub(crate) use register::CAPABILITIES;
+pub(crate) use task::to_duration;
 pub use task::{Phase, Task};
 
 /// Nanoseconds since the Unix epoch, from a clock that is monotonic within the process.

@@ -152,11 +152,9 @@ fn restore(saved: SavedTask) -> Task {
             }),
         }
     } else {
-        let termination = saved.termination.map(|(at, cause)| Termination {
-            pid: 0,
-            cause,
-            kill_at: Some(Timestamp(at)),
-        });
+        let termination = saved
+            .termination
+            .map(|(at, cause)| Termination::new(0, cause, Some(Timestamp(at))));
         Phase::Recovering { termination }
     };
     task

@@ -85,12 +85,8 @@ pub(super) fn report_resources_freed(core: &Core, name: &TaskName, effects: &mut
         return;
     };
     let freed = Freed {
-        framework_id: v1::FrameworkId {
-            value: name.framework.clone(),
-        },
-        task_id: v1::TaskId {
-            value: name.task.clone(),
-        },
+        framework_id: name.framework.as_str().into(),
+        task_id: name.task.as_str().into(),
     };
     effects.push(send(session, agent_message::Body::Freed(freed)));
 }
@@ -163,9 +159,7 @@ pub(super) fn remove_muted(core: &mut Core, now: Timestamp, name: &TaskName, eff
             .with_message("framework removed");
         let networks = core.networks_of(&task.container);
         let update = StatusUpdate {
-            framework_id: v1::FrameworkId {
-                value: name.framework.clone(),
-            },
+            framework_id: name.framework.as_str().into(),
             latest_state: draft.state.into(),
             status: status(task, name, draft, now, core.ids.update(), networks),
         };
@@ -184,10 +178,7 @@ pub(super) fn remove_all_muted(core: &mut Core, now: Timestamp, effects: &mut Ve
 
 /// Handles an acknowledgement: sends the next update, or removes the task after its terminal update.
 pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowledge, effects: &mut Vec<Effect>) {
-    let name = TaskName {
-        framework: acknowledge.framework_id.value,
-        task: acknowledge.task_id.value,
-    };
+    let name = TaskName::new(acknowledge.framework_id.value, acknowledge.task_id.value);
     let Some(task) = core.tasks.get_mut(&name) else { return };
     let head = task.updates.front().and_then(|status| status.uuid.as_deref());
     if head != Some(&acknowledge.uuid) {
@@ -240,9 +231,7 @@ fn send_head(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec
     let Some(task) = core.tasks.get_mut(name) else { return };
     let Some(status) = task.updates.front() else { return };
     let update = StatusUpdate {
-        framework_id: v1::FrameworkId {
-            value: name.framework.clone(),
-        },
+        framework_id: name.framework.as_str().into(),
         status: status.clone(),
         latest_state: task.latest.into(),
     };

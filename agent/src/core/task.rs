@@ -94,6 +94,17 @@ pub(super) struct Delivery {
     pub(super) retry_at: Option<Timestamp>,
 }
 
+impl Termination {
+    pub(super) fn new(pid: u32, cause: Cause, kill_at: Option<Timestamp>) -> Self {
+        Self { pid, cause, kill_at }
+    }
+}
+
+/// Converts a duration of the v1 API. A negative one becomes zero.
+pub(crate) fn to_duration(duration: v1::DurationInfo) -> Duration {
+    Duration::from_nanos(u64::try_from(duration.nanoseconds).unwrap_or(0))
+}
+
 impl Task {
     pub(super) fn new(launch: &Launch) -> Self {
         Self {
@@ -142,9 +153,7 @@ impl Task {
         let mut task = v1::Task {
             name: self.info.name.clone(),
             task_id: self.info.task_id.clone(),
-            framework_id: v1::FrameworkId {
-                value: name.framework.clone(),
-            },
+            framework_id: name.framework.as_str().into(),
             executor_id: self.executor.clone().map(|value| v1::ExecutorId { value }),
             agent_id: self.info.agent_id.clone(),
             // A muted task reports no states. This one tells the master that it still holds its resources.
@@ -172,11 +181,7 @@ impl Task {
 
     /// Returns the deadline from `max_completion_time`.
     pub(super) fn completion_deadline(&self) -> Option<Timestamp> {
-        let nanoseconds = self.info.max_completion_time?.nanoseconds;
-        Some(
-            self.launched_at
-                .after(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))),
-        )
+        Some(self.launched_at.after(to_duration(self.info.max_completion_time?)))
     }
 
     /// Returns the earliest of the task's deadlines.

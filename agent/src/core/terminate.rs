@@ -9,15 +9,12 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send};
+use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send, to_duration};
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
 /// Handles a kill from the framework, an operator or a drain.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {
-    let name = TaskName {
-        framework: kill.framework_id.value,
-        task: kill.task_id.value,
-    };
+    let name = TaskName::new(kill.framework_id.value, kill.task_id.value);
     let Some(task) = core.tasks.get(&name) else {
         tracing::debug!(
             framework_id = name.framework,
@@ -32,10 +29,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupFailed);
     if let Some(drain) = kill.drain {
         (cause, group_cause) = (Cause::Drained, Cause::Drained);
-        let max = drain
-            .max_grace_period
-            .map(|max| u64::try_from(max.nanoseconds).unwrap_or(0));
-        grace_max = max.map_or(Duration::MAX, Duration::from_nanos);
+        grace_max = drain.max_grace_period.map_or(Duration::MAX, to_duration);
         grace = grace.min(grace_max);
     }
     terminate(core, now, &name, cause, grace, effects);
@@ -155,11 +149,7 @@ pub(super) fn terminate(
             effects.push(Effect::CancelLaunch(task.container.clone()));
         }
         Phase::Running { pid } => {
-            task.phase = Phase::Terminating(Termination {
-                pid: *pid,
-                cause,
-                kill_at: Some(kill_at),
-            });
+            task.phase = Phase::Terminating(Termination::new(*pid, cause, Some(kill_at)));
             effects.push(checkpoint(name, cause, kill_at));
             if grace.is_zero() {
                 expire(core, now, name, effects);
@@ -174,11 +164,7 @@ pub(super) fn terminate(
             expire(core, now, name, effects);
         }
         Phase::Recovering { termination } => {
-            termination.get_or_insert(Termination {
-                pid: 0,
-                cause,
-                kill_at: Some(kill_at),
-            });
+            termination.get_or_insert(Termination::new(0, cause, Some(kill_at)));
             effects.push(checkpoint(name, cause, kill_at));
         }
         Phase::Delegated { .. } => executors::kill_delegated_task(core, now, name, cause, grace, effects),
@@ -215,7 +201,5 @@ pub(super) fn checkpoint(name: &TaskName, cause: Cause, kill_at: Timestamp) -> E
 
 pub(super) fn grace(policy: Option<v1::KillPolicy>, default: Duration) -> Duration {
     let requested = policy.and_then(|policy| policy.grace_period);
-    requested.map_or(default, |grace| {
-        Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
-    })
+    requested.map_or(default, to_duration)
 }

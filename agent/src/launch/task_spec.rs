@@ -60,7 +60,7 @@ pub(crate) fn container(
 }
 
 /// The default terminal size.
-const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
+pub(crate) const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
 fn input(container: &v1::ContainerInfo) -> ContainerInput {
     match &container.tty_info {
@@ -264,7 +264,7 @@ mod tests {
                 nodes: vec![],
             }],
             executor_id: None,
-executor_resources: None,
+            executor_resources: None,
             executor_variables: &[],
             image: None,
         };

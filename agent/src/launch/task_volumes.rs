@@ -60,11 +60,17 @@ pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
     if path.contains('\0') || !has_no_parent_dir(requested_path) {
         return reject("must be a path without `..`, relative to the sandbox or absolute");
     }
-    let normalized: PathBuf = requested_path.components().filter(|part| *part != Component::CurDir).collect();
+    let normalized: PathBuf = requested_path
+        .components()
+        .filter(|part| *part != Component::CurDir)
+        .collect();
     if normalized.file_name().is_none() {
         return reject("must name a file or directory");
     }
-    if PROTECTED_DIRECTORIES.iter().any(|covered| requested_path.starts_with(covered)) {
+    if PROTECTED_DIRECTORIES
+        .iter()
+        .any(|covered| requested_path.starts_with(covered))
+    {
         return reject("is in /proc, /sys or /dev, which cannot be covered");
     }
     Ok(normalized)
@@ -126,7 +132,10 @@ fn sandbox(field: &str, path: &str) -> Result<VolumeSource, LaunchFailure> {
         let problem = "must be a path in the sandbox, without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let path = relative.components().filter(|part| *part != Component::CurDir).collect();
+    let path = relative
+        .components()
+        .filter(|part| *part != Component::CurDir)
+        .collect();
     Ok(VolumeSource::Sandbox { path })
 }
 
@@ -136,7 +145,10 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
         let problem = "must be an absolute path without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let allowed = policy.host_volumes.iter().filter(|allowed| requested_path.starts_with(allowed));
+    let allowed = policy
+        .host_volumes
+        .iter()
+        .filter(|allowed| requested_path.starts_with(allowed));
     let allowed = allowed.max_by_key(|allowed| allowed.components().count());
     let Some(allowed) = allowed else {
         let allowed_list: Vec<_> = policy
@@ -184,7 +196,8 @@ mod tests {
             })),
             ..Default::default()
         };
-        let volumes = from_task(&task, &policy, false).map_err(|failure| format!("{:?} {}", failure.kind, failure.message))?;
+        let volumes =
+            from_task(&task, &policy, false).map_err(|failure| format!("{:?} {}", failure.kind, failure.message))?;
         Ok(volumes.into_iter().next().unwrap())
     }
 
@@ -270,7 +283,7 @@ mod tests {
                 ..Default::default()
             })
         };
-        let value = check(secret(secrets::from_task(b"s3cret"))).unwrap();
+        let value = check(secret(secrets::of(b"s3cret"))).unwrap();
         assert!(value.read_only, "though it asks for more");
         assert!(!format!("{value:?}").contains("s3cret"));
         let reference = v1::Secret {

@@ -11,8 +11,6 @@ use crate::api::sessions::{self, OutputStream, SessionId, Target};
 use crate::core::Phase;
 use crate::spec::ContainerId;
 
-const SIGKILL: i32 = 9;
-
 impl Api {
     /// Handles the calls whose response is an output stream.
     pub(super) async fn stream(&self, call: Call) -> Result<OutputStream, Status> {
@@ -125,7 +123,7 @@ impl Api {
         let nested_kill = call.kill_nested_container.map(|kill| (kill.container_id, kill.signal));
         let request = nested_kill.or(call.kill_container.map(|kill| (kill.container_id, kill.signal)));
         let (id, signal) = request.ok_or_else(|| missing("kill_container"))?;
-        let signal = signal.unwrap_or(SIGKILL);
+        let signal = signal.unwrap_or(libc::SIGKILL);
         if !(1..=64).contains(&signal) {
             return Err(Status::invalid_argument(format!(
                 "signal: {signal} is not between 1 and 64"

@@ -101,7 +101,7 @@ impl MetricsSnapshot {
         ] {
             terminated.by(
                 [("state", &label(state))],
-                core.terminated_counts.get(&state).copied().unwrap_or(0),
+                core.terminated.get(&state).copied().unwrap_or(0),
             );
         }
         let help = "Number of status updates that no framework has acknowledged yet";

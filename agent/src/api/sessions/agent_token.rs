@@ -9,6 +9,8 @@ use std::path::Path;
 
 use tonic::Status;
 
+use crate::core::executors::constant_time_eq;
+
 /// The length of a generated token.
 const TOKEN_LENGTH: usize = 64;
 /// A shorter token could be guessed.
@@ -58,15 +60,9 @@ impl AgentToken {
                  the agent's flag `token-file` names",
             ));
         };
-        // Compares in constant time.
-        let own = self.0.as_bytes();
-        let differs = own
-            .iter()
-            .zip(presented)
-            .fold(own.len() ^ presented.len(), |sum, (a, b)| sum | usize::from(a ^ b));
-        match differs {
-            0 => Ok(()),
-            _ => Err(Status::unauthenticated("authorization: this is not the agent's token")),
+        match constant_time_eq(presented, self.0.as_bytes()) {
+            true => Ok(()),
+            false => Err(Status::unauthenticated("authorization: this is not the agent's token")),
         }
     }
 }

@@ -12,7 +12,6 @@ use super::{Sender, Session, wire};
 const CHUNK_BYTES: usize = 16 << 10;
 /// The heartbeat interval. Heartbeats detect a caller that is gone.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
-const SIGKILL: i32 = 9;
 
 /// Forwards output until the session exits. Kills the session if the reader disconnects.
 pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Option<Channel>, outbound: Sender) {
@@ -33,7 +32,7 @@ pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Opt
     tokio::select! {
         () = &mut forwarded => {}
         () = disconnected => {
-            let _ = session.signal(SIGKILL);
+            let _ = session.signal(libc::SIGKILL);
         }
     }
     session.wait().await;

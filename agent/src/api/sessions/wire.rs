@@ -8,11 +8,8 @@ use proffer_proto::v1::agent::{ProcessIo, process_io};
 use tonic::Status;
 
 use crate::container::containerizer::Streams;
-use crate::launch::task_spec::window;
-use crate::spec::{ContainerId, WindowSize};
-
-/// The default terminal size.
-const DEFAULT_WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
+use crate::launch::task_spec::{DEFAULT_WINDOW, window};
+use crate::spec::ContainerId;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct SessionId {

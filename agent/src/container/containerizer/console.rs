@@ -85,11 +85,7 @@ fn duplicate_fd(container: &Container, number: i32) -> io::Result<Option<OwnedFd
 
 /// Makes the supervisor close its copy of the input, so that the container reads EOF once all copies are closed.
 pub(super) fn close_input(container: &Container) -> io::Result<()> {
-    let Some(supervisor) = container.supervisor() else {
-        return Ok(());
-    };
-    match rustix::process::pidfd_send_signal(supervisor, Signal::USR1) {
-        Err(Errno::SRCH) | Ok(()) => Ok(()),
-        Err(errno) => Err(errno.into()),
-    }
+    container
+        .supervisor()
+        .map_or(Ok(()), |shim| super::container::signal(shim, Signal::USR1))
 }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use proffer_shim::record::{self, Process, State};
+use proffer_shim::record::{self, Process};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
@@ -66,11 +66,6 @@ impl Container {
             updating: Mutex::default(),
             reported_stop_signal: OnceLock::new(),
         }))
-    }
-
-    /// Opens the processes named in a state file.
-    pub(super) fn adopt_state(id: &ContainerId, state: &State) -> io::Result<Option<Self>> {
-        Container::adopt(id, (state.shim, state.task), None)
     }
 
     /// Creates the handle of a container that has already exited.
@@ -173,13 +168,7 @@ impl Container {
 
     /// Asks the supervisor to kill everything.
     pub(super) fn terminate(&self) -> io::Result<()> {
-        let Some(processes) = &self.processes else {
-            return Ok(());
-        };
-        match rustix::process::pidfd_send_signal(&processes.shim, Signal::TERM) {
-            Err(Errno::SRCH) | Ok(()) => Ok(()),
-            Err(errno) => Err(errno.into()),
-        }
+        self.supervisor().map_or(Ok(()), |shim| signal(shim, Signal::TERM))
     }
 }
 
@@ -250,5 +239,13 @@ pub(super) fn open_verified(process: Process) -> io::Result<Option<OwnedFd>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if error.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Signals a process. Succeeds if it has exited.
+pub(super) fn signal(process: &OwnedFd, signal: Signal) -> io::Result<()> {
+    match rustix::process::pidfd_send_signal(process, signal) {
+        Err(Errno::SRCH) | Ok(()) => Ok(()),
+        Err(errno) => Err(errno.into()),
     }
 }

@@ -10,6 +10,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
+use libc::{CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWUTS};
 use proffer_shim::plan::{Settings, Step, Steps};
 use proffer_shim::record::{Process, Report, Stage};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -24,9 +25,8 @@ use super::{Inner, LaunchError, launch};
 use crate::container::isolators::LaunchPlan;
 use crate::spec::{ContainerId, ContainerSpec, Exit, WindowSize};
 
-/// The `CLONE_NEW*` flags (clone(2)) for mounts, cgroups, UTS, IPC and network. The supervisor is already in the pid
-/// namespace.
-const NAMESPACES: u64 = 0x0002_0000 | 0x0200_0000 | 0x0400_0000 | 0x0800_0000 | 0x4000_0000;
+/// The namespaces to join. The supervisor is already in the pid namespace.
+const NAMESPACES: u64 = (CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWNET) as u64;
 /// The device number of `/dev/ptmx`.
 const PTMX: (u32, u32) = (5, 2);
 
@@ -61,10 +61,7 @@ impl ExecProcess {
         let mut exit_receiver = self.exit_receiver.clone();
         match exit_receiver.wait_for(Option::is_some).await {
             Ok(exit) => exit.clone().unwrap_or_default(),
-            Err(_closed) => Exit {
-                lost: true,
-                ..Exit::default()
-            },
+            Err(_closed) => Exit::lost(),
         }
     }
 
@@ -115,13 +112,7 @@ impl ExitWatcher {
     /// Waits for the exit, removes the cgroup, and publishes the result.
     pub(super) async fn watch_exit(self, inner: Weak<Inner>) {
         let exit = container::read_exit(&self.reports).await.ok().flatten();
-        let exit = exit.map_or_else(
-            || Exit {
-                lost: true,
-                ..Exit::default()
-            },
-            Exit::from,
-        );
+        let exit = exit.map_or_else(Exit::lost, Exit::from);
         let _ = container::wait_for(&self.supervisor).await;
         container::reap(&self.supervisor);
         if let Some(cgroup) = self.cgroup {

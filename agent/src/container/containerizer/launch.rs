@@ -18,10 +18,6 @@ use crate::container::isolators::{self, LaunchPlan};
 use crate::faults;
 use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
 
-/// `CLONE_NEWNS` and `CLONE_NEWUTS` (clone(2)).
-const CLONE_NEWNS: u64 = 0x0002_0000;
-const CLONE_NEWUTS: u64 = 0x0400_0000;
-
 /// Launches a container. `ready` is called when all is prepared; if it returns false, the program is not started. A failed launch
 /// leaves no records or cgroups behind.
 pub(super) fn launch(
@@ -76,13 +72,12 @@ fn start(
     let bytes = encode(inner, spec, launch_plan).map_err(|error| failed(spec, "write the launch plan", &error))?;
     let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the launch plan", &error))?;
     if !ready() {
-        return Err(LaunchError {
-            id: spec.id.clone(),
-            stage: "wait for the checkpoint".into(),
-            reason: "the agent is stopping".into(),
-            errno: 0,
-            is_exec: false,
-        });
+        return Err(launch_error(
+            spec,
+            "wait for the checkpoint",
+            "the agent is stopping".into(),
+            0,
+        ));
     }
     let failpoint = faults::LAUNCH_BEFORE_ORDER.reach();
     failpoint.map_err(|error| failed(spec, "send the request to the starter", &error))?;
@@ -171,7 +166,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
     network::join(spec, &mut steps)?;
     steps.append(&launch_plan.mount_sources);
     steps.append(&launch_plan.mounts);
-    if launch_plan.clone_flags & CLONE_NEWNS != 0 {
+    if launch_plan.clone_flags & libc::CLONE_NEWNS as u64 != 0 {
         network::mount_files(inner, spec, &mut steps)?;
     }
     steps.append(&launch_plan.volumes);
@@ -203,7 +198,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
             ContainerInput::Pipe => plan::INPUT_PIPE,
             ContainerInput::Terminal(_) => plan::INPUT_TERMINAL,
         },
-        clone_flags: launch_plan.clone_flags | spec.hostname.as_ref().map_or(0, |_| CLONE_NEWUTS),
+        clone_flags: launch_plan.clone_flags | spec.hostname.as_ref().map_or(0, |_| libc::CLONE_NEWUTS as u64),
         boot_id: inner.boot_id.as_bytes(),
         state_dir: state_dir.as_os_str().as_encoded_bytes(),
         cgroup: cgroup.as_bytes(),
@@ -297,21 +292,19 @@ pub(super) fn describe_stage(spec: &ContainerSpec, plan: &[u8], stage: Stage) ->
 }
 
 pub(super) fn rejected(spec: &ContainerSpec, field: &str, reason: String) -> LaunchError {
-    LaunchError {
-        id: spec.id.clone(),
-        stage: format!("validate {field}"),
-        reason,
-        errno: 0,
-        is_exec: false,
-    }
+    launch_error(spec, &format!("validate {field}"), reason, 0)
 }
 
 pub(super) fn failed(spec: &ContainerSpec, stage: &str, error: &io::Error) -> LaunchError {
+    launch_error(spec, stage, error.to_string(), error.raw_os_error().unwrap_or(0))
+}
+
+fn launch_error(spec: &ContainerSpec, stage: &str, reason: String, errno: i32) -> LaunchError {
     LaunchError {
         id: spec.id.clone(),
         stage: stage.to_owned(),
-        reason: error.to_string(),
-        errno: error.raw_os_error().unwrap_or(0),
+        reason,
+        errno,
         is_exec: false,
     }
 }
@@ -323,13 +316,7 @@ pub(super) fn isolation_error(spec: &ContainerSpec, isolator: &str, error: isola
         error => {
             let cause = std::error::Error::source(&error).map(|cause| cause.to_string());
             let reason = cause.unwrap_or_else(|| "not available on this host".into());
-            LaunchError {
-                id: spec.id.clone(),
-                stage: format!("apply isolator {isolator}: {error}"),
-                reason,
-                errno,
-                is_exec: false,
-            }
+            launch_error(spec, &format!("apply isolator {isolator}: {error}"), reason, errno)
         }
     }
 }

@@ -244,10 +244,7 @@ impl Containerizer {
             tracing::warn!(container_id = %id, "a supervisor was killed, and its container with it");
             let id = id.clone();
             self.blocking(move |inner| inner.kill_remaining(&id)).await?;
-            Ok(Exit {
-                lost: true,
-                ..Exit::default()
-            })
+            Ok(Exit::lost())
         });
         let mut exit = exited.await?.clone();
         if exit.signal == Some(libc::SIGKILL) {
@@ -355,6 +352,11 @@ impl Containerizer {
         self.inner.remove_records(&container.id)?;
         self.inner.containers.lock().remove(&container.id);
         Ok(())
+    }
+
+    /// Returns the ID of the host's current boot.
+    pub(crate) fn boot_id(&self) -> &str {
+        &self.inner.boot_id
     }
 
     /// Returns true if the container has not been removed.

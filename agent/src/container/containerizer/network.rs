@@ -17,7 +17,7 @@ pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     if let Some(hostname) = &spec.hostname {
         steps.push(&Step::WriteFile {
             path: c"/proc/sys/kernel/hostname",
-            c_path: &CString::new(hostname.as_str())?,
+            text: &CString::new(hostname.as_str())?,
         });
     }
     for (slot, file) in files(spec) {

@@ -75,7 +75,7 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
         let Some(state) = state else {
             return Ok(FoundContainer::Unknown);
         };
-        if let Some(container) = Container::adopt_state(id, &state)? {
+        if let Some(container) = Container::adopt(id, (state.shim, state.task), None)? {
             return Ok(FoundContainer::Running(container));
         }
     }
@@ -83,10 +83,7 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
     Ok(match inner.records.exit(id)? {
         Some(exit) if exit.failed.is_some() => FoundContainer::Unknown,
         Some(exit) => FoundContainer::Exited(exit.into()),
-        None => FoundContainer::Exited(Exit {
-            lost: true,
-            ..Exit::default()
-        }),
+        None => FoundContainer::Exited(Exit::lost()),
     })
 }
 

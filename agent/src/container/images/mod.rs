@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::command::task_argv as argv_of_task;
 pub(crate) use self::request::{has_image, parse as request};
+pub(crate) use self::signal::NAMES as SIGNAL_NAMES;
 use crate::spec::{ContainerId, ImageRoot, User};
 
 /// The maximum number of tasks that wait for images at once, each on its own thread.

@@ -1,7 +1,7 @@
 //! The syntax of `STOPSIGNAL`: a name with or without `SIG`, or a number. Pure.
 
 /// Signals 1 to 31, as x86, arm64 and RISC-V number them (signal(7)).
-const NAMES: [&str; 31] = [
+pub(crate) const NAMES: [&str; 31] = [
     "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM", "TERM",
     "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO",
     "PWR", "SYS",

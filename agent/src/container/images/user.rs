@@ -45,14 +45,7 @@ pub(super) fn find(requested: &str, passwd: &str, group: &str) -> Result<ImageUs
     };
     let mut groups = if requested.is_empty() { Vec::new() } else { vec![gid] };
     if explicit_group.is_none() {
-        for line in group.lines() {
-            let mut fields = line.split(':').skip(2);
-            let id: Option<u32> = fields.next().and_then(|id| id.parse().ok());
-            let is_member = fields
-                .next()
-                .is_some_and(|members| members.split(',').any(|member| member == name));
-            groups.extend(id.filter(|id| is_member && *id != gid));
-        }
+        groups.extend(crate::container::users::supplementary_groups(&name, gid, group));
     }
     Ok(ImageUser {
         uid,

@@ -17,10 +17,10 @@ impl CapabilitiesIsolator {
         let agent = agent_capabilities();
         let missing = allowed & !(agent.permitted & agent.bounding);
         if missing != 0 {
-            return Err(Error::Unenforceable {
-                isolator: "capabilities",
-                reason: format!("the agent itself does not have {}", Policy::names(missing)),
-            });
+            return Err(Error::unenforceable(
+                "capabilities",
+                format!("the agent itself does not have {}", Policy::names(missing)),
+            ));
         }
         Ok(CapabilitiesIsolator { allowed })
     }
@@ -39,11 +39,7 @@ impl Isolator for CapabilitiesIsolator {
                 Policy::names(allowed)
             ),
         };
-        EnforcementNote {
-            isolator: "capabilities",
-            text,
-            enforced: true,
-        }
+        EnforcementNote::enforced("capabilities", text)
     }
 
     fn bounding_set(&self) -> Option<u64> {
@@ -59,10 +55,7 @@ impl Isolator for CapabilitiesIsolator {
                 Policy::names(requested & !self.allowed),
                 Policy::names(self.allowed)
             );
-            return Err(Error::Rejected {
-                field: "linux_info",
-                reason,
-            });
+            return Err(Error::rejected("linux_info", reason));
         }
         plan.privileges.push(&Step::BoundCapabilities(requested));
         plan.privileges.push(&Step::NoNewPrivileges);

@@ -52,10 +52,7 @@ pub(super) struct DevicesIsolator {
 
 impl DevicesIsolator {
     pub(super) fn new(config: &Config, cgroups: &Cgroups) -> Result<Self, Error> {
-        let unenforceable = |reason: String| Error::Unenforceable {
-            isolator: "devices",
-            reason,
-        };
+        let unenforceable = |reason: String| Error::unenforceable("devices", reason);
         let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
         let unified = cgroups
             .unified
@@ -72,11 +69,8 @@ impl DevicesIsolator {
             nodes.insert(unit.clone(), found.map_err(unenforceable)?);
         }
         let directory = config.runtime_dir.join("devices");
-        let assignments =
-            DeviceAssignments::open(&directory, &config.policy.devices).map_err(|source| Error::System {
-                action: format!("read {}", directory.display()),
-                source,
-            })?;
+        let assignments = DeviceAssignments::open(&directory, &config.policy.devices)
+            .map_err(system_error(format!("read {}", directory.display())))?;
         Ok(DevicesIsolator {
             unified,
             default_program,
@@ -149,11 +143,7 @@ impl Isolator for DevicesIsolator {
         if !self.nodes.is_empty() {
             text.push_str(&format!("; {} devices are assigned exclusively", self.nodes.len()));
         }
-        EnforcementNote {
-            isolator: "devices",
-            text,
-            enforced: true,
-        }
+        EnforcementNote::enforced("devices", text)
     }
 
     fn containers(&self) -> Vec<ContainerId> {
@@ -172,10 +162,10 @@ impl Isolator for DevicesIsolator {
         let previous = self.assignments.get(container);
         // A container without devices uses the shared, read-only /dev.
         if previous.is_empty() && resources.devices.values().any(|count| *count > 0) {
-            return Err(Error::Rejected {
-                field: "devices",
-                reason: "only a container that was started with devices can be given more".into(),
-            });
+            return Err(Error::rejected(
+                "devices",
+                "only a container that was started with devices can be given more",
+            ));
         }
         let units = self.assignments.set(container, &resources.devices)?;
         if units == previous {

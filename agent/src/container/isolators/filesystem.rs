@@ -14,22 +14,13 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
+use libc::{MS_BIND, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_REC, MS_SLAVE};
 use proffer_shim::plan::Step;
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, kernel_version};
+use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, c_string, kernel_version, system_error};
 use crate::spec::{ContainerSpec, EnforcementNote};
-
-/// `CLONE_NEWNS` (clone(2)).
-const NEW_MOUNTS: u64 = 0x0002_0000;
-/// `MS_*` of mount(2).
-const NO_SUID: u64 = 2;
-const NO_DEVICES: u64 = 4;
-const NO_EXEC: u64 = 8;
-const BIND: u64 = 4096;
-const RECURSIVE: u64 = 1 << 14;
-const SLAVE: u64 = 1 << 19;
 
 const SYS: &str = "/sys";
 /// Directories that cannot contain a sandbox.
@@ -61,10 +52,7 @@ pub(super) struct FilesystemIsolator {
 
 impl FilesystemIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
-        let unenforceable = |reason: String| Error::Unenforceable {
-            isolator: "filesystem",
-            reason,
-        };
+        let unenforceable = |reason: String| Error::unenforceable("filesystem", reason);
         let mounts = std::fs::read_to_string("/proc/self/mountinfo")
             .map_err(|error| unenforceable(format!("failed to read /proc/self/mountinfo: {error}")))?;
         if kernel_version() < Some((5, 12)) {
@@ -97,12 +85,8 @@ impl Isolator for FilesystemIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        let text = "mount namespace: private /tmp, /dev and /proc; /sys and cgroups read-only".into();
-        EnforcementNote {
-            isolator: "filesystem",
-            text,
-            enforced: true,
-        }
+        let text = "mount namespace: private /tmp, /dev and /proc; /sys and cgroups read-only";
+        EnforcementNote::enforced("filesystem", text)
     }
 
     fn shared_mount(&self) -> Option<BorrowedFd<'_>> {
@@ -118,25 +102,22 @@ impl Isolator for FilesystemIsolator {
                 "{} is under {covered}, which each container replaces",
                 container.sandbox.display()
             );
-            return Err(Error::Rejected {
-                field: "sandbox",
-                reason,
-            });
+            return Err(Error::rejected("sandbox", reason));
         }
-        plan.clone_flags |= NEW_MOUNTS;
+        plan.clone_flags |= libc::CLONE_NEWNS as u64;
         // Mount events propagate from the host to the container, but not back.
-        plan.mounts.push(&mount((c"", c"/"), c"", SLAVE | RECURSIVE));
+        plan.mounts.push(&mount((c"", c"/"), c"", MS_SLAVE | MS_REC));
         if let Some(image) = &container.image {
             image::change_root(container, image, plan)?;
         }
         // An image always needs its own /proc.
         if self.private_proc || container.image.is_some() {
-            let flags = NO_SUID | NO_DEVICES | NO_EXEC;
+            let flags = MS_NOSUID | MS_NODEV | MS_NOEXEC;
             plan.mounts.push(&mount((c"proc", c"/proc"), c"proc", flags));
         }
         if container.user.uid == 0 {
             for path in &self.sensitive_proc_paths {
-                plan.mounts.push(&mount((path, path), c"", BIND));
+                plan.mounts.push(&mount((path, path), c"", MS_BIND));
             }
             for path in &self.sensitive_proc_paths {
                 plan.mounts.push(&Step::ReadOnly(path));
@@ -186,12 +167,9 @@ fn is_mounted(path: &Path) -> bool {
 fn private_tmp(container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
     let sandbox = &container.sandbox;
     let tmp = sandbox.join(TMP_NAME);
-    create_tmp(&tmp).map_err(|source| Error::System {
-        action: format!("create {}", tmp.display()),
-        source,
-    })?;
+    create_tmp(&tmp).map_err(system_error(format!("create {}", tmp.display())))?;
     let source = sandbox_c_path(&tmp)?;
-    let bind = mount((&source, c"/tmp"), c"", BIND);
+    let bind = mount((&source, c"/tmp"), c"", MS_BIND);
     if sandbox.starts_with("/tmp") {
         return cover(Path::new("/tmp"), &bind, visible_directory(container), plan);
     }
@@ -206,7 +184,7 @@ fn hide_sandboxes(sandboxes: &Path, container: &ContainerSpec, plan: &mut Launch
         source: c"tmpfs",
         target: &sandbox_c_path(sandboxes)?,
         kind: c"tmpfs",
-        flags: NO_SUID | NO_DEVICES | NO_EXEC,
+        flags: MS_NOSUID | MS_NODEV | MS_NOEXEC,
         data: c"mode=755,size=4k,nr_inodes=16",
     };
     cover(sandboxes, &empty, visible_directory(container), plan)

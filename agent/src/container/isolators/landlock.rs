@@ -35,10 +35,7 @@ pub(super) struct LandlockIsolator {
 
 impl LandlockIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
-        let unenforceable = |reason: String| Error::Unenforceable {
-            isolator: "landlock",
-            reason,
-        };
+        let unenforceable = |reason: String| Error::unenforceable("landlock", reason);
         let version = landlock::version().map_err(|error| {
             unenforceable(format!(
                 "the kernel has no landlock ({error}); Linux 5.19 or newer is needed, with landlock in `lsm=`"
@@ -87,11 +84,7 @@ impl Isolator for LandlockIsolator {
                 text.push_str(missing);
             }
         }
-        EnforcementNote {
-            isolator: "landlock",
-            text,
-            enforced: true,
-        }
+        EnforcementNote::enforced("landlock", text)
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {

@@ -29,6 +29,7 @@ use crate::container::cgroups::{self, Cgroups, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
+pub(crate) use rlimits::raise_open_files;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -54,6 +55,16 @@ pub enum Error {
 }
 
 impl Error {
+    fn rejected(field: &'static str, reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Error::Rejected { field, reason }
+    }
+
+    fn unenforceable(isolator: &'static str, reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Error::Unenforceable { isolator, reason }
+    }
+
     /// Returns the system's error number, or zero for a rejection.
     pub fn errno(&self) -> i32 {
         match self {
@@ -65,11 +76,9 @@ impl Error {
     }
 }
 
-fn system_error(action: &'static str) -> impl Fn(std::io::Error) -> Error {
-    move |source| Error::System {
-        action: action.into(),
-        source,
-    }
+fn system_error(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Error {
+    let action = action.into();
+    move |source| Error::System { action, source }
 }
 
 /// The steps between the creation of the child process and its `execve`. The phases run in field order.
@@ -209,11 +218,6 @@ pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsol
     Ok(opened)
 }
 
-/// Raises the agent's open file limit, because it holds several descriptors per container.
-pub(crate) fn raise_open_files() {
-    let _original = rlimits::raise_open_files();
-}
-
 /// The usable isolators, and notes on the unavailable ones.
 #[derive(Debug, Default)]
 pub(crate) struct OpenedIsolators {
@@ -242,18 +246,12 @@ fn open_one(name: &str, config: &Config, cgroups: &Arc<Cgroups>) -> Result<Box<d
 }
 
 fn missing(isolator: &'static str) -> Error {
-    Error::Unenforceable {
-        isolator,
-        reason: "its cgroup controller was not opened".into(),
-    }
+    Error::unenforceable(isolator, "its cgroup controller was not opened")
 }
 
 /// Converts a path or string for the launch plan.
 fn c_string(field: &'static str, text: impl Into<Vec<u8>>) -> Result<CString, Error> {
-    CString::new(text).map_err(|_| Error::Rejected {
-        field,
-        reason: "must not contain a NUL character".into(),
-    })
+    CString::new(text).map_err(|_| Error::rejected(field, "must not contain a NUL character"))
 }
 
 fn kernel_version() -> Option<(u32, u32)> {
@@ -287,11 +285,7 @@ fn version_note(isolator: &'static str, controller: &dyn cgroups::Controller, te
         cgroups::Version::V1 => "cgroup v1",
         cgroups::Version::V2 => "cgroup v2",
     };
-    EnforcementNote {
-        isolator,
-        text: format!("{version}: {text}"),
-        enforced: true,
-    }
+    EnforcementNote::enforced(isolator, format!("{version}: {text}"))
 }
 
 #[cfg(test)]

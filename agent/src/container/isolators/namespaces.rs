@@ -6,10 +6,6 @@
 use super::{Error, Isolator, LaunchPlan};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
-/// `CLONE_NEWIPC` and `CLONE_NEWPID` (clone(2)).
-const NEW_IPC: u64 = 0x0800_0000;
-const NEW_PIDS: u64 = 0x2000_0000;
-
 #[derive(Debug)]
 pub(super) struct NamespacesIsolator;
 
@@ -19,18 +15,14 @@ impl Isolator for NamespacesIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        EnforcementNote {
-            isolator: "namespaces",
-            text: "pid and ipc namespaces".into(),
-            enforced: true,
-        }
+        EnforcementNote::enforced("namespaces", "pid and ipc namespaces")
     }
 
     fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         plan.pid_namespace = true;
-        plan.clone_flags |= NEW_IPC;
+        plan.clone_flags |= libc::CLONE_NEWIPC as u64;
         if container.image.as_ref().is_some_and(|image| image.is_pid_1) {
-            plan.clone_flags |= NEW_PIDS;
+            plan.clone_flags |= libc::CLONE_NEWPID as u64;
         }
         Ok(())
     }

@@ -33,10 +33,7 @@ pub(super) struct NetworkIsolator {
 
 impl NetworkIsolator {
     pub(super) fn new(cgroups: &Cgroups) -> Result<Self, Error> {
-        let unenforceable = |reason: String| Error::Unenforceable {
-            isolator: "network",
-            reason,
-        };
+        let unenforceable = |reason: String| Error::unenforceable("network", reason);
         let no_cgroup2 = "traffic is not counted: cgroup2 is not mounted";
         let unified = cgroups
             .unified

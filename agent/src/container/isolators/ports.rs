@@ -50,10 +50,7 @@ type Programs = Vec<OwnedFd>;
 
 impl PortsIsolator {
     pub(super) fn new(cgroups: &Cgroups) -> Result<Self, Error> {
-        let unenforceable = |reason: String| Error::Unenforceable {
-            isolator: "ports",
-            reason,
-        };
+        let unenforceable = |reason: String| Error::unenforceable("ports", reason);
         let no_cgroup2 = "cgroup2 is not mounted; mount it, for example on /sys/fs/cgroup/unified";
         let unified = cgroups
             .unified
@@ -93,7 +90,7 @@ impl PortsIsolator {
         }
         if ranges.len() > RANGES_MAX {
             let reason = format!("{} separate ranges exceed the limit of {RANGES_MAX}", ranges.len());
-            return Err(Error::Rejected { field: "ports", reason });
+            return Err(Error::rejected("ports", reason));
         }
         load(&ranges, self.allow, self.host_cookie)
             .map(Arc::new)

@@ -91,20 +91,14 @@ impl Isolator for RlimitsIsolator {
             true => "setrlimit: the task's limits, or else those that the agent was started with",
             false => "setrlimit: the task's limits, up to the agent's own hard limits (it lacks CAP_SYS_RESOURCE)",
         };
-        EnforcementNote {
-            isolator: "rlimits",
-            text: text.into(),
-            enforced: true,
-        }
+        EnforcementNote::enforced("rlimits", text)
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let requested = &container.confinement.rlimits;
         for limit in requested {
-            self.check(limit).map_err(|reason| Error::Rejected {
-                field: "rlimit_info",
-                reason,
-            })?;
+            self.check(limit)
+                .map_err(|reason| Error::rejected("rlimit_info", reason))?;
         }
         let sets_open_files = requested.iter().any(|limit| limit.resource == Resource::Nofile as u32);
         for limit in requested.iter().chain((!sets_open_files).then_some(&self.open_files)) {
@@ -119,7 +113,7 @@ impl Isolator for RlimitsIsolator {
 }
 
 /// Raises the agent's open file limit to the hard limit, once, and returns the original limit.
-pub(super) fn raise_open_files() -> ResourceLimit {
+pub(crate) fn raise_open_files() -> ResourceLimit {
     static ORIGINAL: OnceLock<ResourceLimit> = OnceLock::new();
     *ORIGINAL.get_or_init(|| {
         let original = getrlimit(Resource::Nofile);

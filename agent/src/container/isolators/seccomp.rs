@@ -110,9 +110,11 @@ pub(super) struct SeccompIsolator {
 
 impl SeccompIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
-        seccomp::available().map_err(|error| Error::Unenforceable {
-            isolator: "seccomp",
-            reason: format!("the kernel lacks seccomp filters (CONFIG_SECCOMP_FILTER): {error}"),
+        seccomp::available().map_err(|error| {
+            Error::unenforceable(
+                "seccomp",
+                format!("the kernel lacks seccomp filters (CONFIG_SECCOMP_FILTER): {error}"),
+            )
         })?;
         Ok(SeccompIsolator {
             unconfined_allowed: config.policy.unconfined,
@@ -139,20 +141,16 @@ impl Isolator for SeccompIsolator {
         if self.unconfined_allowed {
             text.push_str(", unless a task asks to be unconfined");
         }
-        EnforcementNote {
-            isolator: "seccomp",
-            text,
-            enforced: true,
-        }
+        EnforcementNote::enforced("seccomp", text)
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         if container.confinement.unconfined {
             if !self.unconfined_allowed {
-                return Err(Error::Rejected {
-                    field: "linux_info.seccomp.unconfined",
-                    reason: "tasks of this agent may not be unconfined; leave it unset".into(),
-                });
+                return Err(Error::rejected(
+                    "linux_info.seccomp.unconfined",
+                    "tasks of this agent may not be unconfined; leave it unset",
+                ));
             }
             return Ok(());
         }

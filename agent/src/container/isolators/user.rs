@@ -17,11 +17,7 @@ impl Isolator for UserIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        EnforcementNote {
-            isolator: "user",
-            text: "the task's user and groups, root only where allowed".into(),
-            enforced: true,
-        }
+        EnforcementNote::enforced("user", "the task's user and groups, root only where allowed")
     }
 
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {

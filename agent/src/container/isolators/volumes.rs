@@ -10,20 +10,18 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use libc::{RESOLVE_BENEATH, RESOLVE_IN_ROOT, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS};
 use proffer_images::MountPoint;
 use proffer_shim::plan::Step;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::{Config, Error, Isolator, LaunchPlan, c_string};
+use super::{Config, Error, Isolator, LaunchPlan, c_string, system_error};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
 use crate::storage::confined_path::{self, Destination};
 use crate::storage::file_modes;
 
-/// `RESOLVE_*` of openat2(2).
-const NO_MAGIC_LINKS: u64 = 0x02;
-const NO_LINKS: u64 = 0x04;
-const BENEATH: u64 = 0x08;
-const IN_ROOT: u64 = 0x10;
+/// Path resolution that stays under its directory and follows no symlinks (openat2(2)).
+const CONFINED: u64 = RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS;
 
 #[derive(Debug)]
 pub(super) struct VolumesIsolator {
@@ -34,10 +32,7 @@ impl VolumesIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
         let secrets = config.runtime_dir.join("secrets");
         let created = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
-        created.map_err(|source| Error::System {
-            action: format!("create {}", secrets.display()),
-            source,
-        })?;
+        created.map_err(system_error(format!("create {}", secrets.display())))?;
         Ok(VolumesIsolator { secrets })
     }
 
@@ -49,12 +44,12 @@ impl VolumesIsolator {
                 let allowed = allowed.canonicalize()?;
                 let path = resolve_on_host(&allowed, path)?;
                 // If a component of the checked path is swapped for a symlink, the launch fails.
-                (allowed, path, BENEATH | NO_LINKS)
+                (allowed, path, CONFINED)
             }
             VolumeSource::Sandbox { path } => {
                 let sandbox = Destination::open(&spec.sandbox, &spec.user)?;
                 sandbox.directory(path)?;
-                (spec.sandbox.clone(), path.clone(), BENEATH | NO_LINKS)
+                (spec.sandbox.clone(), path.clone(), CONFINED)
             }
             VolumeSource::Pod { path } => {
                 let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
@@ -62,13 +57,13 @@ impl VolumesIsolator {
                 if spec.image.is_some() {
                     share_in_pod(shared, path)?;
                 }
-                (shared.clone(), path.clone(), BENEATH | NO_LINKS)
+                (shared.clone(), path.clone(), CONFINED)
             }
             VolumeSource::Persistent { path } => {
                 let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
                     return Err(io::ErrorKind::NotFound.into());
                 };
-                (parent.to_owned(), name.into(), BENEATH | NO_LINKS)
+                (parent.to_owned(), name.into(), CONFINED)
             }
             VolumeSource::Secret(secret) => {
                 let directory = self.secrets.join(spec.id.as_str());
@@ -88,7 +83,7 @@ impl VolumesIsolator {
                     // For the user that the entry point switches to.
                     rustix::fs::fchmod(&file, Mode::from_raw_mode(0o444))?;
                 }
-                (directory, name, BENEATH | NO_LINKS)
+                (directory, name, CONFINED)
             }
         })
     }
@@ -136,12 +131,12 @@ fn inner_path(spec: &ContainerSpec, volume: &Volume) -> PathBuf {
 /// Returns a volume's target as a trusted directory, a path under it, and `RESOLVE_*` flags.
 fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
     match volume.target.strip_prefix("/") {
-        Ok(path) => (PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS),
-        Err(_) => (
-            spec.sandbox_in_container().to_owned(),
-            volume.target.clone(),
-            BENEATH | NO_LINKS,
+        Ok(path) => (
+            PathBuf::from("/"),
+            path.to_owned(),
+            RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS,
         ),
+        Err(_) => (spec.sandbox_in_container().to_owned(), volume.target.clone(), CONFINED),
     }
 }
 
@@ -200,11 +195,7 @@ impl Isolator for VolumesIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        EnforcementNote {
-            isolator: "volumes",
-            text: "nodev and nosuid mounts; symlinks cannot escape".into(),
-            enforced: true,
-        }
+        EnforcementNote::enforced("volumes", "nodev and nosuid mounts; symlinks cannot escape")
     }
 
     fn containers(&self) -> Vec<ContainerId> {
@@ -222,23 +213,20 @@ impl Isolator for VolumesIsolator {
             spec.volumes.iter().filter(encloses).count()
         });
         for (slot, volume) in volumes {
-            let system_error = |verb: &str| {
-                let action = format!("{verb} the volume {}", volume.target.display());
-                |source| Error::System { action, source }
-            };
+            let volume_error = |verb: &str| system_error(format!("{verb} the volume {}", volume.target.display()));
             let action = match &volume.source {
                 VolumeSource::Host { allowed, path } => format!("find {} for", allowed.join(path).display()),
                 _ => "create the source of".to_owned(),
             };
-            let (root, path, resolve) = self.source(spec, slot, volume).map_err(system_error(&action))?;
+            let (root, path, resolve) = self.source(spec, slot, volume).map_err(volume_error(&action))?;
             let is_directory = match &volume.source {
                 VolumeSource::Secret(_) => false,
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
                 VolumeSource::Host { .. } => std::fs::metadata(root.join(&path))
-                    .map_err(system_error(&action))?
+                    .map_err(volume_error(&action))?
                     .is_dir(),
             };
-            create_mount_point(spec, volume, is_directory).map_err(system_error("create a mount point for"))?;
+            create_mount_point(spec, volume, is_directory).map_err(volume_error("create a mount point for"))?;
             let (target_root, target, target_resolve) = target(spec, volume);
             let slot = slot as u32;
             plan.mount_sources.push(&Step::CloneMountBeneath {

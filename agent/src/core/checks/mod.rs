@@ -21,7 +21,7 @@ use proffer_proto::v1::task_status::Reason;
 use super::status_updates::{self, StatusDraft};
 use super::{Core, Effect, Phase, TaskName, Timestamp, terminate};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::checkpoint::{Checked, Launch, RecordBody};
+use crate::storage::checkpoint::record::{Checked, Launch, RecordBody};
 
 use definition::CheckDefinition;
 pub use definition::Probe;

@@ -76,10 +76,7 @@ fn dispatch(
         call,
     } = incoming;
     let kind = call.r#type();
-    let name = ExecutorName {
-        framework: call.framework_id.value,
-        executor: call.executor_id.value,
-    };
+    let name = ExecutorName::new(call.framework_id.value, call.executor_id.value);
     let executor = core
         .executors
         .get(&name)
@@ -136,17 +133,17 @@ fn authenticate(token: &str, container: Option<&ContainerId>, executor: &Executo
     let is_authenticated = match token {
         "" => container == Some(&executor.container),
         token => {
-            constant_time_eq(token, &executor.token)
+            constant_time_eq(token.as_bytes(), executor.token.as_bytes())
                 && container.is_none_or(|container| *container == executor.container)
         }
     };
     is_authenticated && !executor.is_pod()
 }
 
-fn constant_time_eq(token: &str, own: &str) -> bool {
-    let pairs = token.bytes().zip(own.bytes());
-    let differ = pairs.fold(0, |differ, (shown, own)| differ | (shown ^ own));
-    token.len() == own.len() && differ == 0
+/// Unlike the comparison in `proffer_identity`, this draws no random numbers, which the core must not do.
+pub(crate) fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
+    let difference = left.iter().zip(right).fold(0, |bits, (a, b)| bits | (a ^ b));
+    left.len() == right.len() && difference == 0
 }
 
 /// Handles a first or repeated subscription, and replays the events that the executor missed.
@@ -482,10 +479,7 @@ pub(in crate::core) fn detached(core: &mut Core, now: Timestamp, stream: u64) {
 
 /// Forwards a framework message to its executor, at most once.
 pub(in crate::core) fn message(core: &Core, message: FrameworkMessage, effects: &mut Vec<Effect>) {
-    let name = ExecutorName {
-        framework: message.framework_id.value,
-        executor: message.executor_id.value,
-    };
+    let name = ExecutorName::new(message.framework_id.value, message.executor_id.value);
     let Some(stream) = core.executors.get(&name).and_then(|executor| executor.stream) else {
         tracing::debug!(
             executor_id = name.executor,

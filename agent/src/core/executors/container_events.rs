@@ -29,11 +29,7 @@ pub(in crate::core) fn launched(
             effects.push(Effect::Watch(container));
         }
         (Ok(pid), Some(cause)) => {
-            executor.phase = Phase::Terminating(Termination {
-                pid,
-                cause,
-                kill_at: None,
-            });
+            executor.phase = Phase::Terminating(Termination::new(pid, cause, None));
             effects.push(Effect::Watch(container.clone()));
             effects.push(Effect::Destroy(container));
         }

@@ -23,10 +23,7 @@ pub(in crate::core) fn launch(
 ) {
     let (group, start) = (launch.group(), launch.start_executor());
     let Some(info) = launch.executor else { return };
-    let name = ExecutorName {
-        framework: framework_id.to_owned(),
-        executor: info.executor_id.value.clone(),
-    };
+    let name = ExecutorName::new(framework_id, &info.executor_id.value);
     let requested_count = launch.tasks.len();
     let is_new = |task: &v1::TaskInfo| !core.tasks.contains_key(&task_name(&name, &task.task_id.value));
     let tasks: Vec<v1::TaskInfo> = launch.tasks.into_iter().filter(is_new).collect();

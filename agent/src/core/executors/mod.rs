@@ -30,6 +30,7 @@ use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 use crate::storage::checkpoint::state::SavedExecutor;
 
+pub(crate) use call::constant_time_eq;
 pub use call::{ExecutorCall, Rejection, RejectionKind};
 
 pub(super) use call::{call, detached, message};
@@ -127,11 +128,9 @@ impl Executor {
         let mut executor = Self::new(saved.launch.info, saved.launch.container, saved.launch.token);
         executor.subscribed = true;
         if !executor.is_pod() {
-            let termination = saved.termination.map(|(at, cause)| Termination {
-                pid: 0,
-                cause,
-                kill_at: Some(Timestamp(at)),
-            });
+            let termination = saved
+                .termination
+                .map(|(at, cause)| Termination::new(0, cause, Some(Timestamp(at))));
             executor.phase = Phase::Recovering { termination };
         }
         executor
@@ -185,10 +184,7 @@ impl Membership {
     pub(super) fn find(core: &Core, name: &TaskName) -> Option<Self> {
         let task = core.tasks.get(name)?;
         Some(Self {
-            executor: ExecutorName {
-                framework: name.framework.clone(),
-                executor: task.executor.clone()?,
-            },
+            executor: ExecutorName::new(&name.framework, task.executor.clone()?),
             task: name.task.clone(),
             group: task.group.clone(),
         })
@@ -201,10 +197,7 @@ pub(super) fn link_tasks(core: &mut Core, effects: &mut Vec<super::Effect>) {
         let Some(executor) = task.executor.clone().filter(|_| task.is_alive()) else {
             continue;
         };
-        let executor = ExecutorName {
-            framework: name.framework.clone(),
-            executor,
-        };
+        let executor = ExecutorName::new(&name.framework, executor);
         if let Some(executor) = core.executors.get_mut(&executor) {
             executor.tasks.insert(name.task.clone());
         }
@@ -286,8 +279,5 @@ impl Core {
 }
 
 fn task_name(executor: &ExecutorName, task: &str) -> TaskName {
-    TaskName {
-        framework: executor.framework.clone(),
-        task: task.to_owned(),
-    }
+    TaskName::new(&executor.framework, task)
 }

@@ -11,6 +11,7 @@ use super::super::{
     terminate as tasks,
 };
 use super::{Membership, Phase, call, task_name};
+use crate::core::to_duration;
 use crate::storage::checkpoint::record::{Cause, ExecutorTermination, RecordBody};
 
 /// Handles a shutdown request from the framework. For a command task, it kills the task.
@@ -20,10 +21,7 @@ pub(in crate::core) fn shutdown(
     shutdown: ShutdownExecutor,
     effects: &mut Vec<Effect>,
 ) {
-    let name = ExecutorName {
-        framework: shutdown.framework_id.value,
-        executor: shutdown.executor_id.value,
-    };
+    let name = ExecutorName::new(shutdown.framework_id.value, shutdown.executor_id.value);
     if core.executors.contains_key(&name) {
         return shut_down(core, now, &name, Cause::ExecutorShutDown, effects);
     }
@@ -55,9 +53,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
         return;
     };
     let requested = executor.info.shutdown_grace_period;
-    let grace = requested.map_or(core.settings.executors.shutdown_grace, |grace| {
-        Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
-    });
+    let grace = requested.map_or(core.settings.executors.shutdown_grace, to_duration);
     let kill_at = now.after(grace);
     match &mut executor.phase {
         Phase::Pod => {
@@ -75,19 +71,11 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
             effects.push(Effect::CancelLaunch(executor.container.clone()));
         }
         Phase::Recovering { termination } => {
-            termination.get_or_insert(Termination {
-                pid: 0,
-                cause,
-                kill_at: Some(kill_at),
-            });
+            termination.get_or_insert(Termination::new(0, cause, Some(kill_at)));
             effects.push(checkpoint(name, cause, kill_at));
         }
         Phase::Running { pid } => {
-            executor.phase = Phase::Terminating(Termination {
-                pid: *pid,
-                cause,
-                kill_at: Some(kill_at),
-            });
+            executor.phase = Phase::Terminating(Termination::new(*pid, cause, Some(kill_at)));
             effects.push(checkpoint(name, cause, kill_at));
             effects.push(match executor.stream {
                 Some(stream) => call::shut_down(stream),
@@ -121,11 +109,7 @@ fn destroy(core: &mut Core, now: Timestamp, name: &ExecutorName, pid: u32, cause
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    executor.phase = Phase::Terminating(Termination {
-        pid,
-        cause,
-        kill_at: None,
-    });
+    executor.phase = Phase::Terminating(Termination::new(pid, cause, None));
     let container = executor.container.clone();
     effects.push(checkpoint(name, cause, now));
     effects.push(Effect::Destroy(container));
@@ -149,11 +133,7 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
             cause,
             kill_at: Some(at),
         }) if at <= now => {
-            executor.phase = Phase::Terminating(Termination {
-                pid,
-                cause,
-                kill_at: None,
-            });
+            executor.phase = Phase::Terminating(Termination::new(pid, cause, None));
             effects.push(Effect::Destroy(executor.container.clone()));
         }
         Phase::Running { pid } if subscription_overdue => {

@@ -9,7 +9,7 @@ use proffer_proto::{permissions, v1};
 
 use super::{Launcher, invalid};
 use crate::container::images;
-use crate::core::{LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::core::{LaunchFailure, LaunchRequest, ResourceShare, Start, to_duration};
 use crate::launch::failure::unauthorized;
 use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
 use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
@@ -143,7 +143,7 @@ impl Launcher {
             role,
             sandbox: &path,
             user: &user,
-            user_name: user_name,
+            user_name,
             root_allowed: config.allow_root_tasks,
             confinement: &confinement,
             devices: &config.policy.devices,
@@ -180,9 +180,7 @@ impl Launcher {
             None => self.endpoint.address.clone(),
         };
         let timeouts = &self.config.executors;
-        let grace = info.shutdown_grace_period.map_or(timeouts.shutdown_grace, |grace| {
-            Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
-        });
+        let grace = info.shutdown_grace_period.map_or(timeouts.shutdown_grace, to_duration);
         let mut variables = vec![
             ("MESOS_AGENT_ENDPOINT", address.clone()),
             ("MESOS_SLAVE_PID", format!("slave(1)@{address}")),

@@ -15,22 +15,19 @@ use tokio_rustls::client::TlsStream;
 /// Performs the handshake.
 pub(super) async fn handshake(stream: TcpStream, host: IpAddr) -> io::Result<TlsStream<TcpStream>> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-    let config = match CONFIG.get() {
-        Some(config) => Arc::clone(config),
-        None => Arc::clone(CONFIG.get_or_init(|| Arc::new(config_of(Arc::new(ring::default_provider()))))),
-    };
-    TlsConnector::from(config)
+    let config = CONFIG.get_or_init(|| Arc::new(client_config(Arc::new(ring::default_provider()))));
+    TlsConnector::from(Arc::clone(config))
         .connect(ServerName::IpAddress(host.into()), stream)
         .await
 }
 
-fn config_of(provider: Arc<CryptoProvider>) -> ClientConfig {
-    let anyone = Arc::new(NoVerification(Arc::clone(&provider)));
+fn client_config(provider: Arc<CryptoProvider>) -> ClientConfig {
+    let verifier = Arc::new(NoVerification(Arc::clone(&provider)));
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("the provider has suites for the versions that are on by default")
         .dangerous()
-        .with_custom_certificate_verifier(anyone)
+        .with_custom_certificate_verifier(verifier)
         .with_no_client_auth()
 }
 

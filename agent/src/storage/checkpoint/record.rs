@@ -266,3 +266,17 @@ impl From<RecordBody> for Record {
         Self { body: Some(body) }
     }
 }
+
+impl TaskName {
+    pub fn new(framework: impl Into<String>, task: impl Into<String>) -> Self {
+        let (framework, task) = (framework.into(), task.into());
+        Self { framework, task }
+    }
+}
+
+impl ExecutorName {
+    pub fn new(framework: impl Into<String>, executor: impl Into<String>) -> Self {
+        let (framework, executor) = (framework.into(), executor.into());
+        Self { framework, executor }
+    }
+}

@@ -81,10 +81,7 @@ impl SavedState {
             }
             Some(RecordBody::Update(update)) => {
                 let task = update.status.task_id.value.clone();
-                if let Some(task) = self.tasks.get_mut(&TaskName {
-                    framework: update.framework,
-                    task,
-                }) {
+                if let Some(task) = self.tasks.get_mut(&TaskName::new(update.framework, task)) {
                     task.updates.push_back(update.status);
                 }
             }
@@ -120,10 +117,7 @@ impl SavedState {
                 self.remove_framework_if_unused(&name.framework);
             }
             Some(RecordBody::Executor(launch)) => {
-                let name = ExecutorName {
-                    framework: launch.framework.clone(),
-                    executor: launch.info.executor_id.value.clone(),
-                };
+                let name = ExecutorName::new(&launch.framework, &launch.info.executor_id.value);
                 self.executors.insert(
                     name,
                     SavedExecutor {
@@ -201,14 +195,8 @@ pub(crate) fn has_tasks_or_executors<T, E>(
     executors: &BTreeMap<ExecutorName, E>,
 ) -> bool {
     // The smallest keys of this framework.
-    let task = TaskName {
-        framework: framework.to_owned(),
-        task: String::new(),
-    };
-    let executor = ExecutorName {
-        framework: framework.to_owned(),
-        executor: String::new(),
-    };
+    let task = TaskName::new(framework, "");
+    let executor = ExecutorName::new(framework, "");
     let task = tasks.range(task..).next();
     let executor = executors.range(executor..).next();
     task.is_some_and(|(name, _)| name.framework == framework)
@@ -225,10 +213,7 @@ pub(crate) fn remember_uuid(acknowledged_uuids: &mut Vec<Vec<u8>>, uuid: Vec<u8>
 
 impl SavedTask {
     fn name(&self) -> TaskName {
-        TaskName {
-            framework: self.launch.framework.clone(),
-            task: self.launch.task.task_id.value.clone(),
-        }
+        TaskName::new(&self.launch.framework, &self.launch.task.task_id.value)
     }
 }
 
@@ -238,10 +223,7 @@ mod tests {
 
     #[test]
     fn compaction_keeps_the_image() {
-        let name = TaskName {
-            framework: "f".into(),
-            task: "t".into(),
-        };
+        let name = TaskName::new("f", "t");
         let mut saved = SavedState::default();
         let status = v1::TaskStatus {
             task_id: v1::TaskId { value: "t".into() },
@@ -295,10 +277,7 @@ mod tests {
             saved.tasks[&name].launch.acknowledged,
             Some(v1::TaskState::TaskRunning.into())
         );
-        let executor = ExecutorName {
-            framework: "f".into(),
-            executor: "e".into(),
-        };
+        let executor = ExecutorName::new("f", "e");
         let bodies = [
             RecordBody::Executor(ExecutorLaunch {
                 framework: "f".into(),

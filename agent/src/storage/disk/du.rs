@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::timeout::{Duration, Instant};
+use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
@@ -96,7 +96,10 @@ fn add_usage(
             Err(Errno::NOENT) => continue,
             result => result?,
         };
-        if status.st_nlink > 1 && !FileType::from_raw_mode(status.st_mode).is_dir() && !seen_inodes.insert(status.st_ino) {
+        if status.st_nlink > 1
+            && !FileType::from_raw_mode(status.st_mode).is_dir()
+            && !seen_inodes.insert(status.st_ino)
+        {
             continue;
         }
         let bytes = u64::try_from(status.st_blocks).unwrap_or(0).saturating_mul(BLOCK_BYTES);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::container::isolators::Error;
+use crate::container::isolators::{Error, system_error};
 use crate::spec::{ContainerId, DeviceUnit};
 
 /// How long a launch waits for the devices of an exited container. An exit is reported before its devices are released.
@@ -70,10 +70,7 @@ impl DeviceAssignments {
                 Err(reason) => {
                     let now = Instant::now();
                     if now >= deadline {
-                        return Err(Error::Rejected {
-                            field: "devices",
-                            reason,
-                        });
+                        return Err(Error::rejected("devices", reason));
                     }
                     self.released.wait_until(&mut assigned, deadline);
                 }
@@ -85,10 +82,8 @@ impl DeviceAssignments {
         if unchanged {
             return Ok(units);
         }
-        self.write(container, &units).map_err(|source| Error::System {
-            action: "checkpoint the device assignment".into(),
-            source,
-        })?;
+        self.write(container, &units)
+            .map_err(system_error("checkpoint the device assignment"))?;
         assigned.insert(container.clone(), units.clone());
         self.released.notify_all();
         Ok(units)

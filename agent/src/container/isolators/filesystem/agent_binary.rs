@@ -5,16 +5,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use libc::{RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS};
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::TMP_NAME;
-use crate::container::isolators::{Error, LaunchPlan, c_string};
+use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
 use crate::spec::ContainerSpec;
 use crate::storage::confined_path::Destination;
-
-/// `RESOLVE_*` of openat2(2).
-const NO_LINKS: u64 = 0x04;
-const BENEATH: u64 = 0x08;
 
 /// Returns the binary's path relative to `/tmp`, if it is there.
 pub(super) fn path_under_tmp() -> Option<PathBuf> {
@@ -28,12 +25,12 @@ pub(super) fn mount_into(program: &Path, container: &ContainerSpec, plan: &mut L
     if !Path::new("/tmp").join(program).is_file() {
         return Ok(());
     }
-    create_mount_point(program, container).map_err(|source| Error::System {
-        action: format!("create a mount point for {} in the sandbox", program.display()),
-        source,
-    })?;
+    create_mount_point(program, container).map_err(system_error(format!(
+        "create a mount point for {} in the sandbox",
+        program.display()
+    )))?;
     let path = c_string("program", program.as_os_str().as_encoded_bytes())?;
-    let (slot, root, resolve) = (OWN_SLOT, c"/tmp", BENEATH | NO_LINKS);
+    let (slot, root, resolve) = (OWN_SLOT, c"/tmp", RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS);
     plan.mount_sources.push(&Step::CloneMountBeneath {
         slot,
         root,

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use libc::{MS_NODEV, MS_NOEXEC, MS_NOSUID};
 use proffer_shim::plan::{Step, Steps};
 use rustix::fs::{AtFlags, FileType, Mode, chmodat, makedev, mkdirat, mknodat, symlinkat};
 use rustix::io::Errno;
@@ -21,11 +22,6 @@ use rustix::mount::{
 
 use super::DeviceNode;
 use crate::spec::ContainerSpec;
-
-/// `MS_*` of mount(2).
-const NO_SUID: u64 = 2;
-const NO_DEVICES: u64 = 4;
-const NO_EXEC: u64 = 8;
 
 const DEVICES: [(&CStr, u32, u32); 6] = [
     (c"/dev/null", 1, 3),
@@ -87,17 +83,17 @@ impl Dev {
             devices.iter().for_each(|device| push_device(steps, device));
         }
         let terminals = options(format!("newinstance,ptmxmode=0666,mode=0620,gid={}", host_id(TTY_GID)));
-        steps.push(&mount(c"devpts", c"/dev/pts", NO_SUID | NO_EXEC, &terminals));
-        steps.push(&mount(c"tmpfs", c"/dev/shm", NO_SUID | NO_DEVICES, c"mode=1777"));
+        steps.push(&mount(c"devpts", c"/dev/pts", MS_NOSUID | MS_NOEXEC, &terminals));
+        steps.push(&mount(c"tmpfs", c"/dev/shm", MS_NOSUID | MS_NODEV, c"mode=1777"));
         if self.mqueue {
-            steps.push(&mount(c"mqueue", c"/dev/mqueue", NO_SUID | NO_DEVICES | NO_EXEC, c""));
+            steps.push(&mount(c"mqueue", c"/dev/mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, c""));
         }
     }
 }
 
 /// Adds the steps that build a private `/dev`.
 fn push_private_dev(steps: &mut Steps, options: &CStr) {
-    steps.push(&mount(c"tmpfs", c"/dev", NO_SUID | NO_EXEC, options));
+    steps.push(&mount(c"tmpfs", c"/dev", MS_NOSUID | MS_NOEXEC, options));
     for (path, major, minor) in DEVICES {
         steps.push(&Step::Device {
             path,

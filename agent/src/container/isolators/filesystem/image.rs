@@ -7,25 +7,18 @@
 use std::ffi::CStr;
 use std::path::Path;
 
+use libc::{MS_NOSUID, RESOLVE_IN_ROOT, RESOLVE_NO_MAGICLINKS};
 use proffer_images::HOST_NAME_FILES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
-use super::NO_SUID;
-use crate::container::isolators::{Error, LaunchPlan, c_string};
+use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
 use crate::spec::{ContainerSpec, ImageRoot};
-
-/// `RESOLVE_*` of openat2(2).
-const NO_MAGIC_LINKS: u64 = 0x02;
-const IN_ROOT: u64 = 0x10;
 
 /// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
     image
         .create_writable_layer(&container.sandbox)
-        .map_err(|source| Error::System {
-            action: "create the writable layer of the image".into(),
-            source,
-        })?;
+        .map_err(system_error("create the writable layer of the image"))?;
     let mut attached = vec![("sys", "sys", true)];
     let names = HOST_NAME_FILES
         .into_iter()
@@ -52,7 +45,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
             slot,
             root: c"/",
             path: &c_string("image", *to)?,
-            resolve: IN_ROOT | NO_MAGIC_LINKS,
+            resolve: RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS,
             read_only: *read_only,
             shifted: false,
         });
@@ -77,7 +70,7 @@ fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut L
         source: c"overlay",
         target: root,
         kind: c"overlay",
-        flags: NO_SUID,
+        flags: MS_NOSUID,
         data: &c_string("image", options)?,
     });
     Ok(())
