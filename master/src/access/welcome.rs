@@ -35,7 +35,7 @@ pub struct Cluster<'a> {
 
 /// Formats the message. It contains join tokens, so print it to a terminal and never log it.
 pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> String {
-    let token = |kind, within: Duration, uses| {
+    let token = |kind, ttl: Duration, uses| {
         let token = JoinToken::new(kind, Some(now + ttl), uses).sign(authority);
         token.to_string()
     };
