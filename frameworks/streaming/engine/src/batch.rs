@@ -93,3 +93,13 @@ pub fn rejected_schema() -> SchemaRef {
         Field::new("at", EVENT_TIME, false),
     ]))
 }
+
+/// Builds a batch with an explicit row count, which a batch without columns needs.
+pub(crate) fn batch_with_rows(
+    schema: &SchemaRef,
+    columns: Vec<arrow_array::ArrayRef>,
+    rows: usize,
+) -> Result<RecordBatch, arrow_schema::ArrowError> {
+    let options = arrow_array::RecordBatchOptions::new().with_row_count(Some(rows));
+    RecordBatch::try_new_with_options(schema.clone(), columns, &options)
+}

@@ -152,8 +152,7 @@ mod tests {
     use arrow_array::{Int64Array, StringArray, TimestampMillisecondArray};
 
     use super::*;
-    use crate::batch::DataType;
-    use crate::batch::{EVENT_TIME, Field, Schema};
+    use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 
     #[test]
     fn columns_are_as_wide_as_what_is_in_them_and_no_value_takes_two_lines() {

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use arrow_array::{
     ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array,
-    RecordBatchOptions, StringArray, Time64MicrosecondArray, TimestampMillisecondArray,
+    StringArray, Time64MicrosecondArray, TimestampMillisecondArray,
 };
 use arrow_buffer::{BooleanBufferBuilder, NullBuffer, OffsetBuffer};
 
 use super::json_nested;
 use super::patterns::Patterns;
 use super::text::{self, Timestamps};
-use crate::batch::type_name;
-use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit};
+use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit, batch_with_rows, type_name};
 use crate::calendar::{DAY, TimePattern};
 use crate::options::OptionError;
 use crate::read_result::DecodeError;
@@ -170,8 +169,7 @@ impl BatchBuilder {
     pub(crate) fn take(&mut self) -> RecordBatch {
         let rows = std::mem::take(&mut self.rows);
         let columns = self.columns.iter_mut().map(|column| column.take(rows)).collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options)
+        batch_with_rows(&self.schema, columns, rows)
             .expect("each column has the type of its field, and a value in every row")
     }
 }

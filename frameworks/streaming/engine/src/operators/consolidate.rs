@@ -13,6 +13,7 @@ use arrow_select::take::take_record_batch;
 
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT, UPDATE_AFTER, UPDATE_BEFORE};
+use crate::operators::batches::columns_of;
 use crate::operators::groups::{RowFormat, in_schema_order};
 use crate::operators::{Operator, OperatorError, Output};
 
@@ -55,11 +56,7 @@ impl KeyedRowFormat {
 
     /// Encodes the rows of a batch, and their keys.
     fn rows(&self, batch: &RecordBatch) -> (arrow_row::Rows, Option<arrow_row::Rows>) {
-        let columns: Vec<ArrayRef> = self
-            .columns
-            .iter()
-            .map(|&column| Arc::clone(batch.column(column)))
-            .collect();
+        let columns = columns_of(batch, &self.columns);
         let keys = self.key.as_ref().map(|key| key.rows(&columns[..self.count]));
         (self.all.rows(&columns), keys)
     }

@@ -9,14 +9,15 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
+use arrow_array::{BooleanArray, Int64Array, RecordBatch};
 use arrow_select::filter::filter_record_batch;
 
 use crate::batch::{DataType, SchemaRef};
 use crate::key;
-use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::Groups;
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
@@ -57,8 +58,7 @@ impl FirstRows {
         number: bool,
         ttl_ms: Option<i64>,
     ) -> FirstRows {
-        let data_type = |&key: &usize| input.field(key).data_type().clone();
-        let key_types: Vec<DataType> = keys.iter().map(data_type).collect();
+        let key_types = types_of(input, keys);
         FirstRows {
             schema,
             keys: keys.to_vec(),
@@ -77,16 +77,9 @@ impl FirstRows {
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(cutoff) = expiry.cutoff() else { return };
-        for (slot, first_seen) in (0..).zip(&mut self.first_seen) {
-            if *first_seen == UNKNOWN {
-                *first_seen = expiry.now();
-            } else if *first_seen != DELETED && *first_seen <= cutoff {
-                *first_seen = DELETED;
-                self.changed.push(slot);
-                self.expired_count += 1;
-            }
-        }
+        let expired = expiry.take_expired(&mut self.first_seen);
+        self.expired_count += expired.len();
+        self.changed.extend(expired);
     }
 
     /// Drops expired keys once they are the majority. Call only directly after a snapshot.
@@ -108,8 +101,8 @@ impl FirstRows {
         (self.groups, self.first_seen, self.expired_count) = (groups, first_seen, 0);
     }
 
-    fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.groups.get(reader)? as usize;
+    fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let slot = self.groups.deserialize(reader)? as usize;
         self.first_seen.resize(self.groups.len(), DELETED);
         self.first_seen[slot] = reader.u32()?;
         Some(())
@@ -122,7 +115,7 @@ impl Operator for FirstRows {
             return Ok(());
         }
         key::hashes(&batch, &self.keys, &mut self.hashes);
-        let keys: Vec<ArrayRef> = self.keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
+        let keys = columns_of(&batch, &self.keys);
         let old_group_count = self.groups.len();
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
         self.first_seen.resize(self.groups.len(), DELETED);
@@ -141,11 +134,7 @@ impl Operator for FirstRows {
             true => filter_record_batch(&batch, &BooleanArray::from(is_first)).map_err(OperatorError::arrow)?,
             false => batch,
         };
-        let mut columns: Vec<ArrayRef> = self
-            .columns
-            .iter()
-            .map(|&column| Arc::clone(first.column(column)))
-            .collect();
+        let mut columns = columns_of(&first, &self.columns);
         if self.number {
             columns.push(Arc::new(Int64Array::from(vec![1; first.num_rows()])));
         }
@@ -174,17 +163,10 @@ impl Operator for FirstRows {
             false => changed,
         };
         writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
-        let group = |slot: u32| key::group(self.groups.hash(slot as usize));
-        let mut slots: Vec<(u16, u32)> = slots.into_iter().map(|slot| (group(slot), slot)).collect();
-        sort_by_group(&mut slots);
-        for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(slots[0].0, |bytes| {
-                for (_, slot) in slots {
-                    self.groups.put(*slot as usize, bytes);
-                    bytes.extend_from_slice(&self.first_seen[*slot as usize].to_le_bytes());
-                }
-            });
-        }
+        write_blocks(writer, &self.groups.by_key_group(slots), &[], |slot, bytes| {
+            self.groups.serialize(slot as usize, bytes);
+            bytes.extend_from_slice(&self.first_seen[slot as usize].to_le_bytes());
+        });
         self.compact();
         Ok(())
     }
@@ -194,10 +176,7 @@ impl Operator for FirstRows {
             return Err(crate::operators::restore::newer_version());
         }
         restore::blocks(part, |reader| {
-            while !reader.is_empty() {
-                self.get(reader)?;
-            }
-            Some(())
+            restore::entries(reader, |reader| self.deserialize(reader))
         })?;
         self.expired_count = self
             .first_seen

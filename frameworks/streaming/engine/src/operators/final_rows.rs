@@ -8,11 +8,10 @@
 //! ```
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
-use arrow_array::{RecordBatch, RecordBatchOptions};
+use arrow_array::RecordBatch;
 
-use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
+use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operators::groups::RowFormat;
@@ -48,9 +47,8 @@ pub struct FinalRows {
 impl FinalRows {
     /// Creates the operator. It emits rows of `schema`, and its input is partitioned by the columns `route`.
     pub fn new(schema: SchemaRef, route: Vec<usize>) -> FinalRows {
-        let types = schema.fields().iter().map(|field| (field.data_type().clone(), false));
         FinalRows {
-            format: RowFormat::new(types),
+            format: RowFormat::for_schema(&schema),
             schema,
             route,
             rows: HashMap::new(),
@@ -75,7 +73,7 @@ impl FinalRows {
         self.rows.insert(row.into(), state);
     }
 
-    fn get(&mut self, group: KeyGroup, block: &[u8]) -> Option<()> {
+    fn deserialize(&mut self, group: KeyGroup, block: &[u8]) -> Option<()> {
         let mut reader = Reader(block);
         while !reader.is_empty() {
             let row = reader.bytes()?;
@@ -119,9 +117,8 @@ impl Operator for FinalRows {
             .flat_map(|(row, count)| std::iter::repeat_n(&**row, (*count).max(0) as usize));
         let expanded: Vec<&[u8]> = expanded.collect();
         for rows in expanded.chunks(ROWS_MAX) {
-            let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let columns = self.format.columns(rows.iter().copied());
-            let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options);
+            let batch = batch_with_rows(&self.schema, columns, rows.len());
             output.emit(batch.map_err(OperatorError::arrow)?);
         }
         Ok(())
@@ -172,7 +169,7 @@ impl Operator for FinalRows {
             return Err(crate::operators::restore::newer_version());
         }
         for (group, block) in &part.blocks {
-            self.get(*group, block).ok_or_else(corrupt_state)?;
+            self.deserialize(*group, block).ok_or_else(corrupt_state)?;
         }
         Ok(())
     }

@@ -9,8 +9,9 @@ use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, new_null_array};
 use arrow_row::{RowConverter, SortField};
 use hashbrown::HashTable;
 
-use crate::batch::{DataType, EVENT_TIME};
-use crate::key;
+use crate::batch::{DataType, EVENT_TIME, SchemaRef};
+use crate::key::{self, KeyGroup};
+use crate::operators::snapshot::sort_by_group;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 
@@ -107,6 +108,19 @@ impl Groups {
         }
     }
 
+    /// Pairs slots with their key groups, and sorts them by those.
+    pub(crate) fn by_key_group(&self, slots: impl IntoIterator<Item = u32>) -> Vec<(KeyGroup, u32)> {
+        let with_group = |slot: u32| (key::group(self.hash(slot as usize)), slot);
+        let mut slots = slots.into_iter().map(with_group).collect();
+        sort_by_group(&mut slots);
+        slots
+    }
+
+    /// The slots that a snapshot must write, by key group: all for a base, otherwise the changed ones.
+    pub(crate) fn slots_to_write(&self, changed: &[bool], is_base: bool) -> Vec<(KeyGroup, u32)> {
+        self.by_key_group((0..changed.len() as u32).filter(|&slot| is_base || changed[slot as usize]))
+    }
+
     /// The key columns for `slots`.
     pub(crate) fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         match &self.0 {
@@ -117,7 +131,7 @@ impl Groups {
     }
 
     /// Serializes the key of a group.
-    pub(crate) fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    pub(crate) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         match &self.0 {
             Table::NoKey { .. } => {}
             Table::Integer(numbers) => {
@@ -133,7 +147,7 @@ impl Groups {
     }
 
     /// Deserializes a key, inserts it if it is missing, and returns its slot.
-    pub(crate) fn get(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
+    pub(crate) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
         match &mut self.0 {
             Table::NoKey { seen } => {
                 *seen = true;
@@ -445,6 +459,26 @@ impl RowFormat {
         }
     }
 
+    /// The ascending format of all columns of a schema.
+    pub(crate) fn for_schema(schema: &SchemaRef) -> RowFormat {
+        RowFormat::new(schema.fields().iter().map(|field| (field.data_type().clone(), false)))
+    }
+
+    /// The format that sorts by `order`, and breaks ties by the rest of the first `width` columns. Also returns its
+    /// column order.
+    pub(crate) fn sorted(schema: &SchemaRef, order: &[(usize, Descending)], width: usize) -> (RowFormat, Vec<usize>) {
+        let (mut columns, mut types) = (Vec::new(), Vec::new());
+        let order = order.iter().map(|(column, descending)| (*column, descending.0));
+        for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
+            // Only the first mention of a column affects the order.
+            if !columns.contains(&column) {
+                columns.push(column);
+                types.push((schema.field(column).data_type().clone(), descending));
+            }
+        }
+        (RowFormat::new(types), columns)
+    }
+
     pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::Rows {
         self.converter
             .convert_columns(columns)
@@ -467,19 +501,6 @@ impl RowFormat {
             .collect();
         self.rows(&columns).row(0).as_ref().into()
     }
-}
-
-/// The (column, descending) pairs for a [`RowFormat`] that sorts by `order`, and breaks ties by all other columns.
-pub(crate) fn sort_columns(order: &[(usize, Descending)], width: usize) -> Vec<(usize, bool)> {
-    let mut columns: Vec<(usize, bool)> = Vec::new();
-    let order = order.iter().map(|(column, descending)| (*column, descending.0));
-    for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
-        // Only the first mention of a column affects the order.
-        if columns.iter().all(|(existing, _)| *existing != column) {
-            columns.push((column, descending));
-        }
-    }
-    columns
 }
 
 /// Restores the schema order of `values`, which were decoded in the order `columns`.
@@ -522,9 +543,9 @@ mod tests {
         let (mut read, mut adopted) = (Groups::new(types), Groups::new(types));
         for slot in (0..groups.len()).rev() {
             let mut bytes = Vec::new();
-            groups.put(slot, &mut bytes);
+            groups.serialize(slot, &mut bytes);
             let mut reader = Reader(&bytes);
-            let same = read.get(&mut reader).unwrap();
+            let same = read.deserialize(&mut reader).unwrap();
             assert!(reader.is_empty());
             assert_eq!(read.columns(&[same]), groups.columns(&[slot as u32]));
             assert_eq!(read.hash(same as usize), groups.hash(slot));

@@ -1,6 +1,7 @@
 //! The [`Operator`] trait, and the operators that execute a plan.
 
 pub mod aggregate;
+mod batches;
 pub mod consolidate;
 pub mod deduplicate;
 pub mod final_rows;
@@ -12,6 +13,7 @@ pub(crate) mod restore;
 pub(crate) mod row_buffer;
 pub(crate) mod row_codec;
 pub mod session;
+mod snapshot;
 pub mod stateless;
 #[cfg(test)]
 pub(crate) mod testing;

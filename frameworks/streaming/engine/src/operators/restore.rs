@@ -23,3 +23,19 @@ pub(crate) fn blocks(
 pub(crate) fn newer_version() -> OperatorError {
     OperatorError("failed to restore state: the snapshot was written by a newer version".to_owned())
 }
+
+/// Calls `read` for each entry of a block, until the block is consumed.
+pub(crate) fn entries<'a>(reader: &mut Reader<'a>, mut read: impl FnMut(&mut Reader<'a>) -> Option<()>) -> Option<()> {
+    while !reader.is_empty() {
+        read(reader)?;
+    }
+    Some(())
+}
+
+/// Checks the version byte in the common blocks. Returns true for the older format, which has other common blocks.
+pub(crate) fn check_version(part: &Part<'_>, version: u8) -> Result<bool, OperatorError> {
+    match part.common.iter().any(|block| block.len() == 1 && block[0] != version) {
+        true => Err(newer_version()),
+        false => Ok(part.common.iter().any(|block| block.len() != 1)),
+    }
+}

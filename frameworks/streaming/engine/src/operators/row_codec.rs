@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 
-use super::aggregate::pane::sort_by_group;
 use super::groups::RowFormat;
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::OperatorError;
+use crate::operators::snapshot::{sort_by_group, write_blocks};
 use crate::state::Writer;
 use crate::state::codec::put_bytes;
 
@@ -21,16 +21,16 @@ pub(crate) struct RowCodec {
 
 impl RowCodec {
     pub(crate) fn new(schema: &SchemaRef) -> RowCodec {
-        let types = schema.fields().iter().map(|field| (field.data_type().clone(), false));
         RowCodec {
             schema: Arc::clone(schema),
-            format: RowFormat::new(types),
+            format: RowFormat::for_schema(schema),
         }
     }
 
-    /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `write_prefix` writes a prefix for
+    /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `write_prefix` writes a
+    /// prefix for
     /// each row.
-    pub(crate) fn put(
+    pub(crate) fn serialize(
         &self,
         batch: &RecordBatch,
         hashes: &[u64],
@@ -41,15 +41,10 @@ impl RowCodec {
         let mut order: Vec<(u16, u32)> = hashes.iter().map(|&hash| key::group(hash)).zip(0..).collect();
         sort_by_group(&mut order);
         let rows = self.format.rows(batch.columns());
-        for rows_of_group in order.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(rows_of_group[0].0, |bytes| {
-                bytes.push(tag);
-                for (_, row) in rows_of_group {
-                    write_prefix(*row as usize, bytes);
-                    put_bytes(bytes, rows.row(*row as usize).as_ref());
-                }
-            });
-        }
+        write_blocks(writer, &order, &[tag], |row, bytes| {
+            write_prefix(row as usize, bytes);
+            put_bytes(bytes, rows.row(row as usize).as_ref());
+        });
     }
 
     /// Decodes rows that were read with [`crate::state::codec::Reader::bytes`].

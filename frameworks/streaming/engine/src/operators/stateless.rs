@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{ArrayRef, Int8Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray, UInt32Array};
+use arrow_array::{ArrayRef, Int8Array, RecordBatch, TimestampMillisecondArray};
 use arrow_select::filter::filter_record_batch;
-use arrow_select::take::take_record_batch;
 
 use super::aggregate::slices::Slices;
-use crate::batch::SchemaRef;
+use crate::batch::{SchemaRef, batch_with_rows};
 use crate::changes;
 use crate::expr::Expr;
+use crate::operators::batches::take_rows;
 use crate::operators::{Operator, OperatorError, Output};
 
 /// Keeps the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
@@ -129,8 +129,7 @@ impl Operator for Assign {
         }
         let ends: Vec<i64> = starts.iter().map(|&start| self.slices.end_of_window(start)).collect();
         let count = rows.len();
-        let batch = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(OperatorError::arrow)?;
-        let mut columns = batch.columns().to_vec();
+        let mut columns = take_rows(&batch, rows).columns().to_vec();
         for bounds in [starts, ends] {
             columns.push(Arc::new(TimestampMillisecondArray::from(bounds)));
         }
@@ -184,8 +183,7 @@ impl Operator for Deletions {
 }
 
 fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(OperatorError::arrow)
+    batch_with_rows(schema, columns, rows).map_err(OperatorError::arrow)
 }
 
 #[cfg(test)]

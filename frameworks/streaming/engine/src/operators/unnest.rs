@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow_array::{Array, ArrayRef, Int64Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 use arrow_select::take::take;
 
-use crate::batch::{ROWS_MAX, SchemaRef};
+use crate::batch::{ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::operators::{Operator, OperatorError, Output};
 
 /// Expands an array column into rows.
@@ -54,8 +54,7 @@ impl Unnest {
             let numbers = elements.iter().map(|(_, element)| Some(element.as_ref()?.1));
             columns.push(Arc::new(numbers.collect::<Int64Array>()) as ArrayRef);
         }
-        let count = RecordBatchOptions::new().with_row_count(Some(elements.len()));
-        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &count)
+        batch_with_rows(&self.schema, columns, elements.len())
     }
 }
 

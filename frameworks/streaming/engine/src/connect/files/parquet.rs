@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatchOptions, new_empty_array, new_null_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, new_empty_array, new_null_array};
 use arrow_schema::{FieldRef, Fields};
 use arrow_select::filter::filter;
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, RowSelection, RowSelector};
@@ -22,7 +22,7 @@ use super::parquet_footer::Footer;
 use super::parquet_pages::Pages;
 use super::parquet_types::{convert, sql_type};
 use super::source_file::SourceFile;
-use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, type_name};
+use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
 use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
 use crate::format::{Columns, DecodeError, check_types};
 
@@ -200,8 +200,7 @@ impl ParquetRows {
                 .collect::<Result<_, _>>()?;
         }
         let rows = valid.map_or(actual.num_rows(), |valid| valid.true_count());
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(self.columns.wanted()), columns, &options)?;
+        let batch = batch_with_rows(self.columns.wanted(), columns, rows)?;
         for (row, reason) in &reasons {
             let location = format!("{}: row {}", self.source_file.path.display(), self.rows + *row as u64);
             result.rejected.push(Rejected::new(reason, location, b""));
@@ -335,8 +334,7 @@ impl ParquetBuffer {
             }
             _ => Arc::clone(column),
         });
-        let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns.collect(), &rows);
+        let batch = batch_with_rows(&self.schema, columns.collect(), batch.num_rows());
         let batch = batch.map_err(|error| write_error(error.into()))?;
         self.writer.write(&batch).map_err(write_error)
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use self::numbers::RowNumbers;
 use self::rate_limit::{RateLimiter, Ticker};
 use super::{ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, Split};
-use crate::batch::{RecordBatch, SchemaRef};
+use crate::batch::{SchemaRef, batch_with_rows};
 
 /// Generates the columns for a range of row numbers.
 trait RowGenerator: std::fmt::Debug + Send + Sync {
@@ -137,8 +137,7 @@ impl Split for GeneratorSplit {
         }
         let numbers = RowNumbers::new(self.next, count as usize, self.number, self.splits);
         let columns = self.generator.columns(&numbers);
-        let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(numbers.count));
-        let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &rows)
+        let batch = batch_with_rows(&self.schema, columns, numbers.count)
             .map_err(|error| ConnectError::lost("generated rows do not match the schema", error))?;
         result.bytes += batch.get_array_memory_size() as u64;
         result.batches.push(batch);

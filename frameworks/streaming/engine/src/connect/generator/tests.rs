@@ -8,7 +8,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 
 use super::*;
-use crate::batch::{DataType, EVENT_TIME, Field, ROWS_MAX, Schema};
+use crate::batch::{DataType, EVENT_TIME, Field, ROWS_MAX, RecordBatch, Schema};
 use crate::connect::{Waker, check_source, open_source};
 
 fn schema(columns: &[(&str, DataType)]) -> SchemaRef {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    Array, ArrayRef, BinaryArray, BooleanArray, Int32Array, Int64Array, RecordBatchOptions, StringArray,
-    TimestampMillisecondArray, make_array, new_null_array,
+    Array, ArrayRef, BinaryArray, BooleanArray, Int32Array, Int64Array, StringArray, TimestampMillisecondArray,
+    make_array, new_null_array,
 };
 use krafka::ConsumerRecord;
 
-use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
+use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef, batch_with_rows};
 use crate::connect::{DELETES, OptionError};
 use crate::format::{Columns, DecodeError};
 
@@ -194,8 +194,7 @@ impl ColumnLayout {
             .zip(self.schema.fields())
             .map(column)
             .collect();
-        let rows = RecordBatchOptions::new().with_row_count(Some(records.len()));
-        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows)
+        batch_with_rows(&self.schema, columns, records.len())
             .expect("the types were validated, and each row has a record")
     }
 }

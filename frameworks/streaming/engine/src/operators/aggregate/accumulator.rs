@@ -33,9 +33,9 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     /// Computes the results of the groups in `slots`.
     fn finish(&self, slots: &[u32]) -> ArrayRef;
     /// Serializes the state of a group.
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>);
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>);
     /// Deserializes the state of a group. Returns `None` if it is malformed.
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
     /// The approximate memory size.
     fn bytes(&self) -> usize;
     /// The number of values stored for all groups, if the state grows with them.
@@ -209,28 +209,19 @@ pub(crate) fn digits<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i128 + 'a>
 
 /// Builds a column of `data_type` from 64-bit representations.
 fn column(data_type: &DataType, values: impl Iterator<Item = Option<i64>>) -> ArrayRef {
+    fn build<T, A>(values: impl Iterator<Item = Option<i64>>, convert: fn(i64) -> T) -> ArrayRef
+    where
+        A: arrow_array::Array + FromIterator<Option<T>> + 'static,
+    {
+        Arc::new(values.map(|value| value.map(convert)).collect::<A>())
+    }
+
     match data_type {
-        DataType::Int32 => Arc::new(
-            values
-                .map(|value| value.map(|value| value as i32))
-                .collect::<Int32Array>(),
-        ),
+        DataType::Int32 => build::<_, Int32Array>(values, |value| value as i32),
         DataType::Timestamp(..) => Arc::new(values.collect::<TimestampMillisecondArray>()),
-        DataType::Date32 => Arc::new(
-            values
-                .map(|value| value.map(|value| value as i32))
-                .collect::<Date32Array>(),
-        ),
-        DataType::Boolean => Arc::new(
-            values
-                .map(|value| value.map(|value| value != 0))
-                .collect::<BooleanArray>(),
-        ),
-        DataType::Float64 => Arc::new(
-            values
-                .map(|value| value.map(|value| f64::from_bits(value as u64)))
-                .collect::<Float64Array>(),
-        ),
+        DataType::Date32 => build::<_, Date32Array>(values, |value| value as i32),
+        DataType::Boolean => build::<_, BooleanArray>(values, |value| value != 0),
+        DataType::Float64 => build::<_, Float64Array>(values, |value| f64::from_bits(value as u64)),
         _ => Arc::new(values.collect::<Int64Array>()),
     }
 }
@@ -262,11 +253,11 @@ impl Accumulator for Count {
         ))
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.counts[slot].to_le_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         self.counts[slot] = reader.i64()?;
         Some(())
     }
@@ -306,15 +297,14 @@ impl Accumulator for SumInteger {
         Arc::new(slots.iter().map(sum).collect::<Int64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.sums[slot].is_some()));
         bytes.extend_from_slice(&self.sums[slot].unwrap_or(0).to_le_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let is_some = reader.u8()? == 1;
-        let (low, high) = (reader.u64()?, reader.i64()?);
-        self.sums[slot] = is_some.then_some((i128::from(high) << 64) | i128::from(low));
+        self.sums[slot] = is_some.then_some(reader.i128()?);
         Some(())
     }
 
@@ -350,12 +340,12 @@ impl Accumulator for SumFloat {
         Arc::new(sums.collect::<Float64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.sums[slot].is_some()));
         bytes.extend_from_slice(&self.sums[slot].unwrap_or(0.0).to_le_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let is_some = reader.u8()? == 1;
         let sum = f64::from_bits(reader.u64()?);
         self.sums[slot] = is_some.then_some(sum);
@@ -457,12 +447,12 @@ impl Accumulator for Extreme {
         )
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        put_option(self.values[slot], bytes);
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
+        serialize_option(self.values[slot], bytes);
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        self.values[slot] = get_option(reader)?;
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        self.values[slot] = deserialize_option(reader)?;
         Some(())
     }
 
@@ -471,12 +461,12 @@ impl Accumulator for Extreme {
     }
 }
 
-pub(super) fn put_option(value: Option<i64>, bytes: &mut Vec<u8>) {
+pub(super) fn serialize_option(value: Option<i64>, bytes: &mut Vec<u8>) {
     bytes.push(u8::from(value.is_some()));
     bytes.extend_from_slice(&value.unwrap_or(0).to_le_bytes());
 }
 
-pub(super) fn get_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
+pub(super) fn deserialize_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
     let (is_some, value) = (reader.u8()? == 1, reader.i64()?);
     Some(is_some.then_some(value))
 }
@@ -529,12 +519,12 @@ impl Accumulator for TextExtreme {
         Arc::new(values.collect::<StringArray>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.values[slot].is_some()));
         put_bytes(bytes, self.values[slot].as_deref().unwrap_or("").as_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let is_some = reader.u8()? == 1;
         let text = std::str::from_utf8(reader.bytes()?).ok()?;
         self.values[slot] = is_some.then(|| text.into());

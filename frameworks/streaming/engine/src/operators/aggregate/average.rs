@@ -69,14 +69,14 @@ impl Accumulator for Average {
         )
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let Group { count, mean, sum } = self.groups[slot];
         for number in [count, mean.to_bits(), sum.to_bits()] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u64()?;
         let (mean, stored) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
         // Older versions stored squared deviations instead of the sum, and never read them for AVG.
@@ -108,7 +108,7 @@ mod tests {
         let old: Vec<u8> = [4, 2.5_f64.to_bits(), 5.0_f64.to_bits()].map(u64::to_le_bytes).concat();
         let mut average = Average::default();
         average.resize(1);
-        average.get(0, &mut Reader(&old)).unwrap();
+        average.deserialize(0, &mut Reader(&old)).unwrap();
         assert_eq!(average.groups[0].mean, 2.5);
         average.groups[0].add(of(5.0));
         assert_eq!(average.groups[0].mean, 3.0);

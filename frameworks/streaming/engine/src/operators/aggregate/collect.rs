@@ -86,12 +86,12 @@ impl Accumulator for Collect {
         }
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&(self.values[slot].len() as u32).to_le_bytes());
         self.values[slot].iter().for_each(|value| put_bytes(bytes, value));
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u32()?;
         let values = (0..count).map(|_| reader.bytes().map(Into::into));
         self.values[slot] = values.collect::<Option<_>>()?;
@@ -172,12 +172,12 @@ impl Accumulator for RowExtreme {
         )
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.values[slot].is_some()));
         put_bytes(bytes, self.values[slot].as_deref().unwrap_or_default());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let some = reader.u8()? == 1;
         let value = reader.bytes()?;
         self.values[slot] = some.then(|| value.into());

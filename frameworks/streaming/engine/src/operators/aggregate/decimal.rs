@@ -74,15 +74,14 @@ impl Accumulator for Decimals {
         }
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.values[slot].is_some()));
         bytes.extend_from_slice(&self.values[slot].unwrap_or(0).to_le_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let is_some = reader.u8()? == 1;
-        let (low, high) = (reader.u64()?, reader.i64()?);
-        self.values[slot] = is_some.then_some((i128::from(high) << 64) | i128::from(low));
+        self.values[slot] = is_some.then_some(reader.i128()?);
         Some(())
     }
 

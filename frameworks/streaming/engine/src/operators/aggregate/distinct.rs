@@ -146,7 +146,8 @@ impl<const WIDTH: usize> DistinctSet for FixedWidthSet<WIDTH> {
     }
 }
 
-/// Values of any length. A word has the value's offset in its upper [`OFFSET_BITS`], and a part of its hash in the others.
+/// Values of any length. A word has the value's offset in its upper [`OFFSET_BITS`], and a part of its hash in the
+/// others.
 #[derive(Debug, Default)]
 struct VariableWidthSet {
     table: WordTable,
@@ -253,12 +254,12 @@ impl<S: DistinctSet> Accumulator for CountDistinct<S> {
         Arc::new(Int64Array::from_iter_values(counts))
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&(self.sets[slot].len() as u32).to_le_bytes());
         self.sets[slot].for_each(|value| put_bytes(bytes, value));
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let set = &mut self.sets[slot];
         *set = S::default();
         (0..reader.u32()?).try_for_each(|_| set.add(reader.bytes()?))
@@ -299,8 +300,8 @@ mod tests {
             first.update(&(0..6_002).map(|row| row % 2).collect::<Vec<_>>(), &rows);
             assert_eq!(*first.finish(&[0, 1]), Int64Array::from(vec![1_501, 1_501]));
             let mut bytes = Vec::new();
-            first.put(0, &mut bytes);
-            second.get(0, &mut Reader(&bytes)).unwrap();
+            first.serialize(0, &mut bytes);
+            second.deserialize(0, &mut Reader(&bytes)).unwrap();
             second.merge(0, &*first, 1);
             assert_eq!(*second.finish(&[0]), Int64Array::from(vec![3_001]));
         }

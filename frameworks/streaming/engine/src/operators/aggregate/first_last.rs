@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, AccumulatorInput, downcast, get_option, put_option};
+use super::accumulator::{Accumulator, AccumulatorInput, deserialize_option, downcast, serialize_option};
 use crate::batch::DataType;
 use crate::operators::groups::RowFormat;
 use crate::plan::Function;
@@ -89,17 +89,17 @@ impl Accumulator for FirstOrLast {
         self.format.columns(values).remove(0)
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let (time, value) = match &self.values[slot] {
             Some((time, value)) => (Some(*time), &**value),
             None => (None, &[][..]),
         };
-        put_option(time, bytes);
+        serialize_option(time, bytes);
         put_bytes(bytes, value);
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let time = get_option(reader)?;
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let time = deserialize_option(reader)?;
         let value = reader.bytes()?;
         self.values[slot] = time.map(|time| (time, value.into()));
         Some(())
@@ -159,12 +159,12 @@ impl Accumulator for NthValue {
         self.format.columns(slots.iter().map(nth)).remove(0)
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&(self.values[slot].len() as u32).to_le_bytes());
         self.values[slot].iter().for_each(|value| put_bytes(bytes, value));
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let values = (0..reader.u32()?).map(|_| reader.bytes().map(Into::into));
         self.values[slot] = values.collect::<Option<_>>()?;
         Some(())

@@ -57,13 +57,13 @@ fn state_that_was_recorded_is_read() {
         let mut bytes = Vec::new();
         accumulators
             .iter()
-            .for_each(|accumulator| accumulator.put(0, &mut bytes));
+            .for_each(|accumulator| accumulator.serialize(0, &mut bytes));
         fs::write(&path, serde_json::to_string(&bytes).unwrap()).unwrap();
     }
     let bytes: Vec<u8> = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
     let mut reader = Reader(&bytes);
     for (mut accumulator, (function, .., expected)) in accumulators.into_iter().zip(cases) {
-        accumulator.get(1, &mut reader).unwrap();
+        accumulator.deserialize(1, &mut reader).unwrap();
         let result = arrow_cast::cast(&accumulator.finish(&[1]), &DataType::Float64).unwrap();
         assert_eq!(result.as_primitive::<Float64Type>().value(0), expected, "{function:?}");
     }

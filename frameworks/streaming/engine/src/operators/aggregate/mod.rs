@@ -40,11 +40,13 @@ use self::combine::Combine;
 use self::pane::{AggregateSpec, Input, Pane};
 use self::restored_watermarks::RestoredWatermarks;
 use self::slices::Slices;
-use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
+use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
+use crate::operators::batches::columns_of;
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
@@ -78,7 +80,7 @@ pub struct WindowAggregate {
     /// The lowest watermark at which a window fires or a slice expires.
     next_deadline: EventTime,
     now: i64,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_scalar: bool,
@@ -123,19 +125,11 @@ impl WindowAggregate {
             Window::Global | Window::All => Slicing::Unwindowed,
             Window::Session { .. } => unreachable!("session windows have their own operator"),
         };
-        let data_type = |column: usize| input.field(column).data_type().clone();
+
         WindowAggregate {
             is_scalar: window == Window::All,
             owns_scalar_group: false,
-            spec: AggregateSpec {
-                keys: keys.to_vec(),
-                key_types: keys.iter().map(|&key| data_type(key)).collect(),
-                aggregates: aggregates
-                    .iter()
-                    .map(|aggregate| (aggregate.clone(), aggregate.argument.map(data_type)))
-                    .collect(),
-                has_retractions: false,
-            },
+            spec: AggregateSpec::new(input, keys, aggregates, false),
             schema,
             slicing,
             lateness_ms,
@@ -143,7 +137,7 @@ impl WindowAggregate {
             watermark: BEGINNING,
             next_deadline: END,
             now: 0,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
         }
     }
@@ -196,12 +190,11 @@ impl WindowAggregate {
         expires_at: EventTime,
         output: &mut Output,
     ) -> Option<RecordBatch> {
-        let restored_watermarks = self.restored_watermarks.as_ref()?;
-        let late: BooleanArray = self
-            .hashes
-            .iter()
-            .map(|&hash| Some(restored_watermarks.for_hash(hash) >= expires_at))
-            .collect();
+        if self.restored_watermarks.is_empty() {
+            return None;
+        }
+        let is_late = |&hash: &u64| Some(self.restored_watermarks.has_passed(hash, expires_at));
+        let late: BooleanArray = self.hashes.iter().map(is_late).collect();
         if late.true_count() == 0 {
             return None;
         }
@@ -264,17 +257,8 @@ impl WindowAggregate {
         if self.lateness_ms == 0 {
             return;
         }
-        let keys: Vec<ArrayRef> = self
-            .spec
-            .keys
-            .iter()
-            .map(|&key| Arc::clone(batch.column(key)))
-            .collect();
-        let highest_watermark = self
-            .restored_watermarks
-            .as_ref()
-            .map_or(BEGINNING, RestoredWatermarks::highest)
-            .max(self.watermark);
+        let keys = columns_of(batch, &self.spec.keys);
+        let highest_watermark = self.restored_watermarks.highest().max(self.watermark);
         let mut slots = Vec::new();
         for window in slices.windows_of(slice) {
             // A slice outlives all but its last window. The others have lost slices once their lateness is over.
@@ -299,11 +283,7 @@ impl WindowAggregate {
 
     /// The effective watermark for the key with this hash.
     fn effective_watermark(&self, hash: u64) -> EventTime {
-        let floor = self
-            .restored_watermarks
-            .as_ref()
-            .map_or(BEGINNING, |restored| restored.for_hash(hash));
-        self.watermark.max(floor)
+        self.watermark.max(self.restored_watermarks.for_hash(hash))
     }
 
     fn merged(&self, slices: Slices, window: i64) -> Pane {
@@ -325,13 +305,11 @@ impl WindowAggregate {
             merged = self.merged(slices, window);
             &merged
         };
-        let all = 0..pane.groups.len() as u32;
-        let slots: Vec<u32> = match &self.restored_watermarks {
-            None => all.collect(),
-            Some(restored_watermarks) => all
-                .filter(|&slot| restored_watermarks.for_hash(pane.groups.hash(slot as usize)) < last)
-                .collect(),
-        };
+        let mut slots: Vec<u32> = (0..pane.groups.len() as u32).collect();
+        let restored = &self.restored_watermarks;
+        if !restored.is_empty() {
+            slots.retain(|&slot| !restored.has_passed(pane.groups.hash(slot as usize), last));
+        }
         self.emit(pane, &slots, Some((slices, window)), output);
     }
 
@@ -352,8 +330,7 @@ impl WindowAggregate {
                 columns.push(Arc::new(Int8Array::from(vec![operation; slots.len()])));
             }
             // DISTINCT of constants has no columns.
-            let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(slots.len()));
-            let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows);
+            let batch = batch_with_rows(&self.schema, columns, slots.len());
             output.emit(batch.expect("the columns match the planned schema"));
         }
     }
@@ -469,8 +446,7 @@ impl Operator for WindowAggregate {
             }
             Slicing::Clock { .. } | Slicing::Unwindowed => {}
         }
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -502,30 +478,22 @@ impl Operator for WindowAggregate {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
-        let all = writer.is_base();
+        self.restored_watermarks.snapshot(self.watermark, writer);
         for (slice, pane) in &mut self.panes {
-            let slots = pane.take_changed(all);
-            for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-                writer.block(slots[0].0, |bytes| {
-                    bytes.extend_from_slice(&slice.to_le_bytes());
-                    slots.iter().for_each(|(_, slot)| pane.put(*slot, bytes));
-                });
-            }
+            let slots = pane.take_changed(writer.is_base());
+            write_blocks(writer, &slots, &slice.to_le_bytes(), |slot, bytes| {
+                pane.serialize(slot, bytes)
+            });
         }
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
             let pane = pane.or_insert_with(|| Pane::new(&self.spec));
-            while !reader.is_empty() {
-                pane.get(reader)?;
-            }
-            Some(())
+            restore::entries(reader, |reader| pane.deserialize(reader))
         })?;
         self.next_deadline = self.slices().map_or(END, |slices| self.next_due(slices));
         Ok(())

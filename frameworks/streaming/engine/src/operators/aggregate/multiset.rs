@@ -206,7 +206,7 @@ impl Accumulator for Multiset {
         }
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let values = &self.values[slot];
         bytes.extend_from_slice(&(values.len() as u32).to_le_bytes());
         for (value, count) in values {
@@ -215,7 +215,7 @@ impl Accumulator for Multiset {
         }
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let previous = std::mem::take(&mut self.values[slot]);
         self.size -= previous.keys().map(|value| value.len()).sum::<usize>();
         for _ in 0..reader.u32()? {

@@ -6,8 +6,8 @@ use arrow_array::{ArrayRef, BinaryArray, RecordBatch};
 
 use super::accumulator::{self, Accumulator, AccumulatorInput};
 use super::retract;
-use crate::batch::DataType;
-use crate::key::{self, KEY_GROUPS};
+use crate::batch::{DataType, SchemaRef};
+use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::Groups;
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
@@ -20,6 +20,24 @@ pub(super) struct AggregateSpec {
     pub(super) aggregates: Vec<(Aggregate, Option<DataType>)>,
     /// True if the input is a changelog with retractions.
     pub(super) has_retractions: bool,
+}
+
+impl AggregateSpec {
+    pub(super) fn new(
+        input: &SchemaRef,
+        keys: &[usize],
+        aggregates: &[Aggregate],
+        has_retractions: bool,
+    ) -> AggregateSpec {
+        let data_type = |column: usize| input.field(column).data_type().clone();
+        let with_argument = |aggregate: &Aggregate| (aggregate.clone(), aggregate.argument.map(data_type));
+        AggregateSpec {
+            keys: keys.to_vec(),
+            key_types: types_of(input, keys),
+            aggregates: aggregates.iter().map(with_argument).collect(),
+            has_retractions,
+        }
+    }
 }
 
 /// A batch with its key hashes, event times and changelog operations.
@@ -79,8 +97,7 @@ impl Pane {
 
     /// Adds rows to their groups.
     pub(super) fn update(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
-        let keys: Vec<ArrayRef> = spec.keys.iter().map(|&key| input.batch.column(key).clone()).collect();
-        self.find(&keys, input.hashes);
+        self.find(&columns_of(input.batch, &spec.keys), input.hashes);
         self.mark();
         self.compute(spec, input);
     }
@@ -134,7 +151,7 @@ impl Pane {
         for &slot in slots {
             bytes.clear();
             for accumulator in &self.accumulators {
-                accumulator.put(slot as usize, &mut bytes);
+                accumulator.serialize(slot as usize, &mut bytes);
             }
             builder.append_value(&bytes);
         }
@@ -161,7 +178,7 @@ impl Pane {
         for (&slot, partials) in self.slots.iter().zip(partials) {
             let mut reader = Reader(partials?);
             for (target, source) in self.accumulators.iter_mut().zip(&mut scratch) {
-                source.get(0, &mut reader)?;
+                source.deserialize(0, &mut reader)?;
                 target.merge(slot as usize, &**source, 0);
             }
         }
@@ -202,14 +219,14 @@ impl Pane {
         let mut empty_state = Vec::new();
         for accumulator in &mut Pane::new(spec).accumulators {
             accumulator.resize(1);
-            accumulator.put(0, &mut empty_state);
+            accumulator.serialize(0, &mut empty_state);
         }
         empty_state
     }
 
     /// Resets the accumulators of a group.
     pub(super) fn reset(&mut self, slot: u32, empty_state: &[u8]) {
-        let read = self.get_accumulators(slot as usize, &mut Reader(empty_state));
+        let read = self.deserialize_accumulators(slot as usize, &mut Reader(empty_state));
         debug_assert!(read.is_some(), "the state of an empty group is well-formed");
     }
 
@@ -241,45 +258,41 @@ impl Pane {
 
     /// Returns the slots to snapshot (all, or the changed ones), sorted by key group, and clears the marks.
     pub(super) fn take_changed(&mut self, all: bool) -> Vec<(u16, u32)> {
-        let mut slots: Vec<(u16, u32)> = (0..self.changed.len())
-            .filter(|&slot| all || self.changed[slot])
-            .map(|slot| (key::group(self.groups.hash(slot)), slot as u32))
-            .collect();
+        let slots = self.groups.slots_to_write(&self.changed, all);
         self.changed.fill(false);
         self.changed_count = 0;
-        sort_by_group(&mut slots);
         slots
     }
 
-    pub(super) fn put(&self, slot: u32, bytes: &mut Vec<u8>) {
-        self.groups.put(slot as usize, bytes);
-        self.put_accumulators(slot, bytes);
+    pub(super) fn serialize(&self, slot: u32, bytes: &mut Vec<u8>) {
+        self.groups.serialize(slot as usize, bytes);
+        self.serialize_accumulators(slot, bytes);
     }
 
     /// Serializes the accumulators of a group, without its key.
-    pub(super) fn put_accumulators(&self, slot: u32, bytes: &mut Vec<u8>) {
+    pub(super) fn serialize_accumulators(&self, slot: u32, bytes: &mut Vec<u8>) {
         for accumulator in &self.accumulators {
-            accumulator.put(slot as usize, bytes);
+            accumulator.serialize(slot as usize, bytes);
         }
     }
 
     /// Deserializes a group, replacing its current state.
-    pub(super) fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.get_key(reader)?;
-        self.get_accumulators(slot as usize, reader)
+    pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let slot = self.deserialize_key(reader)?;
+        self.deserialize_accumulators(slot as usize, reader)
     }
 
     /// Deserializes the key of a group, and returns its slot.
-    pub(super) fn get_key(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
-        let slot = self.groups.get(reader)?;
+    pub(super) fn deserialize_key(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
+        let slot = self.groups.deserialize(reader)?;
         self.grow();
         Some(slot)
     }
 
     /// Deserializes the accumulators of a group.
-    pub(super) fn get_accumulators(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    pub(super) fn deserialize_accumulators(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         for accumulator in &mut self.accumulators {
-            accumulator.get(slot, reader)?;
+            accumulator.deserialize(slot, reader)?;
         }
         Some(())
     }
@@ -288,25 +301,4 @@ impl Pane {
         let accumulators = self.accumulators.iter().map(|accumulator| accumulator.bytes());
         self.groups.bytes() + self.changed.capacity() + accumulators.sum::<usize>()
     }
-}
-
-/// Sorts ascending slots by key group, and keeps their order within a group.
-pub(in crate::operators) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
-    if slots.len() < KEY_GROUPS / 4 {
-        return slots.sort_unstable();
-    }
-    let mut offsets = vec![0; KEY_GROUPS + 1];
-    slots
-        .iter()
-        .for_each(|(group, _)| offsets[usize::from(*group) + 1] += 1);
-    for group in 0..KEY_GROUPS {
-        offsets[group + 1] += offsets[group];
-    }
-    let mut sorted = vec![(0, 0); slots.len()];
-    for &(group, slot) in slots.iter() {
-        let offset = &mut offsets[usize::from(group)];
-        sorted[*offset] = (group, slot);
-        *offset += 1;
-    }
-    *slots = sorted;
 }

@@ -6,41 +6,53 @@ use crate::batch::{BEGINNING, EventTime};
 use crate::key::{self, KEY_GROUPS};
 use crate::operators::OperatorError;
 use crate::operators::restore::corrupt_state;
-use crate::state::Part;
 use crate::state::codec::Reader;
+use crate::state::{Part, Writer};
 
-/// The restored watermark of each key group: a floor for the operator's own watermark.
-#[derive(Debug)]
+/// The restored watermark of each key group: a floor for the operator's own watermark. It is empty before a restore,
+/// and once the operator's watermark has caught up.
+#[derive(Debug, Default)]
 pub(crate) struct RestoredWatermarks(Vec<EventTime>);
 
 impl RestoredWatermarks {
-    pub(crate) fn new() -> RestoredWatermarks {
-        RestoredWatermarks(vec![BEGINNING; KEY_GROUPS])
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The restored watermark for the key with this hash.
     pub(crate) fn for_hash(&self, hash: u64) -> EventTime {
-        self.0[usize::from(key::group(hash))]
+        self.0.get(usize::from(key::group(hash))).copied().unwrap_or(BEGINNING)
+    }
+
+    /// Returns true if a watermark at or after `time` was restored for the key with this hash.
+    pub(crate) fn has_passed(&self, hash: u64, time: EventTime) -> bool {
+        !self.is_empty() && self.for_hash(hash) >= time
     }
 
     pub(crate) fn highest(&self) -> EventTime {
         self.0.iter().copied().max().unwrap_or(BEGINNING)
     }
 
+    /// Drops the restored watermarks once `watermark` has reached all of them.
+    pub(crate) fn release(&mut self, watermark: EventTime) {
+        if self.highest() <= watermark {
+            self.0 = Vec::new();
+        }
+    }
+
+    /// Writes the watermarks as a common block.
+    pub(crate) fn snapshot(&self, watermark: EventTime, writer: &mut Writer) {
+        let owned = writer.owned();
+        writer.for_owners(|bytes| self.serialize(owned, watermark, bytes));
+    }
+
     /// Writes the watermark of each owned key group, run-length encoded: the maximum of `watermark` and the restored
     /// one.
-    pub(crate) fn put(
-        restored_watermarks: Option<&RestoredWatermarks>,
-        owned: Range<usize>,
-        watermark: EventTime,
-        bytes: &mut Vec<u8>,
-    ) {
-        let effective_watermark: Vec<EventTime> = owned
-            .clone()
-            .map(|group| restored_watermarks.map_or(watermark, |restored| restored.0[group].max(watermark)))
-            .collect();
+    pub(crate) fn serialize(&self, owned: Range<usize>, watermark: EventTime, bytes: &mut Vec<u8>) {
+        let effective = |group: usize| watermark.max(self.0.get(group).copied().unwrap_or(BEGINNING));
         let mut start = owned.start;
-        for run in effective_watermark.chunk_by(|one, other| one == other) {
+        let watermarks: Vec<EventTime> = owned.map(effective).collect();
+        for run in watermarks.chunk_by(|one, other| one == other) {
             bytes.extend_from_slice(&(start as u32).to_le_bytes());
             start += run.len();
             bytes.extend_from_slice(&(start as u32).to_le_bytes());
@@ -49,19 +61,17 @@ impl RestoredWatermarks {
     }
 
     /// Restores the watermarks from a part whose common blocks contain nothing else.
-    pub(crate) fn restore(
-        restored_watermarks: &mut Option<RestoredWatermarks>,
-        part: &Part<'_>,
-    ) -> Result<(), OperatorError> {
-        let restored_watermarks = restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
+    pub(crate) fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
+        self.0.resize(KEY_GROUPS, BEGINNING);
         let mut blocks = part.common.iter();
         blocks
-            .try_for_each(|block| restored_watermarks.get(block))
+            .try_for_each(|block| self.deserialize(block))
             .ok_or_else(corrupt_state)
     }
 
     /// Reads the block of one worker.
-    pub(crate) fn get(&mut self, block: &[u8]) -> Option<()> {
+    pub(crate) fn deserialize(&mut self, block: &[u8]) -> Option<()> {
+        self.0.resize(KEY_GROUPS, BEGINNING);
         let mut reader = Reader(block);
         while !reader.is_empty() {
             let (start, end) = (reader.u32()? as usize, reader.u32()? as usize);

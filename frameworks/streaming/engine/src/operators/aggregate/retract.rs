@@ -105,16 +105,14 @@ impl Accumulator for ExactSum {
         }
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let (count, sum) = self.sums[slot];
         bytes.extend_from_slice(&count.to_le_bytes());
         bytes.extend_from_slice(&sum.to_le_bytes());
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let count = reader.i64()?;
-        let (low, high) = (reader.u64()?, reader.i64()?);
-        self.sums[slot] = (count, (i128::from(high) << 64) | i128::from(low));
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        self.sums[slot] = (reader.i64()?, reader.i128()?);
         Some(())
     }
 
@@ -241,7 +239,7 @@ impl Accumulator for Moments {
         Arc::new(results.collect::<Float64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let stats = &self.values[slot];
         bytes.extend_from_slice(&stats.count.to_le_bytes());
         for number in [stats.sum, stats.compensation, stats.mean, stats.squares] {
@@ -252,7 +250,7 @@ impl Accumulator for Moments {
         }
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.i64()?;
         let mut number = || reader.u64().map(f64::from_bits);
         let (sum, compensation, mean, squares) = (number()?, number()?, number()?, number()?);
@@ -305,9 +303,9 @@ mod tests {
             accumulator.update(&[0], &rows);
             // Round-trip the state through serialization.
             let mut bytes = Vec::new();
-            accumulator.put(0, &mut bytes);
+            accumulator.serialize(0, &mut bytes);
             let mut reader = Reader(&bytes);
-            accumulator.get(0, &mut reader).unwrap();
+            accumulator.deserialize(0, &mut reader).unwrap();
             assert!(reader.is_empty());
             let result = arrow_cast::cast(&accumulator.finish(&[0]), &DataType::Float64).unwrap();
             result.as_primitive::<Float64Type>().iter().next().flatten()

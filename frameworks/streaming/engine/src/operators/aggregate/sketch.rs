@@ -61,7 +61,7 @@ impl Sketch {
         None
     }
 
-    pub(super) fn put(&self, bytes: &mut Vec<u8>) {
+    pub(super) fn serialize(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&(self.buckets.len() as u32).to_le_bytes());
         for ((sign, index), count) in &self.buckets {
             bytes.push(*sign as u8);
@@ -70,7 +70,7 @@ impl Sketch {
         }
     }
 
-    pub(super) fn get(reader: &mut Reader<'_>) -> Option<Sketch> {
+    pub(super) fn deserialize(reader: &mut Reader<'_>) -> Option<Sketch> {
         let mut sketch = Sketch::default();
         for _ in 0..reader.u32()? {
             let bucket = (reader.u8()? as i8, reader.u32()? as i32);
@@ -138,12 +138,12 @@ impl Accumulator for Percentile {
         Arc::new(values.collect::<Float64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        self.sketches[slot].put(bytes);
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
+        self.sketches[slot].serialize(bytes);
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        self.sketches[slot] = Sketch::get(reader)?;
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        self.sketches[slot] = Sketch::deserialize(reader)?;
         Some(())
     }
 
@@ -171,8 +171,8 @@ mod tests {
             values[cut..].iter().for_each(|&value| other.add(value, 1));
             sketch.merge(&other);
             let mut bytes = Vec::new();
-            sketch.put(&mut bytes);
-            let read = Sketch::get(&mut Reader(&bytes));
+            sketch.serialize(&mut bytes);
+            let read = Sketch::deserialize(&mut Reader(&bytes));
             prop_assert_eq!(read.as_ref(), Some(&sketch));
             let mut sorted = values;
             sorted.sort_by(f64::total_cmp);

@@ -2,14 +2,12 @@
 //!
 //! Each row is aggregated once, in its slice. A window merges its slices when it fires.
 
-use std::collections::BTreeMap;
-
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, RecordBatch, UInt32Array};
-use arrow_select::take::take_record_batch;
+use arrow_array::{Array, RecordBatch};
 
 use crate::batch::EventTime;
+use crate::operators::batches::split_by;
 
 /// The geometry of fixed-size windows and their slices, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,14 +61,7 @@ impl Slices {
                 return vec![(Some(slice), batch)];
             }
         }
-        let mut rows: BTreeMap<Option<i64>, Vec<u32>> = BTreeMap::new();
-        for (row, time) in times.iter().enumerate() {
-            let slice = time.map(|time| self.slice_of(time));
-            rows.entry(slice).or_default().push(row as u32);
-        }
-        let part =
-            |rows| take_record_batch(&batch, &UInt32Array::from(rows)).expect("the indices are within the batch");
-        rows.into_iter().map(|(slice, rows)| (slice, part(rows))).collect()
+        split_by(&batch, times.iter().map(|time| time.map(|time| self.slice_of(time))))
     }
 
     pub(crate) fn end_of_slice(&self, slice: i64) -> i64 {

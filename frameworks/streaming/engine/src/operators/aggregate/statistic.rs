@@ -115,7 +115,7 @@ impl Accumulator for ExactMoments {
         Arc::new(results.collect::<Float64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let (count, sum) = self.sums[slot];
         bytes.extend_from_slice(&count.to_le_bytes());
         bytes.extend_from_slice(&sum.to_le_bytes());
@@ -124,7 +124,7 @@ impl Accumulator for ExactMoments {
         }
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.i64()?;
         let mut read_i256 = || Some(i256::from_le_bytes(reader.take(32)?.try_into().ok()?));
         self.sums[slot] = (count, read_i256()?);
@@ -198,14 +198,14 @@ impl Accumulator for Moments {
         Arc::new(results.collect::<Float64Array>())
     }
 
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let (count, mean, squares) = self.values[slot];
         for number in [count, mean.to_bits(), squares.to_bits()] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
     }
 
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u64()?;
         let (mean, squares) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
         self.values[slot] = (count, mean, squares);

@@ -24,7 +24,8 @@ use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
 use crate::key;
-use crate::operators::restore::corrupt_state;
+use crate::operators::batches::columns_of;
+use crate::operators::restore::{check_version, corrupt_state};
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Function};
@@ -78,12 +79,8 @@ impl UpdatingAggregate {
         is_scalar: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingAggregate {
-        let data_type = |column: usize| input.field(column).data_type().clone();
         let operation = changes::are_in(input).then(|| input.fields().len() - 1);
-        let mut aggregates: Vec<_> = aggregates
-            .iter()
-            .map(|aggregate| (aggregate.clone(), aggregate.argument.map(data_type)))
-            .collect();
+        let mut spec = AggregateSpec::new(input, keys, aggregates, operation.is_some());
         if operation.is_some() {
             // A hidden COUNT(*) shows when a group becomes empty.
             let count = Aggregate {
@@ -93,14 +90,8 @@ impl UpdatingAggregate {
                 filter: None,
                 data_type: DataType::Int64,
             };
-            aggregates.push((count, None));
+            spec.aggregates.push((count, None));
         }
-        let spec = AggregateSpec {
-            keys: keys.to_vec(),
-            key_types: keys.iter().map(|&key| data_type(key)).collect(),
-            aggregates,
-            has_retractions: operation.is_some(),
-        };
         UpdatingAggregate {
             pane: Pane::new(&spec),
             empty_state: Pane::empty_state(&spec),
@@ -118,7 +109,8 @@ impl UpdatingAggregate {
         }
     }
 
-    /// Saves the previous results of the groups that the current batch changes first in this epoch. `old_group_count` is the
+    /// Saves the previous results of the groups that the current batch changes first in this epoch. `old_group_count`
+    /// is the
     /// number of groups before the batch.
     fn save_previous(&mut self, old_group_count: usize) {
         let mut changed = Vec::new();
@@ -153,22 +145,10 @@ impl UpdatingAggregate {
     /// Deletes the groups whose TTL has passed.
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(cutoff) = expiry.cutoff() else { return };
-        let now = expiry.now();
-        let mut expired = Vec::new();
-        for (slot, updated_at) in (0..).zip(&mut self.updated_at) {
-            match *updated_at {
-                UNKNOWN => *updated_at = now,
-                DELETED => {}
-                at if at <= cutoff => expired.push(slot),
-                _ => {}
-            }
-        }
-        for slots in expired.chunks(ROWS_MAX) {
+        for slots in expiry.take_expired(&mut self.updated_at).chunks(ROWS_MAX) {
             self.save_results(slots.to_vec());
             self.pane.mark_all(slots);
             for &slot in slots {
-                self.updated_at[slot as usize] = DELETED;
                 self.pane.reset(slot, &self.empty_state);
             }
         }
@@ -281,14 +261,14 @@ impl UpdatingAggregate {
         slots.iter().enumerate().map(updated_at).collect()
     }
 
-    fn get(&mut self, block: &[u8], is_old_format: bool) -> Option<()> {
+    fn deserialize(&mut self, block: &[u8], is_old_format: bool) -> Option<()> {
         let mut reader = Reader(block);
         if is_old_format {
             // Skip the start of the only slice.
             reader.i64()?;
         }
         while !reader.is_empty() {
-            let slot = self.pane.get_key(&mut reader)?;
+            let slot = self.pane.deserialize_key(&mut reader)?;
             let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
             if self.expiry.is_some() {
                 self.updated_at.resize(self.pane.groups.len(), DELETED);
@@ -296,7 +276,7 @@ impl UpdatingAggregate {
             }
             match updated_at {
                 DELETED => self.pane.reset(slot, &self.empty_state),
-                _ => self.pane.get_accumulators(slot as usize, &mut reader)?,
+                _ => self.pane.deserialize_accumulators(slot as usize, &mut reader)?,
             }
         }
         Some(())
@@ -335,9 +315,7 @@ impl Operator for UpdatingAggregate {
             return self.pane.merge_partials(&self.spec, partials).ok_or_else(corrupt_state);
         }
         key::hashes(&batch, &self.spec.keys, &mut self.hashes);
-        let column = |&key: &usize| batch.column(key).clone();
-        let keys: Vec<ArrayRef> = self.spec.keys.iter().map(column).collect();
-        self.pane.find(&keys, &self.hashes);
+        self.pane.find(&columns_of(&batch, &self.spec.keys), &self.hashes);
         self.save_previous(old_group_count);
         let operations = self
             .operation
@@ -406,10 +384,10 @@ impl Operator for UpdatingAggregate {
             let updated_at = self.update_times(&group_slots);
             writer.block(slots[0].0, |bytes| {
                 for (slot, updated_at) in group_slots.into_iter().zip(updated_at) {
-                    self.pane.groups.put(slot as usize, bytes);
+                    self.pane.groups.serialize(slot as usize, bytes);
                     bytes.extend_from_slice(&updated_at.to_le_bytes());
                     if updated_at != DELETED {
-                        self.pane.put_accumulators(slot, bytes);
+                        self.pane.serialize_accumulators(slot, bytes);
                     }
                 }
             });
@@ -419,17 +397,10 @@ impl Operator for UpdatingAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let is_old_format = part.common.iter().any(|block| block.len() != 1);
-        if part
-            .common
-            .iter()
-            .any(|block| block.len() == 1 && block[0] != FORMAT_VERSION)
-        {
-            return Err(crate::operators::restore::newer_version());
-        }
+        let is_old_format = check_version(part, FORMAT_VERSION)?;
         self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
-            self.get(block, is_old_format).ok_or_else(corrupt_state)?;
+            self.deserialize(block, is_old_format).ok_or_else(corrupt_state)?;
         }
         Ok(())
     }

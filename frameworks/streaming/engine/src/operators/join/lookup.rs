@@ -17,6 +17,7 @@ use super::probe::{LEFT, Matcher, split_nulls};
 use crate::batch::ROWS_MAX;
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
+use crate::operators::batches::columns_of;
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
@@ -110,7 +111,7 @@ impl LookupJoin {
         let rows = UInt32Array::from(rows);
         let stream_columns = match rows.len() == batch.num_rows() {
             true => batch.columns().to_vec(),
-            false => take_rows(batch.columns(), &rows)?,
+            false => take_columns(batch.columns(), &rows)?,
         };
         let pairs = self
             .matcher
@@ -125,7 +126,7 @@ impl LookupJoin {
                 let is_true = mask.as_ref().is_none_or(|mask| mask.value(index));
                 indices[*row as usize] = is_true.then_some(index as u32);
             }
-            let table_columns = take_rows(&table_columns, &UInt32Array::from(indices))?;
+            let table_columns = take_columns(&table_columns, &UInt32Array::from(indices))?;
             let columns = [batch.columns().to_vec(), table_columns].concat();
             output.emit(self.matcher.batch(columns, batch.num_rows())?);
         } else {
@@ -138,11 +139,7 @@ impl LookupJoin {
     }
 }
 
-fn columns_of(batch: &RecordBatch, columns: &[usize]) -> Vec<ArrayRef> {
-    columns.iter().map(|&column| Arc::clone(batch.column(column))).collect()
-}
-
-fn take_rows(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
+fn take_columns(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
     let columns = columns.iter().map(|column| take(column, rows, None));
     columns.collect::<Result<_, _>>().map_err(OperatorError::arrow)
 }
@@ -167,7 +164,8 @@ impl Operator for LookupJoin {
         for (tag, slots) in [(PRESENT, present), (DELETED, deleted)] {
             for slots in slots.chunks(ROWS_MAX) {
                 let hashes: Vec<u64> = slots.iter().map(|&slot| table.keys().hash(slot as usize)).collect();
-                self.codec.put(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});
+                self.codec
+                    .serialize(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});
             }
         }
         self.table.mark_saved();

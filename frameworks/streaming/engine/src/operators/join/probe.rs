@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
-use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
 use arrow_select::filter::{filter_record_batch, prep_null_mask_filter};
 use arrow_select::take::take;
 
 use super::buffer::JoinBuffer;
-use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef};
+use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::compare;
 use crate::expr::Expr;
 use crate::key;
@@ -71,7 +71,8 @@ impl Matcher {
         }
     }
 
-    /// Emits all matches between `probe` and `other_side`. Marks matched rows in `other_side`, and in `matched` unless it is
+    /// Emits all matches between `probe` and `other_side`. Marks matched rows in `other_side`, and in `matched` unless
+    /// it is
     /// empty.
     pub(super) fn probe(
         &mut self,
@@ -152,8 +153,7 @@ impl Matcher {
     }
 
     pub(super) fn batch(&self, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(OperatorError::arrow)
+        batch_with_rows(&self.schema, columns, rows).map_err(OperatorError::arrow)
     }
 
     /// Evaluates key equality and the condition. Returns `None` if all pairs pass.

@@ -46,7 +46,7 @@ pub struct StreamJoin {
     bounded: [bool; 2],
     delay_ms: i64,
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     /// True after a restore, until the rows that had already expired are dropped.
     restored: bool,
     hashes: Vec<u64>,
@@ -99,7 +99,7 @@ impl Side {
         let changed = self.buffer.take_newly_matched();
         for (first, batch) in self.buffer.take_unwritten(writer.is_base()) {
             key::hashes(&batch, &self.keys, hashes);
-            self.codec.put(&batch, hashes, tag, writer, |row, bytes| {
+            self.codec.serialize(&batch, hashes, tag, writer, |row, bytes| {
                 if self.outer {
                     let row = first + row as u32;
                     bytes.extend_from_slice(&row.to_le_bytes());
@@ -153,7 +153,7 @@ impl StreamJoin {
             bounded: [false; 2],
             delay_ms,
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             restored: false,
             hashes: Vec::new(),
         }
@@ -179,12 +179,10 @@ impl StreamJoin {
 
     /// After a restore, drops the rows that had expired before the snapshot.
     fn finish_restore(&mut self) -> Result<(), OperatorError> {
-        if !std::mem::take(&mut self.restored) {
+        let restored_watermarks = &self.restored_watermarks;
+        if !std::mem::take(&mut self.restored) || restored_watermarks.is_empty() {
             return Ok(());
         }
-        let Some(restored_watermarks) = &self.restored_watermarks else {
-            return Ok(());
-        };
         for side in &mut self.sides {
             side.restored_rows = HashMap::new();
             side.buffer
@@ -232,10 +230,7 @@ impl StreamJoin {
         let side = &self.sides[port];
         let times = times(side.time_bounds, batch);
         let is_expired = |(row, hash): (usize, &u64)| {
-            let floor = self
-                .restored_watermarks
-                .as_ref()
-                .map_or(BEGINNING, |restored| restored.for_hash(*hash));
+            let floor = self.restored_watermarks.for_hash(*hash);
             let time = times.map_or(0, |times| times[row]);
             side.buffer.is_expired(time, self.watermark.max(floor))
         };
@@ -298,8 +293,7 @@ impl Operator for StreamJoin {
             self.emit_expired(port, watermark, output)?;
             self.sides[port].buffer.evict_expired(watermark)?;
         }
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -337,8 +331,7 @@ impl Operator for StreamJoin {
         if self.sides.iter().any(|side| side.buffer.is_renumbered()) {
             writer.replace();
         }
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         for (number, side) in self.sides.iter_mut().enumerate() {
             side.snapshot(number as u8, writer, &mut self.hashes);
         }
@@ -347,7 +340,7 @@ impl Operator for StreamJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored = true;
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         let mut restored_rows = [RestoredRows::default(), RestoredRows::default()];
         for (group, block) in &part.blocks {
             let tag = *block.first().ok_or_else(corrupt_state)?;

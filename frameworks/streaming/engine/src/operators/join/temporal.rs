@@ -20,14 +20,15 @@ use arrow_select::take::take;
 
 use super::Shape;
 use super::probe::{LEFT, Matcher};
-use crate::batch::{BEGINNING, DataType, EventTime, ROWS_MAX, SchemaRef};
+use crate::batch::{BEGINNING, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::batches::{columns_of, take_rows, types_of};
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::upsert::{RowStore, Upserts};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
@@ -55,13 +56,9 @@ pub struct TemporalJoin {
     /// Waiting stream rows by time: key hash, row, and whether it is in a snapshot.
     waiting: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     slots: Vec<u32>,
-}
-
-fn format(schema: &SchemaRef) -> RowFormat {
-    RowFormat::new(schema.fields().iter().map(|field| (field.data_type().clone(), false)))
 }
 
 fn times(batch: &RecordBatch, column: usize) -> Vec<Option<EventTime>> {
@@ -77,8 +74,7 @@ impl TemporalJoin {
     /// the table's valid-from column.
     pub fn new(shape: &Shape, times: [usize; 2]) -> TemporalJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
-        let key = |&key: &usize| right.field(key).data_type().clone();
-        let types: Vec<DataType> = shape.keys[1].iter().map(key).collect();
+
         TemporalJoin {
             matcher: Matcher::new(
                 [left, right],
@@ -86,32 +82,25 @@ impl TemporalJoin {
                 [&[], &[]],
                 shape.condition.clone(),
             ),
-            formats: [format(left), format(right)],
+            formats: [left, right].map(RowFormat::for_schema),
             stream: Arc::clone(left),
             keys: shape.keys.clone(),
             times,
             outer: shape.is_outer(LEFT),
-            groups: Groups::new(&types),
+            groups: Groups::new(&types_of(right, &shape.keys[1])),
             versions: Vec::new(),
             changed: Vec::new(),
             waiting: BTreeMap::new(),
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
     }
 
-    fn key_columns(&self, side: usize, batch: &RecordBatch) -> Vec<ArrayRef> {
-        self.keys[side]
-            .iter()
-            .map(|&key| Arc::clone(batch.column(key)))
-            .collect()
-    }
-
     fn update(&mut self, mut records: Upserts, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(&records.rows, &self.keys[1], &mut self.hashes);
-        let keys = self.key_columns(1, &records.rows);
+        let keys = columns_of(&records.rows, &self.keys[1]);
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
         self.versions.resize_with(self.groups.len(), Vec::new);
         self.changed.resize(self.groups.len(), false);
@@ -161,19 +150,14 @@ impl TemporalJoin {
             }
         }
         if !late.is_empty() {
-            let late = arrow_select::take::take_record_batch(batch, &UInt32Array::from(late));
-            output.emit_to(LATE, late.map_err(OperatorError::arrow)?);
+            output.emit_to(LATE, take_rows(batch, late));
         }
         Ok(())
     }
 
     /// The effective watermark for the key with this hash.
     fn effective_watermark(&self, hash: u64) -> EventTime {
-        let floor = self
-            .restored_watermarks
-            .as_ref()
-            .map_or(BEGINNING, |restored| restored.for_hash(hash));
-        self.watermark.max(floor)
+        self.watermark.max(self.restored_watermarks.for_hash(hash))
     }
 
     /// Joins and emits rows that the watermark has passed.
@@ -181,7 +165,7 @@ impl TemporalJoin {
         let columns = self.formats[LEFT].columns(rows.iter().map(AsRef::as_ref));
         let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(OperatorError::arrow)?;
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
-        let keys = self.key_columns(LEFT, &batch);
+        let keys = columns_of(&batch, &self.keys[LEFT]);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
         let (mut found, mut indices) = (Vec::new(), Vec::with_capacity(rows.len()));
         for (row, (time, slot)) in times(&batch, self.times[LEFT]).into_iter().zip(&self.slots).enumerate() {
@@ -223,13 +207,13 @@ impl TemporalJoin {
         Ok(())
     }
 
-    fn get(&mut self, tag: u8, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, tag: u8, reader: &mut Reader<'_>) -> Option<()> {
         if tag == WAITING {
             let (time, hash, row) = (reader.i64()?, reader.u64()?, reader.bytes()?);
             self.waiting.entry(time).or_default().push((hash, row.into(), true));
             return Some(());
         }
-        let slot = self.groups.get(reader)? as usize;
+        let slot = self.groups.deserialize(reader)? as usize;
         self.versions.resize_with(self.groups.len(), Vec::new);
         self.changed.resize(self.groups.len(), false);
         let versions = (0..reader.u32()?).map(|_| Some((reader.i64()?, reader.bytes()?.into())));
@@ -265,13 +249,10 @@ impl Operator for TemporalJoin {
         while let Some(entry) = self.waiting.first_entry()
             && *entry.key() <= watermark
         {
-            let (time, rows) = entry.remove_entry();
+            let (time, mut rows) = entry.remove_entry();
             // Skip rows that were emitted before the restore.
-            let restored_watermarks = self.restored_watermarks.as_ref();
-            let rows = rows
-                .into_iter()
-                .filter(|(hash, ..)| restored_watermarks.is_none_or(|restored| restored.for_hash(*hash) < time));
-            due.extend(rows.map(|(_, row, _)| row));
+            rows.retain(|(hash, ..)| !self.restored_watermarks.has_passed(*hash, time));
+            due.extend(rows.into_iter().map(|(_, row, _)| row));
             if due.len() >= ROWS_MAX {
                 self.emit(&std::mem::take(&mut due), output)?;
             }
@@ -280,8 +261,7 @@ impl Operator for TemporalJoin {
             self.emit(&due, output)?;
         }
         self.watermark = watermark;
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -290,27 +270,18 @@ impl Operator for TemporalJoin {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
-        let changed = (0..).zip(&self.changed).filter(|(_, changed)| all || **changed);
-        let group = |slot: u32| key::group(self.groups.hash(slot as usize));
-        let mut slots: Vec<(u16, u32)> = changed.map(|(slot, _)| (group(slot), slot)).collect();
-        sort_by_group(&mut slots);
-        for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(slots[0].0, |bytes| {
-                bytes.push(VERSIONS);
-                for &(_, slot) in slots {
-                    let versions = &self.versions[slot as usize];
-                    self.groups.put(slot as usize, bytes);
-                    bytes.extend_from_slice(&(versions.len() as u32).to_le_bytes());
-                    for (time, row) in versions {
-                        bytes.extend_from_slice(&time.to_le_bytes());
-                        put_bytes(bytes, row);
-                    }
-                }
-            });
-        }
+        let slots = self.groups.slots_to_write(&self.changed, all);
+        write_blocks(writer, &slots, &[VERSIONS], |slot, bytes| {
+            let versions = &self.versions[slot as usize];
+            self.groups.serialize(slot as usize, bytes);
+            bytes.extend_from_slice(&(versions.len() as u32).to_le_bytes());
+            for (time, row) in versions {
+                bytes.extend_from_slice(&time.to_le_bytes());
+                put_bytes(bytes, row);
+            }
+        });
         self.changed.fill(false);
         for (time, rows) in &mut self.waiting {
             for (hash, row, _) in rows.iter().filter(|(.., written)| all || !written) {
@@ -327,13 +298,10 @@ impl Operator for TemporalJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
             let tag = reader.u8()?;
-            while !reader.is_empty() {
-                self.get(tag, reader)?;
-            }
-            Some(())
+            restore::entries(reader, |reader| self.deserialize(tag, reader))
         })
     }
 

@@ -21,12 +21,13 @@ use arrow_select::take::take_record_batch;
 use super::Shape;
 use super::changelog_side::SideRows;
 use super::probe::{LEFT, Matcher, has_only_hash, split_nulls};
-use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
+use crate::batch::{BEGINNING, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::restore::corrupt_state;
+use crate::operators::restore::{corrupt_state, newer_version};
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
@@ -59,7 +60,7 @@ pub struct UpdatingJoin {
     /// The keys of both sides.
     groups: Groups,
     /// The restored TTL cutoff of each key group.
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     ttl_cutoff: i64,
     restored: bool,
     hashes: Vec<u64>,
@@ -79,23 +80,16 @@ impl UpdatingJoin {
     pub fn new(shape: &Shape, ttl_ms: [Option<i64>; 2]) -> UpdatingJoin {
         let inputs = [0, 1].map(|side| changes::without(&shape.inputs[side]));
         let pair_schema = changes::without(&shape.schema);
-        let side = |side: usize| {
-            let types = inputs[side]
-                .fields()
-                .iter()
-                .map(|field| (field.data_type().clone(), false));
-            Side {
-                schema: Arc::clone(&inputs[side]),
-                keys: shape.keys[side].clone(),
-                outer: shape.is_outer(side),
-                format: RowFormat::new(types),
-                rows: SideRows::new(changes::are_in(&shape.inputs[side])),
-                unwritten: Vec::new(),
-                expiry: ttl_ms[side].map(Expiry::new),
-            }
+        let side = |side: usize| Side {
+            schema: Arc::clone(&inputs[side]),
+            keys: shape.keys[side].clone(),
+            outer: shape.is_outer(side),
+            format: RowFormat::for_schema(&inputs[side]),
+            rows: SideRows::new(changes::are_in(&shape.inputs[side])),
+            unwritten: Vec::new(),
+            expiry: ttl_ms[side].map(Expiry::new),
         };
-        let data_type = |&key: &usize| inputs[LEFT].field(key).data_type().clone();
-        let types: Vec<DataType> = shape.keys[LEFT].iter().map(data_type).collect();
+
         UpdatingJoin {
             // Equal slots already guarantee equal keys.
             matcher: Matcher::new(
@@ -106,8 +100,8 @@ impl UpdatingJoin {
             ),
             schema: Arc::clone(&shape.schema),
             sides: [side(0), side(1)],
-            groups: Groups::new(&types),
-            restored_watermarks: None,
+            groups: Groups::new(&types_of(&inputs[LEFT], &shape.keys[LEFT])),
+            restored_watermarks: RestoredWatermarks::default(),
             ttl_cutoff: BEGINNING,
             restored: false,
             hashes: Vec::new(),
@@ -329,11 +323,7 @@ impl UpdatingJoin {
             return Ok(());
         }
         for numbers in expired.chunks(ROWS_MAX) {
-            let state = &self.sides[side];
-            let bytes = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
-            let columns = state.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&state.schema), columns).map_err(OperatorError::arrow)?;
-            let slots: Vec<u32> = numbers.iter().map(|number| state.rows.row(*number).slot).collect();
+            let (batch, slots) = self.sides[side].load(numbers)?;
             let incoming = Incoming {
                 side,
                 batch: &batch,
@@ -351,14 +341,12 @@ impl UpdatingJoin {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
-        let restored_watermarks = self.restored_watermarks.take();
+        let restored_watermarks = std::mem::take(&mut self.restored_watermarks);
         for side in self.sides.iter_mut().filter(|side| side.expiry.is_some()) {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = restored_watermarks.as_ref().map_or(BEGINNING, |restored| {
-                    restored.for_hash(self.groups.hash(row.slot as usize))
-                });
+                let floor = restored_watermarks.for_hash(self.groups.hash(row.slot as usize));
                 if row.arrived_at > UNKNOWN && i64::from(row.arrived_at) <= floor {
                     side.rows.remove(number);
                 }
@@ -375,11 +363,7 @@ impl UpdatingJoin {
     fn recount_matches(&mut self, side: usize) -> Result<(), OperatorError> {
         let all: Vec<u32> = self.sides[side].rows.all().collect();
         for numbers in all.chunks(ROWS_MAX) {
-            let state = &self.sides[side];
-            let bytes = numbers.iter().map(|number| &*state.rows.row(*number).bytes);
-            let columns = state.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&state.schema), columns).map_err(OperatorError::arrow)?;
-            let slots: Vec<u32> = numbers.iter().map(|number| state.rows.row(*number).slot).collect();
+            let (batch, slots) = self.sides[side].load(numbers)?;
             let incoming = Incoming {
                 side,
                 batch: &batch,
@@ -404,8 +388,8 @@ impl UpdatingJoin {
     fn find(&mut self, side: usize, batch: &RecordBatch) {
         let keys = &self.sides[side].keys;
         key::hashes(batch, keys, &mut self.hashes);
-        let keys: Vec<ArrayRef> = keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
-        self.groups.slots(&keys, &self.hashes, &mut self.slots);
+        self.groups
+            .slots(&columns_of(batch, keys), &self.hashes, &mut self.slots);
         let slots = self.groups.len();
         self.sides.iter_mut().for_each(|side| side.rows.resize(slots));
     }
@@ -442,6 +426,14 @@ impl UpdatingJoin {
 }
 
 impl Side {
+    /// Decodes stored rows. Returns them with their slots.
+    fn load(&self, numbers: &[u32]) -> Result<(RecordBatch, Vec<u32>), OperatorError> {
+        let rows = numbers.iter().map(|number| self.rows.row(*number));
+        let columns = self.format.columns(rows.clone().map(|row| &*row.bytes));
+        let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?;
+        Ok((batch, rows.map(|row| row.slot).collect()))
+    }
+
     /// Adds `delta` to the count of a row.
     fn add(&mut self, slot: u32, bytes: &[u8], delta: i32, match_count: i64, arrived_at: u32) {
         let existing = match self.rows.is_indexed() || delta < 0 {
@@ -570,7 +562,7 @@ impl Operator for UpdatingJoin {
         let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
         writer.for_owners(|bytes| {
             bytes.push(FORMAT_VERSION);
-            RestoredWatermarks::put(None, owned, ttl_cutoff, bytes);
+            RestoredWatermarks::default().serialize(owned, ttl_cutoff, bytes);
         });
         for (tag, side) in (0..).zip(&mut self.sides) {
             side.write(tag, &self.groups, writer);
@@ -580,13 +572,12 @@ impl Operator for UpdatingJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored = true;
-        let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT_VERSION, floor)) => restored_watermarks.get(floor).ok_or_else(corrupt_state)?,
-                _ => {
-                    return Err(crate::operators::restore::newer_version());
+                Some((&FORMAT_VERSION, floor)) => {
+                    self.restored_watermarks.deserialize(floor).ok_or_else(corrupt_state)?
                 }
+                _ => return Err(newer_version()),
             }
         }
         part.blocks.iter().try_for_each(|(_, block)| self.read(block))

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{BooleanArray, RecordBatch, UInt32Array};
-use arrow_select::take::take_record_batch;
+use arrow_array::{BooleanArray, RecordBatch};
 
 use super::Shape;
 use super::buffer::JoinBuffer;
@@ -17,6 +16,7 @@ use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::batches::split_by;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_buffer::RowBuffer;
 use crate::operators::row_codec::RowCodec;
@@ -34,7 +34,7 @@ pub struct WindowJoin {
     sides: [Side; 2],
     windows: BTreeMap<Window, [WindowRows; 2]>,
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
 }
 
@@ -84,7 +84,7 @@ impl WindowJoin {
             sides: [side(0), side(1)],
             windows: BTreeMap::new(),
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
         }
     }
@@ -115,15 +115,12 @@ impl WindowJoin {
 
     /// Drops the rows whose window fired before the restore.
     fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, OperatorError> {
-        let Some(restored_watermarks) = &self.restored_watermarks else {
+        if self.restored_watermarks.is_empty() {
             return Ok(batch);
-        };
+        }
         key::hashes(&batch, &self.sides[side].partition_columns, &mut self.hashes);
-        let on_time: BooleanArray = self
-            .hashes
-            .iter()
-            .map(|&hash| Some(restored_watermarks.for_hash(hash) < last))
-            .collect();
+        let is_on_time = |&hash: &u64| Some(!self.restored_watermarks.has_passed(hash, last));
+        let on_time: BooleanArray = self.hashes.iter().map(is_on_time).collect();
         if on_time.true_count() == batch.num_rows() {
             return Ok(batch);
         }
@@ -141,12 +138,7 @@ impl WindowJoin {
         if ends.iter().all(|end| *end == first.0) && starts.iter().all(|start| *start == first.1) {
             return self.buffer_rows(side, first, batch, output);
         }
-        let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
-        for (row, window) in ends.iter().copied().zip(starts.iter().copied()).enumerate() {
-            rows.entry(window).or_default().push(row as u32);
-        }
-        for (window, rows) in rows {
-            let part = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(OperatorError::arrow)?;
+        for (window, part) in split_by(&batch, ends.iter().copied().zip(starts.iter().copied())) {
             self.buffer_rows(side, window, part, output)?;
         }
         Ok(())
@@ -228,8 +220,7 @@ impl Operator for WindowJoin {
             let (window, rows) = entry.remove_entry();
             self.fire(window, &rows, output)?;
         }
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -238,14 +229,14 @@ impl Operator for WindowJoin {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         for rows in self.windows.values_mut() {
             for (number, (side, rows)) in self.sides.iter().zip(rows).enumerate() {
                 let from = if writer.is_base() { 0 } else { rows.unwritten };
                 for (_, batch) in rows.buffer.batches_from(from) {
                     key::hashes(&batch, &side.partition_columns, &mut self.hashes);
-                    side.codec.put(&batch, &self.hashes, number as u8, writer, |_, _| {});
+                    side.codec
+                        .serialize(&batch, &self.hashes, number as u8, writer, |_, _| {});
                 }
                 rows.unwritten = rows.buffer.end();
             }
@@ -268,7 +259,7 @@ impl Operator for WindowJoin {
                 self.by_window(side, batch, &mut Output::default())?;
             }
         }
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)
+        self.restored_watermarks.restore(part)
     }
 
     fn state_bytes(&self) -> usize {

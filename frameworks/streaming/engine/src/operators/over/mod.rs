@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array};
+use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
-use arrow_select::take::{take, take_record_batch};
+use arrow_select::take::take;
 
 use self::frame::{Frames, PartitionRows, SortedRows};
 use self::functions::{WindowFunction, ranks};
@@ -26,10 +26,11 @@ use self::pane::Pane;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order, sort_columns};
+use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
+use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order};
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, Due, OverCall};
 use crate::state::{Part as StatePart, Writer};
@@ -49,7 +50,7 @@ pub struct Over {
     order_format: RowFormat,
     panes: BTreeMap<EventTime, Pane>,
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -66,24 +67,20 @@ impl Over {
         calls: &[OverCall],
     ) -> Over {
         let data_type = |column: usize| input.field(column).data_type().clone();
-        let columns = sort_columns(order, input.fields().len());
+        let (format, columns) = RowFormat::sorted(input, order, input.fields().len());
         Over {
             schema,
             partition: partition.to_vec(),
-            key_types: partition.iter().map(|&column| data_type(column)).collect(),
+            key_types: types_of(input, partition),
             due,
             calls: calls.iter().map(|call| WindowFunction::new(call, input)).collect(),
-            format: RowFormat::new(
-                columns
-                    .iter()
-                    .map(|&(column, descending)| (data_type(column), descending)),
-            ),
-            columns: columns.into_iter().map(|(column, _)| column).collect(),
+            format,
+            columns,
             order: order.to_vec(),
             order_format: RowFormat::new(order.iter().map(|(column, _)| (data_type(*column), false))),
             panes: BTreeMap::new(),
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -99,9 +96,7 @@ impl Over {
     /// Buffers rows of one pane. `times` has the watermark that releases each row.
     fn buffer_rows(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
         key::hashes(batch, &self.partition, &mut self.hashes);
-        let column = |&column: &usize| Arc::clone(batch.column(column));
-        let keys: Vec<ArrayRef> = self.partition.iter().map(column).collect();
-        let columns: Vec<ArrayRef> = self.columns.iter().map(column).collect();
+        let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
         let mut pane = self.panes.remove(&key).unwrap_or_else(|| self.pane());
         pane.groups.slots(&keys, &self.hashes, &mut self.slots);
         pane.grow();
@@ -131,24 +126,15 @@ impl Over {
         };
         let times: Vec<EventTime> = (0..batch.num_rows()).map(time).collect();
         key::hashes(&batch, &self.partition, &mut self.hashes);
-        let restored_watermarks = self.restored_watermarks.as_ref();
-        let effective_watermark = |row: usize| {
-            restored_watermarks
-                .map_or(BEGINNING, |restored| restored.for_hash(self.hashes[row]))
-                .max(self.watermark)
-        };
-        let is_late = |row: &usize| times[*row] <= effective_watermark(*row);
-        let (late, rest): (Vec<usize>, Vec<usize>) = (0..times.len()).partition(is_late);
+        let effective_watermark = |row: usize| self.watermark.max(self.restored_watermarks.for_hash(self.hashes[row]));
+        let is_late = |&row: &u32| times[row as usize] <= effective_watermark(row as usize);
+        let (late, rest): (Vec<u32>, Vec<u32>) = (0..times.len() as u32).partition(is_late);
         if late.is_empty() {
             return (batch, times);
         }
-        let part = |rows: &[usize]| {
-            let rows = UInt32Array::from_iter_values(rows.iter().map(|row| *row as u32));
-            take_record_batch(&batch, &rows).expect("the indices are within the batch")
-        };
-        output.emit_to(LATE, part(&late));
-        let times = rest.iter().map(|row| times[*row]).collect();
-        (part(&rest), times)
+        output.emit_to(LATE, take_rows(&batch, late));
+        let times = rest.iter().map(|&row| times[row as usize]).collect();
+        (take_rows(&batch, rest), times)
     }
 
     /// Sorts the rows of `slots` up to `until`, and emits those whose frames are complete. If the partitions have
@@ -298,14 +284,8 @@ impl Operator for Over {
             }
             Due::Window(column) => {
                 let (batch, times) = self.split_off_late(batch, column, output);
-                let mut windows: BTreeMap<EventTime, Vec<u32>> = BTreeMap::new();
-                for (row, time) in times.iter().enumerate() {
-                    windows.entry(*time).or_default().push(row as u32);
-                }
-                for (last, rows) in windows {
-                    let count = rows.len();
-                    let part = take_record_batch(&batch, &UInt32Array::from(rows));
-                    self.buffer_rows(last, &part.map_err(OperatorError::arrow)?, &vec![last; count]);
+                for (last, part) in split_by(&batch, times.into_iter()) {
+                    self.buffer_rows(last, &part, &vec![last; part.num_rows()]);
                 }
             }
             Due::End => self.buffer_rows(END, &batch, &vec![END; rows]),
@@ -323,8 +303,7 @@ impl Operator for Over {
             self.advance(watermark, output)?;
         }
         self.watermark = watermark;
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -342,20 +321,14 @@ impl Operator for Over {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
         for (last, pane) in &self.panes {
             let changed = (0..).zip(&pane.parts).filter(|(_, part)| all || part.changed);
-            let group = |slot: u32| key::group(pane.groups.hash(slot as usize));
-            let mut slots: Vec<(u16, u32)> = changed.map(|(slot, _)| (group(slot), slot)).collect();
-            sort_by_group(&mut slots);
-            for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-                writer.block(slots[0].0, |bytes| {
-                    bytes.extend_from_slice(&last.to_le_bytes());
-                    slots.iter().for_each(|(_, slot)| pane.put(*slot as usize, bytes));
-                });
-            }
+            let slots = pane.groups.by_key_group(changed.map(|(slot, _)| slot));
+            write_blocks(writer, &slots, &last.to_le_bytes(), |slot, bytes| {
+                pane.serialize(slot as usize, bytes)
+            });
         }
         let parts = self.panes.values_mut().flat_map(|pane| &mut pane.parts);
         parts.for_each(|part| part.changed = false);
@@ -363,13 +336,11 @@ impl Operator for Over {
     }
 
     fn restore(&mut self, part: &StatePart<'_>) -> Result<(), OperatorError> {
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
             let last = reader.i64()?;
             let mut pane = self.panes.remove(&last).unwrap_or_else(|| self.pane());
-            while !reader.is_empty() {
-                pane.get(reader)?;
-            }
+            restore::entries(reader, |reader| pane.deserialize(reader))?;
             self.panes.insert(last, pane);
             Some(())
         })

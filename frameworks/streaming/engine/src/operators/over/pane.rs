@@ -92,9 +92,9 @@ impl Pane {
         }
     }
 
-    pub(super) fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+    pub(super) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
         let part = &self.parts[slot];
-        self.groups.put(slot, bytes);
+        self.groups.serialize(slot, bytes);
         for number in [part.number, part.rank, part.dense_rank, part.open as i64] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
@@ -109,12 +109,12 @@ impl Pane {
         self.running
             .iter()
             .flatten()
-            .for_each(|running| running.put(slot, bytes));
+            .for_each(|running| running.serialize(slot, bytes));
     }
 
     /// Deserializes a partition, replacing its current state.
-    pub(super) fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.groups.get(reader)? as usize;
+    pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
         let mut part = Partition {
             number: reader.i64()?,
@@ -131,7 +131,7 @@ impl Pane {
             part.waiting.push((reader.i64()?, reader.bytes()?.into()));
         }
         for running in self.running.iter_mut().flatten() {
-            running.get(slot, reader)?;
+            running.deserialize(slot, reader)?;
         }
         // The next watermark recomputes when the open rows are due.
         part.wake_at = (part.open > 0).then_some(BEGINNING);

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use arrow_array::{Int64Array, TimestampMillisecondArray};
+use arrow_array::{ArrayRef, Int64Array, TimestampMillisecondArray};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

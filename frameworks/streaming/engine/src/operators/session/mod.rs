@@ -15,18 +15,18 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, RecordBatch, TimestampMillisecondArray, UInt32Array};
-use arrow_select::take::take_record_batch;
+use arrow_array::{Array, ArrayRef, RecordBatch, TimestampMillisecondArray};
 
 use self::open_sessions::OpenSessions;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::accumulator::{self, Accumulator, AccumulatorInput};
-use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::batches::{columns_of, take_rows, types_of};
 use crate::operators::groups::Groups;
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
@@ -50,7 +50,7 @@ pub struct SessionAggregate {
     scratch: Vec<Box<dyn Accumulator>>,
     /// Sessions whose last millisecond is at or before this have fired.
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     key_slots: Vec<u32>,
 }
@@ -72,12 +72,12 @@ impl SessionAggregate {
         let data_type = |column: usize| input.field(column).data_type().clone();
         let accumulator =
             |aggregate: &Aggregate| accumulator::new(aggregate, aggregate.argument.map(data_type).as_ref());
-        let key_types: Vec<_> = keys.iter().map(|&key| data_type(key)).collect();
+        let key_types = types_of(input, keys);
         let mut scratch: Vec<_> = aggregates.iter().map(accumulator).collect();
         let mut empty_state = Vec::new();
         for accumulator in &mut scratch {
             accumulator.resize(1);
-            accumulator.put(0, &mut empty_state);
+            accumulator.serialize(0, &mut empty_state);
         }
         SessionAggregate {
             schema,
@@ -91,7 +91,7 @@ impl SessionAggregate {
             empty_state,
             scratch,
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
             key_slots: Vec::new(),
         }
@@ -99,11 +99,7 @@ impl SessionAggregate {
 
     /// The effective watermark for the key with this hash.
     fn effective_watermark(&self, hash: u64) -> EventTime {
-        let floor = self
-            .restored_watermarks
-            .as_ref()
-            .map_or(BEGINNING, |restored| restored.for_hash(hash));
-        self.watermark.max(floor)
+        self.watermark.max(self.restored_watermarks.for_hash(hash))
     }
 
     /// Appends the session of each row to `slots`. Returns the late rows, which get no slot.
@@ -144,8 +140,8 @@ impl SessionAggregate {
     fn merge(&mut self, into: u32, from: u32) {
         for (accumulator, scratch) in self.accumulators.iter_mut().zip(&mut self.scratch) {
             let mut bytes = Vec::new();
-            accumulator.put(from as usize, &mut bytes);
-            scratch.get(0, &mut Reader(&bytes));
+            accumulator.serialize(from as usize, &mut bytes);
+            scratch.deserialize(0, &mut Reader(&bytes));
             accumulator.merge(into as usize, &**scratch, 0);
         }
     }
@@ -154,7 +150,7 @@ impl SessionAggregate {
     fn clear(&mut self, slot: u32) {
         let mut reader = Reader(&self.empty_state);
         for accumulator in &mut self.accumulators {
-            accumulator.get(slot as usize, &mut reader);
+            accumulator.deserialize(slot as usize, &mut reader);
         }
         self.open.free(slot);
     }
@@ -182,31 +178,31 @@ impl SessionAggregate {
             .renumber_keys(|key| self.groups.insert_from(&old_groups, key as usize));
     }
 
-    fn put(&self, key: u32, bytes: &mut Vec<u8>) {
-        self.groups.put(key as usize, bytes);
+    fn serialize(&self, key: u32, bytes: &mut Vec<u8>) {
+        self.groups.serialize(key as usize, bytes);
         let sessions: Vec<u32> = self.open.sessions(key).collect();
         bytes.extend_from_slice(&(sessions.len() as u32).to_le_bytes());
         for slot in sessions {
-            self.open.put(slot, bytes);
+            self.open.serialize(slot, bytes);
             let accumulators = self.accumulators.iter();
-            accumulators.for_each(|accumulator| accumulator.put(slot as usize, bytes));
+            accumulators.for_each(|accumulator| accumulator.serialize(slot as usize, bytes));
         }
     }
 
     /// Deserializes a key, replacing its current sessions.
-    fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let key = self.groups.get(reader)?;
+    fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let key = self.groups.deserialize(reader)?;
         let existing: Vec<u32> = self.open.sessions(key).collect();
         for slot in existing {
             self.open.close(slot);
             self.clear(slot);
         }
         for _ in 0..reader.u32()? {
-            let slot = self.open.get(key, reader)?;
+            let slot = self.open.deserialize(key, reader)?;
             let sessions = self.open.slots();
             for accumulator in &mut self.accumulators {
                 accumulator.resize(sessions);
-                accumulator.get(slot as usize, reader)?;
+                accumulator.deserialize(slot as usize, reader)?;
             }
         }
         Some(())
@@ -221,17 +217,13 @@ fn firing_threshold(watermark: EventTime) -> EventTime {
     }
 }
 
-fn rows_of(batch: &RecordBatch, rows: Vec<u32>) -> RecordBatch {
-    take_record_batch(batch, &UInt32Array::from(rows)).expect("the indices are within the batch")
-}
-
 impl Operator for SessionAggregate {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
         key::hashes(&batch, &self.keys, &mut self.hashes);
-        let keys: Vec<ArrayRef> = self.keys.iter().map(|&key| batch.column(key).clone()).collect();
+        let keys = columns_of(&batch, &self.keys);
         self.groups.slots(&keys, &self.hashes, &mut self.key_slots);
         let mut slots = Vec::with_capacity(batch.num_rows());
         let late = self.assign(&batch, &mut slots);
@@ -240,8 +232,8 @@ impl Operator for SessionAggregate {
         } else {
             let mut rest = (0..batch.num_rows() as u32).collect::<Vec<_>>();
             rest.retain(|row| late.binary_search(row).is_err());
-            self.update(&rows_of(&batch, rest), &slots);
-            output.emit_to(LATE, rows_of(&batch, late));
+            self.update(&take_rows(&batch, rest), &slots);
+            output.emit_to(LATE, take_rows(&batch, late));
         }
         Ok(())
     }
@@ -252,12 +244,12 @@ impl Operator for SessionAggregate {
         let due = self.open.take_due(watermark);
         if !due.is_empty() {
             let mut to_emit = due.clone();
-            if let Some(restored_watermarks) = &self.restored_watermarks {
-                to_emit.retain(|&slot| {
-                    let hash = self.groups.hash(self.open.key_of(slot) as usize);
-                    restored_watermarks.for_hash(hash) < self.open.last_millisecond(slot)
-                });
-            }
+            to_emit.retain(|&slot| {
+                let hash = self.groups.hash(self.open.key_of(slot) as usize);
+                !self
+                    .restored_watermarks
+                    .has_passed(hash, self.open.last_millisecond(slot))
+            });
             self.emit(&to_emit, output);
             for slot in due {
                 self.open.close(slot);
@@ -265,8 +257,7 @@ impl Operator for SessionAggregate {
             }
             self.compact();
         }
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -279,27 +270,17 @@ impl Operator for SessionAggregate {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         let keys = self.open.keys_to_write(writer.is_base());
-        let hash = |key: u32| self.groups.hash(key as usize);
-        let mut keys: Vec<(u16, u32)> = keys.into_iter().map(|key| (key::group(hash(key)), key)).collect();
-        sort_by_group(&mut keys);
-        for keys in keys.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(keys[0].0, |bytes| {
-                keys.iter().for_each(|(_, key)| self.put(*key, bytes));
-            });
-        }
+        let keys = self.groups.by_key_group(keys);
+        write_blocks(writer, &keys, &[], |key, bytes| self.serialize(key, bytes));
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
-            while !reader.is_empty() {
-                self.get(reader)?;
-            }
-            Some(())
+            restore::entries(reader, |reader| self.deserialize(reader))
         })
     }
 

@@ -244,14 +244,14 @@ impl OpenSessions {
     }
 
     /// Serializes the bounds of a session.
-    pub(super) fn put(&self, slot: u32, bytes: &mut Vec<u8>) {
+    pub(super) fn serialize(&self, slot: u32, bytes: &mut Vec<u8>) {
         let Session { first, last, .. } = self.sessions[slot as usize];
         bytes.extend_from_slice(&first.to_le_bytes());
         bytes.extend_from_slice(&last.to_le_bytes());
     }
 
     /// Deserializes a session of `key`, and returns its slot.
-    pub(super) fn get(&mut self, key: u32, reader: &mut Reader<'_>) -> Option<u32> {
+    pub(super) fn deserialize(&mut self, key: u32, reader: &mut Reader<'_>) -> Option<u32> {
         let (first, last) = (reader.i64()?, reader.i64()?);
         Some(self.open_session(key, first, last))
     }

@@ -13,16 +13,16 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt32Array};
-use arrow_select::take::take_record_batch;
+use arrow_array::{Int64Array, RecordBatch};
 
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::groups::{Groups, RowFormat, in_schema_order, sort_columns};
+use crate::operators::batches::{columns_of, split_by, types_of};
+use crate::operators::groups::{Groups, RowFormat, in_schema_order};
 use crate::operators::restore;
+use crate::operators::snapshot::write_blocks;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Descending;
@@ -52,7 +52,7 @@ pub struct TopN {
     columns: Vec<usize>,
     panes: BTreeMap<Window, Pane>,
     watermark: EventTime,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -125,25 +125,20 @@ impl TopN {
         window: Option<(usize, usize)>,
         number: bool,
     ) -> TopN {
-        let data_type = |column: usize| input.field(column).data_type().clone();
-        let columns = sort_columns(order, input.fields().len());
+        let (format, columns) = RowFormat::sorted(input, order, input.fields().len());
         TopN {
             schema,
             partition: partition.to_vec(),
-            key_types: partition.iter().map(|&column| data_type(column)).collect(),
+            key_types: types_of(input, partition),
             window,
             n,
             latest: None,
             number,
-            format: RowFormat::new(
-                columns
-                    .iter()
-                    .map(|&(column, descending)| (data_type(column), descending)),
-            ),
-            columns: columns.into_iter().map(|(column, _)| column).collect(),
+            format,
+            columns,
             panes: BTreeMap::new(),
             watermark: BEGINNING,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -166,9 +161,7 @@ impl TopN {
             return;
         }
         key::hashes(batch, &self.partition, &mut self.hashes);
-        let column = |&column: &usize| Arc::clone(batch.column(column));
-        let keys: Vec<ArrayRef> = self.partition.iter().map(column).collect();
-        let columns: Vec<ArrayRef> = self.columns.iter().map(column).collect();
+        let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
         pane.groups.slots(&keys, &self.hashes, &mut self.slots);
         pane.grow();
@@ -179,35 +172,18 @@ impl TopN {
     }
 
     /// Splits a batch by window. Rows with a NULL window are late.
-    fn by_window(
-        &mut self,
-        (start, end): (usize, usize),
-        batch: &RecordBatch,
-        output: &mut Output,
-    ) -> Result<(), OperatorError> {
+    fn by_window(&mut self, (start, end): (usize, usize), batch: &RecordBatch, output: &mut Output) {
         let timestamps = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>();
-        let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
-        for (row, (start, end)) in timestamps(start).iter().zip(timestamps(end).iter()).enumerate() {
-            let window = end.zip(start).map(|(end, start)| (end.saturating_sub(1), start));
-            rows.entry(window.unwrap_or(NULL_WINDOW)).or_default().push(row as u32);
+        let bounds = timestamps(start).iter().zip(timestamps(end).iter());
+        let windows = bounds.map(|(start, end)| end.zip(start).map(|(end, start)| (end.saturating_sub(1), start)));
+        for (window, part) in split_by(batch, windows.map(|window| window.unwrap_or(NULL_WINDOW))) {
+            self.process_window(window, &part, output);
         }
-        for (window, rows) in rows {
-            if rows.len() == batch.num_rows() {
-                self.process_window(window, batch, output);
-                continue;
-            }
-            let part = take_record_batch(batch, &UInt32Array::from(rows));
-            self.process_window(window, &part.map_err(OperatorError::arrow)?, output);
-        }
-        Ok(())
     }
 
     /// Emits a window, except for the partitions that were emitted before a restore.
     fn emit(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), OperatorError> {
-        let is_due = |slot: usize| {
-            let restored_watermarks = self.restored_watermarks.as_ref();
-            restored_watermarks.is_none_or(|restored| restored.for_hash(pane.groups.hash(slot)) < window.0)
-        };
+        let is_due = |slot: usize| !self.restored_watermarks.has_passed(pane.groups.hash(slot), window.0);
         let slots = (0..pane.rows.len()).filter(|&slot| is_due(slot));
         let rows: Vec<(i64, &[u8])> = slots
             .flat_map(|slot| (1..).zip(pane.rows[slot].iter().map(Vec::as_slice)))
@@ -225,9 +201,9 @@ impl TopN {
     }
 
     /// Deserializes a partition, replacing its current state.
-    fn get(&mut self, window: Window, reader: &mut Reader<'_>) -> Option<()> {
+    fn deserialize(&mut self, window: Window, reader: &mut Reader<'_>) -> Option<()> {
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
-        let slot = pane.groups.get(reader)? as usize;
+        let slot = pane.groups.deserialize(reader)? as usize;
         pane.grow();
         let rows = (0..reader.u32()?).map(|_| reader.bytes().map(<[u8]>::to_vec));
         let rows = rows.collect::<Option<Vec<_>>>()?;
@@ -244,13 +220,11 @@ impl Operator for TopN {
             return latest.batch(0, batch, output);
         }
         match self.window {
-            _ if batch.num_rows() == 0 => Ok(()),
+            _ if batch.num_rows() == 0 => {}
             Some(window) => self.by_window(window, &batch, output),
-            None => {
-                self.process_window(NO_WINDOW, &batch, output);
-                Ok(())
-            }
+            None => self.process_window(NO_WINDOW, &batch, output),
         }
+        Ok(())
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
@@ -268,8 +242,7 @@ impl Operator for TopN {
             }
             self.emit(window, &pane, output)?;
         }
-        self.restored_watermarks
-            .take_if(|restored| restored.highest() <= watermark);
+        self.restored_watermarks.release(watermark);
         Ok(())
     }
 
@@ -285,27 +258,16 @@ impl Operator for TopN {
         if let Some(latest) = &mut self.latest {
             return latest.snapshot(writer);
         }
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         for ((last, start), pane) in &mut self.panes {
-            let changed = (0..)
-                .zip(&pane.changed)
-                .filter(|(_, changed)| writer.is_base() || **changed);
-            let group = |slot: u32| key::group(pane.groups.hash(slot as usize));
-            let mut slots: Vec<(u16, u32)> = changed.map(|(slot, _)| (group(slot), slot)).collect();
-            sort_by_group(&mut slots);
-            for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-                writer.block(slots[0].0, |bytes| {
-                    bytes.extend_from_slice(&last.to_le_bytes());
-                    bytes.extend_from_slice(&start.to_le_bytes());
-                    for &(_, slot) in slots {
-                        let rows = &pane.rows[slot as usize];
-                        pane.groups.put(slot as usize, bytes);
-                        bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
-                        rows.iter().for_each(|row| put_bytes(bytes, row));
-                    }
-                });
-            }
+            let slots = pane.groups.slots_to_write(&pane.changed, writer.is_base());
+            let header = [last.to_le_bytes(), start.to_le_bytes()];
+            write_blocks(writer, &slots, header.as_flattened(), |slot, bytes| {
+                let rows = &pane.rows[slot as usize];
+                pane.groups.serialize(slot as usize, bytes);
+                bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
+                rows.iter().for_each(|row| put_bytes(bytes, row));
+            });
             pane.changed.fill(false);
         }
         Ok(())
@@ -315,13 +277,10 @@ impl Operator for TopN {
         if let Some(latest) = &mut self.latest {
             return latest.restore(part);
         }
-        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        self.restored_watermarks.restore(part)?;
         restore::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
-            while !reader.is_empty() {
-                self.get(window, reader)?;
-            }
-            Some(())
+            restore::entries(reader, |reader| self.deserialize(window, reader))
         })
     }
 

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use arrow_array::{StringArray, TimestampMillisecondArray};
+use arrow_array::{ArrayRef, StringArray, TimestampMillisecondArray};
 use proptest::prelude::*;
 
 use super::*;

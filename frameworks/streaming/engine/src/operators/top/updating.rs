@@ -17,12 +17,13 @@ use arrow_array::types::Int8Type;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 
 use super::partitions::SortedPartitions;
-use crate::batch::{DataType, ROWS_MAX, SchemaRef};
+use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
-use crate::operators::aggregate::pane::sort_by_group;
-use crate::operators::groups::{Groups, RowFormat, in_schema_order, sort_columns};
-use crate::operators::restore::corrupt_state;
+use crate::operators::batches::{columns_of, types_of};
+use crate::operators::groups::{Groups, RowFormat, in_schema_order};
+use crate::operators::restore::{check_version, corrupt_state};
+use crate::operators::snapshot::{sort_by_group, write_blocks};
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::operators::{Operator, OperatorError, Output};
@@ -92,13 +93,7 @@ impl UpdatingTop {
     ) -> UpdatingTop {
         let operation = changes::are_in(input).then(|| input.fields().len() - 1);
         let width = operation.unwrap_or(input.fields().len());
-        let data_type = |column: usize| input.field(column).data_type().clone();
-        let columns = sort_columns(order, width);
-        let types = columns
-            .iter()
-            .map(|&(column, descending)| (data_type(column), descending));
-        let format = RowFormat::new(types);
-        let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
+        let (format, columns) = RowFormat::sorted(input, order, width);
         let (limit, upserts) = match selection {
             TopSelection::First(limit) => (limit, None),
             TopSelection::Last => (
@@ -109,7 +104,7 @@ impl UpdatingTop {
         UpdatingTop {
             schema,
             partition: partition.to_vec(),
-            groups: Groups::new(&key_types),
+            groups: Groups::new(&types_of(input, partition)),
             limit,
             upserts,
             number,
@@ -119,7 +114,7 @@ impl UpdatingTop {
             },
             operation,
             format,
-            columns: columns.into_iter().map(|(column, _)| column).collect(),
+            columns,
             changed: Vec::new(),
             previous_results: Vec::new(),
             unwritten: Vec::new(),
@@ -168,18 +163,9 @@ impl UpdatingTop {
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(cutoff) = expiry.cutoff() else { return };
-        let now = expiry.now();
-        for slot in 0..self.updated_at.len() {
-            match self.updated_at[slot] {
-                UNKNOWN => self.updated_at[slot] = now,
-                at if at != DELETED && at <= cutoff => {
-                    self.updated_at[slot] = DELETED;
-                    self.save_previous(slot as u32);
-                    self.sorted.replace(slot, None);
-                }
-                _ => {}
-            }
+        for slot in expiry.take_expired(&mut self.updated_at) {
+            self.save_previous(slot);
+            self.sorted.replace(slot as usize, None);
         }
     }
 
@@ -214,8 +200,8 @@ impl UpdatingTop {
     }
 
     /// Deserializes a partition, replacing its current state.
-    fn get(&mut self, reader: &mut Reader<'_>, is_old_format: bool) -> Option<()> {
-        let slot = self.groups.get(reader)? as usize;
+    fn deserialize(&mut self, reader: &mut Reader<'_>, is_old_format: bool) -> Option<()> {
+        let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
         let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
         if let Some(stored) = self.updated_at.get_mut(slot) {
@@ -251,15 +237,11 @@ impl UpdatingTop {
             .map(|(index, (slot, ..))| (group(*slot), index))
             .collect();
         sort_by_group(&mut order);
-        for indices in order.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(indices[0].0, |bytes| {
-                for (_, index) in indices {
-                    let (_, row, multiplicity) = rows[*index as usize];
-                    put_bytes(bytes, row);
-                    bytes.extend_from_slice(&multiplicity.to_le_bytes());
-                }
-            });
-        }
+        write_blocks(writer, &order, &[], |index, bytes| {
+            let (_, row, multiplicity) = rows[index as usize];
+            put_bytes(bytes, row);
+            bytes.extend_from_slice(&multiplicity.to_le_bytes());
+        });
     }
 
     fn read_all_rows(&mut self, block: &[u8]) -> Result<(), OperatorError> {
@@ -325,9 +307,7 @@ impl Operator for UpdatingTop {
             return Ok(());
         }
         key::hashes(&batch, &self.partition, &mut self.hashes);
-        let column = |&column: &usize| Arc::clone(batch.column(column));
-        let keys: Vec<ArrayRef> = self.partition.iter().map(column).collect();
-        let columns: Vec<ArrayRef> = self.columns.iter().map(column).collect();
+        let (keys, columns) = (columns_of(&batch, &self.partition), columns_of(&batch, &self.columns));
         let operations = self
             .operation
             .map(|column| batch.column(column).as_primitive::<Int8Type>());
@@ -388,10 +368,7 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.snapshot(writer);
         }
-        let changed = (0..).zip(&self.changed);
-        let changed = changed.filter(|(_, changed)| writer.is_base() || **changed);
-        let group = |slot: u32| key::group(self.groups.hash(slot as usize));
-        let mut slots: Vec<(u16, u32)> = changed.map(|(slot, _)| (group(slot), slot)).collect();
+        let slots = self.groups.slots_to_write(&self.changed, writer.is_base());
         self.changed.fill(false);
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
@@ -401,20 +378,15 @@ impl Operator for UpdatingTop {
             self.write_all_rows(writer);
             return Ok(());
         }
-        sort_by_group(&mut slots);
-        for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-            writer.block(slots[0].0, |bytes| {
-                for &(_, slot) in slots {
-                    let slot = slot as usize;
-                    let rows = self.sorted.first_rows(slot, usize::MAX);
-                    self.groups.put(slot, bytes);
-                    let updated_at = self.updated_at.get(slot).copied().unwrap_or(UNKNOWN);
-                    bytes.extend_from_slice(&updated_at.to_le_bytes());
-                    bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
-                    rows.into_iter().for_each(|row| put_bytes(bytes, row));
-                }
-            });
-        }
+        write_blocks(writer, &slots, &[], |slot, bytes| {
+            let slot = slot as usize;
+            let rows = self.sorted.first_rows(slot, usize::MAX);
+            self.groups.serialize(slot, bytes);
+            let updated_at = self.updated_at.get(slot).copied().unwrap_or(UNKNOWN);
+            bytes.extend_from_slice(&updated_at.to_le_bytes());
+            bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
+            rows.into_iter().for_each(|row| put_bytes(bytes, row));
+        });
         Ok(())
     }
 
@@ -422,14 +394,7 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.restore(part);
         }
-        let is_old_format = part.common.iter().any(|block| block.len() != 1);
-        if part
-            .common
-            .iter()
-            .any(|block| block.len() == 1 && block[0] != FORMAT_VERSION)
-        {
-            return Err(crate::operators::restore::newer_version());
-        }
+        let is_old_format = check_version(part, FORMAT_VERSION)?;
         self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
             if self.keeps_all() {
@@ -442,7 +407,7 @@ impl Operator for UpdatingTop {
                 reader.take(16).ok_or_else(corrupt_state)?;
             }
             while !reader.is_empty() {
-                self.get(&mut reader, is_old_format).ok_or_else(corrupt_state)?;
+                self.deserialize(&mut reader, is_old_format).ok_or_else(corrupt_state)?;
             }
         }
         Ok(())

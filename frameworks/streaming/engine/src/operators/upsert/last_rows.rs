@@ -5,9 +5,9 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, RecordBatch};
 
 use super::{RowStore, Upserts};
-use crate::batch::{DataType, ROWS_MAX, SchemaRef};
+use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::key::{self, KeyGroup};
-use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::{Groups, NO_SLOT};
 use crate::operators::row_buffer::RowBuffer;
 use crate::operators::{OperatorError, Output};
@@ -52,12 +52,10 @@ impl Entry {
 
 impl LastRows {
     pub(crate) fn new(schema: &SchemaRef, key_columns: &[usize]) -> LastRows {
-        let data_type = |&column: &usize| schema.field(column).data_type().clone();
-        let types: Vec<DataType> = key_columns.iter().map(data_type).collect();
         LastRows {
             schema: Arc::clone(schema),
             key_columns: key_columns.to_vec(),
-            keys: Groups::new(&types),
+            keys: Groups::new(&types_of(schema, key_columns)),
             entries: Vec::new(),
             records: RowBuffer::new(0),
             deleted: 0,
@@ -90,9 +88,9 @@ impl LastRows {
         self.store(rows, |_| are_deletions);
     }
 
-    /// Reads a key that [`Groups::put`] wrote, and removes its row.
+    /// Reads a key that [`Groups::serialize`] wrote, and removes its row.
     pub(super) fn restore_key(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.keys.get(reader)?;
+        let slot = self.keys.deserialize(reader)?;
         self.grow();
         self.evict(slot);
         Some(())
@@ -109,11 +107,7 @@ impl LastRows {
 
     fn locate(&mut self, rows: &RecordBatch) {
         key::hashes(rows, &self.key_columns, &mut self.hashes);
-        let keys: Vec<ArrayRef> = self
-            .key_columns
-            .iter()
-            .map(|&column| Arc::clone(rows.column(column)))
-            .collect();
+        let keys = columns_of(rows, &self.key_columns);
         self.keys.slots(&keys, &self.hashes, &mut self.slots);
         self.grow();
     }
@@ -202,11 +196,7 @@ impl LastRows {
     pub(crate) fn unsaved(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
         let entries = self.all_slots().zip(&self.entries);
         let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_unsaved });
-        let mut slots = wanted
-            .map(|(slot, _)| (key::group(self.keys.hash(slot as usize)), slot))
-            .collect();
-        sort_by_group(&mut slots);
-        slots
+        self.keys.by_key_group(wanted.map(|(slot, _)| slot))
     }
 
     pub(crate) fn mark_saved(&mut self) {

@@ -59,12 +59,7 @@ impl UpsertMaterializer {
         let row_schema = changes::without(&schema);
         UpsertMaterializer {
             schema,
-            format: RowFormat::new(
-                row_schema
-                    .fields()
-                    .iter()
-                    .map(|field| (field.data_type().clone(), false)),
-            ),
+            format: RowFormat::for_schema(&row_schema),
             rows: LastRows::new(&row_schema, keys),
             pending: Vec::new(),
             is_pending: Vec::new(),
@@ -128,9 +123,9 @@ impl UpsertMaterializer {
 
     /// Removes the rows that an earlier release emitted at the end of the input, but kept in its state.
     fn evict_emitted(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let mut restored_watermarks = None;
-        RestoredWatermarks::restore(&mut restored_watermarks, part)?;
-        if let Some(restored_watermarks) = restored_watermarks.filter(|restored| restored.highest() == END) {
+        let mut restored_watermarks = RestoredWatermarks::default();
+        restored_watermarks.restore(part)?;
+        if restored_watermarks.highest() == END {
             for slot in self.rows.all_slots() {
                 if restored_watermarks.for_hash(self.rows.keys().hash(slot as usize)) == END {
                     self.rows.evict(slot);
@@ -215,7 +210,7 @@ impl Operator for UpsertMaterializer {
             for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
                 writer.block(slots[0].0, |bytes| {
                     for (&(_, slot), row) in slots.iter().zip(&mut rows) {
-                        self.rows.keys().put(slot as usize, bytes);
+                        self.rows.keys().serialize(slot as usize, bytes);
                         bytes.extend_from_slice(&UNKNOWN.to_le_bytes());
                         bytes.extend_from_slice(&u32::from(self.rows.has_row(slot)).to_le_bytes());
                         if self.rows.has_row(slot) {

@@ -1,0 +1,40 @@
+//! Helpers for writing operator state by key group.
+
+use crate::key::{KEY_GROUPS, KeyGroup};
+use crate::state::Writer;
+
+/// Writes one block for each key group of the sorted `slots`: `header`, then what `write` appends for each slot.
+pub(super) fn write_blocks(
+    writer: &mut Writer,
+    slots: &[(KeyGroup, u32)],
+    header: &[u8],
+    mut write: impl FnMut(u32, &mut Vec<u8>),
+) {
+    for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
+        writer.block(slots[0].0, |bytes| {
+            bytes.extend_from_slice(header);
+            slots.iter().for_each(|&(_, slot)| write(slot, bytes));
+        });
+    }
+}
+
+/// Sorts ascending slots by key group, and keeps their order within a group.
+pub(super) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
+    if slots.len() < KEY_GROUPS / 4 {
+        return slots.sort_unstable();
+    }
+    let mut offsets = vec![0; KEY_GROUPS + 1];
+    slots
+        .iter()
+        .for_each(|(group, _)| offsets[usize::from(*group) + 1] += 1);
+    for group in 0..KEY_GROUPS {
+        offsets[group + 1] += offsets[group];
+    }
+    let mut sorted = vec![(0, 0); slots.len()];
+    for &(group, slot) in slots.iter() {
+        let offset = &mut offsets[usize::from(group)];
+        sorted[*offset] = (group, slot);
+        *offset += 1;
+    }
+    *slots = sorted;
+}
