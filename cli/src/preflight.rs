@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_with_its_remedy() {
+    fn unmet_requirements_are_reported_with_remedies() {
         let missing = check_cgroups("cgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n", |_| "cpu pids".to_owned());
         assert_eq!(missing.len(), 1);
         assert!(missing[0].what.contains("`memory`"), "{missing:?}");

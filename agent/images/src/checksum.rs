@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checksum_is_written_as_it_is_read() {
+    fn checksums_round_trip() {
         // FIPS 180-4, the example "abc".
         let text = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         assert_eq!(of(b"abc").to_string(), text);

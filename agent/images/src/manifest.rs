@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_image_says_what_it_is() {
+    fn a_non_image_manifest_is_rejected_with_its_media_type() {
         let config = r#""config": {"mediaType": "application/vnd.oci.image.config.v1+json"}"#;
         let layers = |count: usize| format!("[{}]", vec!["{}"; count].join(","));
         for (text, says) in [

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_cannot_be_says_why() {
+    fn invalid_names_are_rejected_with_a_reason() {
         let upper = "Nginx".parse::<Name>().unwrap_err();
         assert_eq!(upper, "\"Nginx\": image names must be lower case");
         for (text, says) in [

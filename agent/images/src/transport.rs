@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redirect_may_leave_out_what_stays() {
+    fn relative_redirects_are_resolved() {
         let base: Uri = "https://h:1/a/b?c".parse().unwrap();
         for (location, next) in [
             ("http://o/x", "http://o/x"),

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_own_names_stay_with_it() {
+    fn loopback_entries_of_the_host_are_not_copied() {
         let hosts = "127.0.0.1 localhost\n127.0.1.1 node1\n# a comment\n10.0.0.5 db\n::1 ip6\nff02::1 all\n";
         assert_eq!(non_local_entries(hosts), "10.0.0.5 db\n");
     }

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_may_be_anything() {
+    fn arbitrary_responses_never_panic() {
         for length in 0..64 {
             for byte in [0, 1, 16, 0xff] {
                 let bytes = vec![byte; length];

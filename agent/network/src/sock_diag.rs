@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cgroup_of_a_connection_is_told() {
+    fn the_cgroup_of_a_connection_is_reported() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(address) else {
                 proffer_skip::skip!("no {address}");
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_may_be_anything() {
+    fn arbitrary_responses_never_panic() {
         for length in 0..200 {
             for byte in [0, 1, 21, 0xff] {
                 assert!(parse(&vec![byte; length]).is_err());

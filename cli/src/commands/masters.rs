@@ -186,7 +186,7 @@ mod tests {
     use crate::output::Row;
 
     #[test]
-    fn what_only_the_leader_knows_is_left_open_by_others() {
+    fn replication_status_is_blank_without_the_leader() {
         let master = |reachable, behind_entries, receives_snapshot| Master {
             id: u64::MAX,
             address: "10.0.0.1:5050".into(),

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unreserved_is_of_one_reservation() {
+    fn unreserved_resources_must_match_one_reservation() {
         let layer = |id: &str| Reservation {
             role: "web".into(),
             dynamic: true,

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn use_is_what_lies_between_two_samples() {
+    fn usage_is_the_difference_of_two_samples() {
         let sample = |timestamp, user, periods, throttled| ResourceStatistics {
             timestamp,
             cpus_user_time_secs: Some(user),

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn primes_are_counted_until_told_to_stop() {
+    fn primes_are_counted_until_cancelled() {
         let stop = AtomicBool::new(false);
         assert_eq!(count(0..100, &stop), Some(25));
         stop.store(true, Ordering::Relaxed);

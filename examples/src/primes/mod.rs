@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_are_the_whole() {
+    fn the_ranges_cover_all_numbers() {
         for (below, count) in [(0, 3), (10, 3), (10, 10), (10, 20), (11, 4)] {
             let parts = parts(below, count);
             assert!(parts.len() as u64 <= count);

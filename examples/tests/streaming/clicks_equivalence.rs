@@ -24,7 +24,7 @@ struct Clicks {
 }
 
 #[test]
-fn the_same_clicks_come_of_a_script_and_a_program() {
+fn the_script_and_the_program_compute_the_same_clicks() {
     let dir = tempfile::tempdir().unwrap();
     let mut expected: BTreeMap<(u64, &str), (usize, Vec<u64>)> = BTreeMap::new();
     for instance in 0..3 {

@@ -59,7 +59,7 @@ fn payments() -> ([Vec<String>; 2], Vec<String>, usize) {
 }
 
 #[test]
-fn cards_that_are_tried_out_are_told_once_however_often_the_job_is_stopped() {
+fn card_testing_is_reported_once_across_restarts() {
     const PARTS: usize = 6;
     let dir = tempfile::tempdir().unwrap();
     let (files, expected, nothing) = payments();

@@ -21,7 +21,7 @@ fn large() -> (Content, String) {
 }
 
 #[test]
-fn a_pull_goes_on_where_a_connection_broke() {
+fn a_pull_resumes_after_a_broken_connection() {
     if !is_root() {
         return;
     }
@@ -57,7 +57,7 @@ fn a_pull_goes_on_where_a_connection_broke() {
 }
 
 #[test]
-fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
+fn a_corrupt_layer_is_tried_twice_and_reported() {
     if !is_root() {
         return;
     }
@@ -112,7 +112,7 @@ fn a_layer_that_grows_without_end_is_stopped() {
 }
 
 #[test]
-fn a_busy_registry_is_waited_for_as_long_as_it_says() {
+fn retry_after_of_a_busy_registry_is_honoured() {
     if !is_root() {
         return;
     }
@@ -202,7 +202,7 @@ fn a_mirror_may_have_its_path_before_or_after_v2() {
 }
 
 #[test]
-fn what_is_no_image_for_this_machine_is_named() {
+fn unsupported_images_are_reported() {
     let mut content = Content::default();
     let index = r#"{"manifests": [{"digest": "x", "platform": {"os": "linux", "architecture": "mips"}},
         {"digest": "y", "platform": {"os": "unknown", "architecture": "unknown"}}]}"#;

@@ -259,7 +259,7 @@ fn holes_stay_holes() {
 
 /// The media type claims gzip for all of them.
 #[test]
-fn layers_are_decompressed_by_what_they_are() {
+fn layer_compression_is_detected_from_the_content() {
     if !is_root() {
         return;
     }

@@ -51,7 +51,7 @@ fn a_token_that_expires_between_layers_is_asked_for_anew() {
 }
 
 #[test]
-fn what_was_pulled_with_a_tasks_own_credentials_is_nobody_elses() {
+fn images_pulled_with_task_credentials_are_private() {
     if !is_root() {
         return;
     }

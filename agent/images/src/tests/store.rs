@@ -7,7 +7,7 @@ use super::fixture::*;
 use crate::ImageRequest;
 
 #[test]
-fn those_who_want_an_image_at_once_share_one_pull() {
+fn concurrent_requests_share_one_pull() {
     if !is_root() {
         return;
     }
@@ -28,7 +28,7 @@ fn those_who_want_an_image_at_once_share_one_pull() {
 }
 
 #[test]
-fn a_pull_that_nobody_waits_for_ends_at_once() {
+fn a_pull_without_waiters_is_cancelled() {
     if !is_root() {
         return;
     }
@@ -118,7 +118,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
 }
 
 #[test]
-fn only_what_nobody_uses_is_removed() {
+fn only_unused_images_are_removed() {
     if !is_root() {
         return;
     }
@@ -154,7 +154,7 @@ fn only_what_nobody_uses_is_removed() {
 }
 
 #[test]
-fn a_restart_keeps_what_is_whole() {
+fn a_restart_keeps_complete_images() {
     if !is_root() {
         return;
     }

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_with_addresses() {
+    fn results_include_dns_settings() {
         let result = json!({"dns": {"nameservers": ["10.1.0.1"], "domain": "example.org", "options": ["ndots:2"]}});
         let names = CniResult::read(&result).names;
         assert_eq!(names.search, ["example.org"]);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_that_all_speak_is_chosen() {
+    fn the_newest_common_version_is_chosen() {
         let list = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let plugins = [
             ("a".to_owned(), list("0.3.1 0.4.0 1.0.0")),

@@ -206,7 +206,7 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
 }
 
 #[test]
-fn a_containers_files_say_who_it_is() {
+fn generated_files_have_the_containers_name() {
     on_host(|host| {
         let mut settings = host.settings();
         settings.names = vec!["127.0.0.1:8053".parse().unwrap()];

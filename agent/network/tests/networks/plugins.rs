@@ -132,7 +132,7 @@ fn debians_plugins_connect_a_container_to_several_networks() {
 }
 
 #[test]
-fn plugins_are_told_what_they_ask_for_and_undone_by_the_old_text() {
+fn plugins_get_their_capabilities_and_del_uses_the_recorded_configuration() {
     on_host(|host| {
         plugin(
             host,
@@ -239,7 +239,7 @@ fn a_plugin_that_fails_is_named_and_the_others_are_undone() {
 }
 
 #[test]
-fn networks_that_cannot_be_joined_say_why() {
+fn a_failed_connect_reports_its_reason() {
     on_host(|host| {
         plugin(host, "good", "");
         plugin(host, "old", "");
@@ -274,7 +274,7 @@ fn networks_that_cannot_be_joined_say_why() {
 }
 
 #[test]
-fn what_a_plugin_cannot_undo_is_tried_again() {
+fn a_failed_del_is_retried() {
     on_host(|host| {
         let flag = host.directory.path().join("works");
         plugin(
@@ -326,7 +326,7 @@ fn the_host_forwards_for_a_network_that_is_added_after_the_default_one() {
 }
 
 #[test]
-fn what_no_plugin_implements_is_refused() {
+fn requests_that_no_plugin_implements_are_rejected() {
     on_host(|host| {
         plugin(
             host,

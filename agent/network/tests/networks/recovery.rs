@@ -52,7 +52,7 @@ fn the_next_process_takes_containers_over() {
 }
 
 #[test]
-fn what_somebody_flushed_comes_back() {
+fn an_externally_flushed_table_is_repaired() {
     on_host(|host| {
         let networks = host.networks();
         let ports: Vec<_> = (31000..31700).map(|number| port(Protocol::Tcp, number, 80)).collect();

@@ -100,7 +100,7 @@ mod tests {
     const TEXT: &str = "# ours\nservices: {run: [web], users: [www-data]}\n\nanna:\n  list: [all]\n  operate: true\n";
 
     #[test]
-    fn a_mistake_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         let file = Path::new("access.yaml");
         let entries = parse(file, TEXT).unwrap();
         let names: Vec<String> = entries.keys().cloned().collect();

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn permissions_round_trip_through_the_file_format() {
         let grants = Grants {
             rights: ["list=all", "run=db,web", "operate"]
                 .map(|text| grant(text).unwrap())
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_need_the_roles_that_they_are_for() {
+    fn role_scoped_permissions_require_roles() {
         assert!(grant("read").unwrap_err().contains("read=all"));
         assert!(grant("write=web").unwrap_err().contains("manage"));
         assert_eq!(grant("admin").unwrap().roles, [""; 0]);

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_left_out_stands_behind_its_step_with_the_reason() {
+    fn dropped_rows_follow_their_step_with_the_reason() {
         let endpoints = SourcesAndSinks {
             sources: vec!["orders".to_owned()],
             endless: Vec::new(),

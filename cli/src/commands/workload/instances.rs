@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_instance_the_task_that_runs_is_meant_or_else_the_last_one() {
+    fn an_instance_resolves_to_its_active_or_latest_task() {
         let tasks = [
             task("web.0.a", TaskState::TaskFailed, 1.0),
             task("web.0.b", TaskState::TaskRunning, 2.0),
