@@ -140,15 +140,17 @@ impl Jobs {
 /// The routes of the active scheduler.
 pub(crate) fn router(remote: Remote, default_role: String) -> Router {
     let default_role = default_role.into();
+    let apply =
+        |change: Change| move |jobs: Jobs, Path(name): Path<String>| async move { jobs.change(&name, change).await };
     Router::new()
         .route("/v1/jobs", get(list))
-        .route("/v1/jobs/{name}", get(job).put(put).delete(forget))
+        .route("/v1/jobs/{name}", get(job).put(put).delete(apply(Change::Forget)))
         .route("/v1/jobs/{name}/rescale", post(rescale))
         .route("/v1/jobs/{name}/restart", post(restart))
         .route("/v1/jobs/{name}/savepoint", post(savepoint))
-        .route("/v1/jobs/{name}/drain", post(drain))
-        .route("/v1/jobs/{name}/stop", post(stop))
-        .route("/v1/jobs/{name}/cancel", post(cancel))
+        .route("/v1/jobs/{name}/drain", post(apply(Change::Drain)))
+        .route("/v1/jobs/{name}/stop", post(apply(Change::Stop)))
+        .route("/v1/jobs/{name}/cancel", post(apply(Change::Cancel)))
         .route("/metrics", get(show_metrics))
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -222,22 +224,6 @@ async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response 
         Ok(RestartBody { savepoint }) => jobs.change(&name, Change::Restart(savepoint)).await,
         Err(rejection) => rejected(&rejection),
     }
-}
-
-async fn drain(jobs: Jobs, Path(name): Path<String>) -> Response {
-    jobs.change(&name, Change::Drain).await
-}
-
-async fn stop(jobs: Jobs, Path(name): Path<String>) -> Response {
-    jobs.change(&name, Change::Stop).await
-}
-
-async fn cancel(jobs: Jobs, Path(name): Path<String>) -> Response {
-    jobs.change(&name, Change::Cancel).await
-}
-
-async fn forget(jobs: Jobs, Path(name): Path<String>) -> Response {
-    jobs.change(&name, Change::Forget).await
 }
 
 async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {

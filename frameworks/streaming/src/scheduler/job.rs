@@ -135,7 +135,7 @@ struct Waiting {
     places: Option<Vec<Placement>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Active {
     places: Vec<Placement>,
     tasks: Vec<Task>,
@@ -292,6 +292,14 @@ impl Job {
         }
     }
 
+    /// The state of the attempt with this number, if it is the active one.
+    fn active_mut(&mut self, number: u64) -> Option<&mut Active> {
+        match (&mut self.stage, &self.record.attempt) {
+            (Stage::Active(active), Some(attempt)) if attempt.number == number => Some(active),
+            _ => None,
+        }
+    }
+
     fn index_of(&self, task_id: &str) -> Option<usize> {
         let workers = &self.attempt()?.workers;
         workers.iter().position(|worker| worker.task_id == task_id)
@@ -419,17 +427,8 @@ impl Active {
             probes: vec![None; places.len()],
             places,
             launched_at: now,
-            shape_changed: false,
-            tasks_running_at: None,
-            connected: false,
-            has_responded: false,
-            trouble: None,
-            store_warning: None,
-            processing_since: None,
             last_heard_at: now,
-            first_exit_at: None,
-            outdated_since: None,
-            stopping: None,
+            ..Self::default()
         }
     }
 

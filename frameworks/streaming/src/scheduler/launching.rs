@@ -112,11 +112,8 @@ impl Streaming {
     }
 
     fn decline_held_offers(&mut self, context: &mut Context<Message>, refuse: Duration) {
-        let ids: Vec<OfferId> = self.held_offers.drain(..).map(|offer| offer.id).collect();
-        if !ids.is_empty() {
-            let refuse_seconds = Some(refuse.as_secs_f64());
-            context.decline(ids, Some(Filters { refuse_seconds }));
-        }
+        let ids = self.held_offers.drain(..).map(|offer| offer.id).collect();
+        decline(context, ids, refuse);
         self.offers_held_since = Instant::now();
     }
 
@@ -224,7 +221,7 @@ impl Streaming {
             Ok(Ok(entry)) => entry,
             // The last attempt had already finished.
             Ok(Err(ended)) => {
-                self.decline(context, offers);
+                decline(context, offers, Duration::ZERO);
                 return self
                     .step(context, name, |job, now, effects| job.had_ended(now, ended, effects))
                     .await;
@@ -267,7 +264,7 @@ impl Streaming {
             let task = worker::task(spec, &self.config, &assignment, &worker.task_id, place);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
-            gang = gang.info(worker::with_credential(task, credential.clone()));
+            gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
         }
         tracing::info!(
             job = name,
@@ -315,19 +312,19 @@ impl Streaming {
         offers: Vec<OfferId>,
         kept: Result<(), StoreError>,
     ) {
-        self.decline(context, offers);
+        decline(context, offers, Duration::ZERO);
         self.check_write(context, kept, "failed to store an attempt; postponing its launch");
         let until = self.now() + STORE_RETRY_MS;
         if let Some(job) = self.jobs.get_mut(name) {
             job.postponed(until);
         }
     }
+}
 
-    fn decline(&self, context: &mut Context<Message>, offers: Vec<OfferId>) {
-        if !offers.is_empty() {
-            let refuse_seconds = Some(0.0);
-            context.decline(offers, Some(Filters { refuse_seconds }));
-        }
+fn decline(context: &mut Context<Message>, offers: Vec<OfferId>, filter: Duration) {
+    if !offers.is_empty() {
+        let refuse_seconds = Some(filter.as_secs_f64());
+        context.decline(offers, Some(Filters { refuse_seconds }));
     }
 }
 

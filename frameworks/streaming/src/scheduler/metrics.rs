@@ -1,55 +1,42 @@
 //! Prometheus metrics of the streaming scheduler.
 
-use std::fmt::Write as _;
+use proffer_http::metrics::Page;
 
 use super::{JobPhase, JobStatus, Outcome};
-use crate::metrics::{escape_label, render_reports, write_header};
+use crate::metrics::{render_reports, write_metric};
 use crate::report::Status;
 
 /// Renders the scheduler's metrics of all jobs, followed by those from their workers.
 pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
     let jobs: Vec<&JobStatus> = jobs.collect();
-    let mut text = String::new();
-    for (name, kind, help, value) in JOB_METRICS {
-        write_header(&mut text, name, kind, help);
-        for job in &jobs {
-            if let Some(value) = value(job) {
-                let _ = writeln!(
-                    text,
-                    "proffer_stream_{name}{{job=\"{}\"}} {value}",
-                    escape_label(job.name())
-                );
-            }
-        }
+    let mut page = Page::default();
+    for (name, help, value) in JOB_METRICS {
+        let samples = jobs.iter().filter_map(|job| Some(([("job", job.name())], value(job)?)));
+        write_metric(&mut page, name, help, samples);
     }
     let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.report.as_ref()).collect();
-    text.push_str(&render_reports(&reports));
-    text
+    String::from(page) + &render_reports(&reports)
 }
 
-/// Name, type, help text and value.
-type JobMetric = (&'static str, &'static str, &'static str, fn(&JobStatus) -> Option<f64>);
+/// Name, help text and value.
+type JobMetric = (&'static str, &'static str, fn(&JobStatus) -> Option<f64>);
 
 const JOB_METRICS: [JobMetric; 5] = [
-    ("job_up", "gauge", "Whether the job is running", |job| {
+    ("job_up", "Whether the job is running", |job| {
         let up = matches!(job.phase, JobPhase::Running | JobPhase::Draining);
         Some(f64::from(u8::from(up)))
     }),
-    ("job_failed", "gauge", "Whether the job has failed permanently", |job| {
+    ("job_failed", "Whether the job has failed permanently", |job| {
         Some(f64::from(u8::from(matches!(job.outcome, Some(Outcome::Failed(_))))))
     }),
-    ("job_workers_wanted", "gauge", "Desired number of workers", |job| {
+    ("job_workers_wanted", "Desired number of workers", |job| {
         Some(job.workers_wanted as f64)
     }),
-    (
-        "job_restarts_total",
-        "counter",
-        "Number of attempts that failed",
-        |job| Some(job.restarts as f64),
-    ),
+    ("job_restarts_total", "Number of attempts that failed", |job| {
+        Some(job.restarts as f64)
+    }),
     (
         "job_last_gap_seconds",
-        "gauge",
         "Downtime of the job's last interruption",
         |job| Some(job.last_gap_ms? as f64 / 1e3),
     ),

@@ -1,6 +1,8 @@
 //! The job specification, which users write in YAML or JSON.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
 
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::yaml::{self, YamlError};
@@ -230,27 +232,15 @@ impl JobSpec {
             "1 to 64 characters of a-z A-Z 0-9 _ -",
         )?;
         self.validate_program()?;
-        let workers = format!("1 to {WORKERS_MAX}");
-        check(
-            (1..=WORKERS_MAX).contains(&self.workers),
-            "workers",
-            self.workers,
-            &workers,
-        )?;
-        let least = (1..=self.workers).contains(&self.least());
+        let accepted = format!("1 to {WORKERS_MAX}");
+        check_range("workers", self.workers, 1..=WORKERS_MAX, &accepted)?;
         let accepted = format!("1 to {}, the value of `workers`", self.workers);
-        check(least, "workers_min", self.least(), &accepted)?;
-        let most = (self.workers..=WORKERS_MAX).contains(&self.most());
+        check_range("workers_min", self.least(), 1..=self.workers, &accepted)?;
         let accepted = format!("{}, the value of `workers`, to {WORKERS_MAX}", self.workers);
-        check(most, "workers_max", self.most(), &accepted)?;
-        check((0.01..=1e6).contains(&self.cpus), "cpus", self.cpus, "0.01 to 1000000")?;
-        check((32.0..=1e9).contains(&self.mem), "mem", self.mem, "at least 32 MiB")?;
-        check(
-            (50..=3_600_000).contains(&self.epoch_ms),
-            "epoch_ms",
-            self.epoch_ms,
-            "50 to 3600000 milliseconds",
-        )?;
+        check_range("workers_max", self.most(), self.workers..=WORKERS_MAX, &accepted)?;
+        check_range("cpus", self.cpus, 0.01..=1e6, "0.01 to 1000000")?;
+        check_range("mem", self.mem, 32.0..=1e9, "at least 32 MiB")?;
+        check_range("epoch_ms", self.epoch_ms, 50..=3_600_000, "50 to 3600000 milliseconds")?;
         let is_not_empty = |text: &Option<String>| text.as_ref().is_none_or(|text| !text.is_empty());
         check(is_not_empty(&self.role), "role", "empty", "the name of a role, or *")?;
         check(is_not_empty(&self.user), "user", "empty", "the name of a user")?;
@@ -258,32 +248,24 @@ impl JobSpec {
         if let Some(store) = &self.store {
             validate_store(store)?;
         }
-        check(
-            (1_000..=3_600_000).contains(&self.silence_ms),
-            "silence_ms",
-            self.silence_ms,
-            "1000 to 3600000 milliseconds",
-        )?;
+        let accepted = "1000 to 3600000 milliseconds";
+        check_range("silence_ms", self.silence_ms, 1_000..=3_600_000, accepted)?;
         let restart = &self.restart;
-        let is_valid_backoff =
-            (1..=3_600_000).contains(&restart.backoff_ms) && restart.backoff_ms <= restart.backoff_max_ms;
+        let backoffs = 1..=restart.backoff_max_ms.min(3_600_000);
         let accepted = "1 to 3600000 milliseconds, and no more than `restart.backoff_max_ms`";
-        check(is_valid_backoff, "restart.backoff_ms", restart.backoff_ms, accepted)?;
-        let failures = (1..=1_000_000).contains(&restart.failures_max);
-        check(failures, "restart.failures_max", restart.failures_max, "1 to 1000000")?;
+        check_range("restart.backoff_ms", restart.backoff_ms, backoffs, accepted)?;
+        check_range(
+            "restart.failures_max",
+            restart.failures_max,
+            1..=1_000_000,
+            "1 to 1000000",
+        )?;
         self.validate_volumes()?;
         self.validate_artifacts()
     }
 
     fn validate_volumes(&self) -> Result<(), Rejection> {
-        let accepted = format!("up to {VOLUMES_MAX}");
-        let is_within_limit = self.volumes.len() <= VOLUMES_MAX;
-        check(
-            is_within_limit,
-            "volumes",
-            format_args!("a list of {}", self.volumes.len()),
-            &accepted,
-        )?;
+        check_count("volumes", self.volumes.len(), VOLUMES_MAX)?;
         for (index, volume) in self.volumes.iter().enumerate() {
             let field = format!("volumes[{index}]");
             let accepted = "unique absolute paths of directories";
@@ -310,14 +292,7 @@ impl JobSpec {
     }
 
     fn validate_artifacts(&self) -> Result<(), Rejection> {
-        let is_within_limit = self.artifacts.len() <= ARTIFACTS_MAX;
-        let accepted = format!("up to {ARTIFACTS_MAX}");
-        check(
-            is_within_limit,
-            "artifacts",
-            format_args!("a list of {}", self.artifacts.len()),
-            &accepted,
-        )?;
+        check_count("artifacts", self.artifacts.len(), ARTIFACTS_MAX)?;
         for (index, artifact) in self.artifacts.iter().enumerate() {
             let validated = artifact.validate();
             validated.map_err(|rejection| rejection.at(index).within("artifacts"))?;
@@ -333,9 +308,9 @@ impl JobSpec {
 
 impl Artifact {
     fn validate(&self) -> Result<(), Rejection> {
-        let known = ["http://", "https://", "file:///", "/"];
+        let schemes = ["http://", "https://", "file:///", "/"];
         check(
-            known.iter().any(|scheme| self.uri.starts_with(scheme)),
+            schemes.iter().any(|scheme| self.uri.starts_with(scheme)),
             "uri",
             format_args!("{:?}", self.uri),
             "http://, https://, file:/// or an absolute path",
@@ -353,11 +328,24 @@ impl Artifact {
 
 /// Validates the location of a snapshot store.
 pub(super) fn validate_store(store: &str) -> Result<(), Rejection> {
-    let known = store.parse::<StoreLocation>().is_ok();
-    check(known, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
+    let is_valid = store.parse::<StoreLocation>().is_ok();
+    check(is_valid, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
 }
 
-fn check(is_valid: bool, field: &str, found: impl std::fmt::Display, accepted: &str) -> Result<(), Rejection> {
+fn check_range<T: PartialOrd + Display>(
+    field: &str,
+    value: T,
+    range: RangeInclusive<T>,
+    accepted: &str,
+) -> Result<(), Rejection> {
+    check(range.contains(&value), field, value, accepted)
+}
+
+fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
+    check(len <= max, field, format!("a list of {len}"), &format!("up to {max}"))
+}
+
+fn check(is_valid: bool, field: &str, found: impl Display, accepted: &str) -> Result<(), Rejection> {
     match is_valid {
         true => Ok(()),
         false => Err(Rejection::new(field, format!("is {found}"), accepted)),

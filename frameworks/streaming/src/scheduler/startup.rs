@@ -125,15 +125,14 @@ impl Remote {
         name: &str,
         change: Change,
     ) -> Result<Result<Accepted, RequestError>, SchedulerStopped> {
-        let (reply, response) = oneshot::channel();
         let name = name.to_owned();
-        self.send(Message::Change {
+        self.call(|reply| Message::Change {
             name,
             change,
             caller,
             reply,
-        })?;
-        response.await.map_err(|_| SchedulerStopped)
+        })
+        .await
     }
 
     /// The address and token of worker 0, if the job has an attempt.
@@ -141,9 +140,7 @@ impl Remote {
     /// # Errors
     /// The scheduler has stopped.
     pub async fn contact(&self, name: &str) -> Result<Option<Contact>, SchedulerStopped> {
-        let (reply, response) = oneshot::channel();
-        self.send(Message::Contact(name.to_owned(), reply))?;
-        response.await.map_err(|_| SchedulerStopped)
+        self.call(|reply| Message::Contact(name.to_owned(), reply)).await
     }
 
     /// The current catalogue.
@@ -164,7 +161,9 @@ impl Remote {
         found.map(|found| Arc::clone(&found)).map_err(|_| SchedulerStopped)
     }
 
-    fn send(&self, message: Message) -> Result<(), SchedulerStopped> {
-        self.sender.send(message).map_err(|_| SchedulerStopped)
+    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, SchedulerStopped> {
+        let (reply, response) = oneshot::channel();
+        self.sender.send(message(reply)).map_err(|_| SchedulerStopped)?;
+        response.await.map_err(|_| SchedulerStopped)
     }
 }

@@ -4,12 +4,12 @@ mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use proffer_sdk::Publisher;
 use proffer_sdk::proto::v1::scheduler::Subject;
 use proffer_sdk::proto::v1::scheduler::subject::{Condition, Figure, Part};
-use proffer_units::format_duration;
+use proffer_units::{format_duration, unix_time};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -47,7 +47,7 @@ pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publi
     loop {
         let current = Arc::clone(&catalogue.borrow_and_update());
         histories.retain(|name, _| current.jobs.contains_key(name));
-        let (now, at_s) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let (now, at_s) = (Instant::now(), unix_time::now().as_secs());
         let jobs = current.jobs.iter().map(|(name, job)| {
             let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
             history.record(now, &sample(at_s, job));
@@ -92,6 +92,26 @@ struct HealthSummary {
     text: String,
     finding: Option<&'static str>,
     reason: Option<String>,
+}
+
+impl HealthSummary {
+    fn new(condition: Condition, state: &'static str, text: String) -> Self {
+        Self {
+            condition,
+            state,
+            text,
+            ..Self::default()
+        }
+    }
+
+    fn with_finding(self, finding: &'static str, reason: Option<String>) -> Self {
+        let finding = Some(finding);
+        Self {
+            finding,
+            reason,
+            ..self
+        }
+    }
 }
 
 fn to_workload(job: &JobStatus, history: &JobHistory, role: &str) -> Subject {
@@ -194,46 +214,26 @@ fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {
 
 fn summarize(job: &JobStatus, history: &JobHistory) -> HealthSummary {
     let name = job.name();
-    let summary = |condition, state, text: String| HealthSummary {
-        condition,
-        state,
-        text,
-        ..HealthSummary::default()
-    };
+    let summary = HealthSummary::new;
     match (&job.outcome, job.phase) {
         (Some(Outcome::Finished), _) => summary(Condition::Away, "finished", format!("{name} has read all its input.")),
         (Some(Outcome::Stopped), _) => summary(Condition::Away, "stopped", format!("{name} was stopped.")),
         (Some(Outcome::Cancelled), _) => summary(Condition::Away, "cancelled", format!("{name} was cancelled.")),
-        (Some(Outcome::Failed(reason)), _) => HealthSummary {
-            finding: Some("job-failed"),
-            reason: Some(reason.clone()),
-            ..summary(Condition::Bad, "failed", format!("{name} has failed."))
-        },
+        (Some(Outcome::Failed(reason)), _) => summary(Condition::Bad, "failed", format!("{name} has failed."))
+            .with_finding("job-failed", Some(reason.clone())),
         (None, JobPhase::Waiting) => {
             let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
             let reason = job.shortfall.as_ref().or(job.last_failure.as_ref());
-            HealthSummary {
-                finding: Some("job-behind"),
-                reason: reason.cloned(),
-                ..summary(
-                    Condition::Troubled,
-                    // The masters' findings compare this state.
-                    "waits",
-                    format!("{name} is not running: it is waiting for {waits_for}."),
-                )
-            }
+            let text = format!("{name} is not running: it is waiting for {waits_for}.");
+            // The masters' findings compare this state.
+            summary(Condition::Troubled, "waits", text).with_finding("job-behind", reason.cloned())
         }
         (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
             None => summary(Condition::Changing, "starting", format!("{name} is starting.")),
-            Some(trouble) => HealthSummary {
-                finding: Some("job-behind"),
-                reason: Some(trouble.text.clone()),
-                ..summary(
-                    Condition::Troubled,
-                    "starting",
-                    format!("{name} is not running: its start is delayed."),
-                )
-            },
+            Some(trouble) => {
+                let text = format!("{name} is not running: its start is delayed.");
+                summary(Condition::Troubled, "starting", text).with_finding("job-behind", Some(trouble.text.clone()))
+            }
         },
         (None, JobPhase::Draining) => summary(
             Condition::Changing,
@@ -253,32 +253,16 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> HealthSummary {
 fn summarize_running(job: &JobStatus, history: &JobHistory) -> HealthSummary {
     let name = job.name();
     let Some(report) = &job.report else {
-        return HealthSummary {
-            condition: Condition::Good,
-            state: "running",
-            text: format!("{name} is running."),
-            ..HealthSummary::default()
-        };
+        return HealthSummary::new(Condition::Good, "running", format!("{name} is running."));
     };
-    let degraded = |text: String, reason: Option<String>| HealthSummary {
-        condition: Condition::Troubled,
-        state: "degraded",
-        text,
-        finding: Some("job-restarts"),
-        reason,
-    };
+    let degraded =
+        |text, reason| HealthSummary::new(Condition::Troubled, "degraded", text).with_finding("job-restarts", reason);
     let restarts = history.restarts();
     if restarts >= FREQUENT_RESTARTS {
         let text = format!("{name} restarted {restarts} times within 10 min.");
         return degraded(text, job.last_failure.clone());
     }
-    let behind = |text: String, reason: Option<String>| HealthSummary {
-        condition: Condition::Bad,
-        state: "behind",
-        text,
-        finding: Some("job-behind"),
-        reason,
-    };
+    let behind = |text, reason| HealthSummary::new(Condition::Bad, "behind", text).with_finding("job-behind", reason);
     let trouble = report.troubles.first();
     let trouble = trouble.map(|trouble| format!("{}: {}", trouble.place, trouble.text));
     let trouble = job.trouble.clone().or(trouble);
@@ -307,15 +291,13 @@ fn summarize_running(job: &JobStatus, history: &JobHistory) -> HealthSummary {
             Some(bottleneck(report).unwrap_or_else(|| NO_BOTTLENECK_REASON.to_owned())),
         );
     }
+    let text = match lag {
+        ..=LAG_MAX_MS => format!("{name} is keeping up."),
+        _ => format!("{name} is {lag_text} behind, and catching up."),
+    };
     HealthSummary {
-        condition: Condition::Good,
-        state: "running",
-        text: match lag {
-            ..=LAG_MAX_MS => format!("{name} is keeping up."),
-            _ => format!("{name} is {lag_text} behind, and catching up."),
-        },
         reason: bottleneck(report),
-        ..HealthSummary::default()
+        ..HealthSummary::new(Condition::Good, "running", text)
     }
 }
 

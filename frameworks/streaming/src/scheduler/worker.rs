@@ -130,20 +130,11 @@ fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
 }
 
 /// Adds the workers' credential, unless the job sets that variable itself.
-pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) -> TaskInfo {
-    let command = task.command.as_mut();
-    if let Some(environment) = command.and_then(|command| command.environment.as_mut())
-        && let Some(credential) = credential
-        && environment
-            .variables
-            .iter()
-            .all(|specified| specified.name != CREDENTIAL_VARIABLE)
-    {
-        environment
-            .variables
-            .push(secret_variable(CREDENTIAL_VARIABLE, &credential));
+pub(super) fn with_credential(task: TaskInfo, spec: &JobSpec, credential: Option<&str>) -> TaskInfo {
+    match credential.filter(|_| !spec.env.contains_key(CREDENTIAL_VARIABLE)) {
+        Some(credential) => with_secret(task, CREDENTIAL_VARIABLE, credential),
+        None => task,
     }
-    task
 }
 
 /// Adds a secret variable.

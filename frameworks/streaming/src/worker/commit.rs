@@ -49,20 +49,12 @@ pub(super) struct Committer {
     input_tx: mpsc::UnboundedSender<Input>,
 }
 
-/// This attempt no longer owns the job.
-struct Fenced(String);
-
 /// The reason why no further commit is possible.
 enum CommitError {
+    /// This attempt no longer owns the job.
     Fenced(String),
     /// The snapshot store is not shared between hosts.
     StoreNotShared(String),
-}
-
-impl From<Fenced> for CommitError {
-    fn from(Fenced(reason): Fenced) -> CommitError {
-        CommitError::Fenced(reason)
-    }
 }
 
 impl Committer {
@@ -98,14 +90,11 @@ impl Committer {
                         current.ended = Some(ended);
                         current.totals.clone_from(&totals);
                     };
-                    self.commit(end)
-                        .await
-                        .map(|()| Input::CompletionCommitted)
-                        .map_err(CommitError::from)
+                    self.commit(end).await.map(|()| Input::CompletionCommitted)
                 }
                 CommitRequest::CatchUp(lost_progress) => {
                     let written = self.write(|current| lost_progress.apply(current)).await;
-                    written.map(|()| Input::CaughtUp).map_err(CommitError::from)
+                    written.map(|()| Input::CaughtUp)
                 }
             };
             let input = match result {
@@ -131,14 +120,10 @@ impl Committer {
         let _ = self
             .store_tasks
             .send(StoreTask::WriteManifest(manifest.clone(), planner, reply));
-        let path = match kept.await {
-            Ok(path) => path.map_err(CommitError::StoreNotShared)?,
-            Err(_) => {
-                return Err(CommitError::Fenced(
-                    "the thread that writes manifests has stopped".to_owned(),
-                ));
-            }
-        };
+        let path = kept
+            .await
+            .map_err(writer_stopped)?
+            .map_err(CommitError::StoreNotShared)?;
         let before = self.current.epoch;
         let at_ms = now_ms();
         self.commit(|current| {
@@ -170,20 +155,18 @@ impl Committer {
     }
 
     /// Updates the entry, and then the [commit record](super::recovery) in the store.
-    async fn commit(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
+    async fn commit(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), CommitError> {
         self.write(change).await?;
         let Some(recorder) = self.recorder else { return Ok(()) };
         let (reply, written) = oneshot::channel();
         let _ = self
             .store_tasks
             .send(StoreTask::Record(recorder.record(&self.current), reply));
-        written
-            .await
-            .map_err(|_| Fenced("the thread that writes manifests has stopped".to_owned()))
+        written.await.map_err(writer_stopped)
     }
 
     /// Updates the entry. After a conflict, `change` is applied again to the new value.
-    async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
+    async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), CommitError> {
         let mut has_reported_trouble = false;
         loop {
             let mut next = self.current.clone();
@@ -208,7 +191,7 @@ impl Committer {
                 }
                 // The scheduler gives the next attempt a token signed with the new key.
                 Err(proffer_sdk::state::StateError::Unavailable(_)) if self.state.saw_other_key().await => {
-                    return Err(Fenced("the cluster's key was rotated".to_owned()));
+                    return Err(CommitError::Fenced("the cluster's key was rotated".to_owned()));
                 }
                 Err(error) => {
                     has_reported_trouble = true;
@@ -227,12 +210,15 @@ impl Committer {
 
     /// Handles a conflict, which comes from an own write with a lost response, a change of the savepoints, or a newer
     /// attempt.
-    fn handle_conflict(&mut self, present: Option<Entry>) -> Result<(), Fenced> {
-        let entry = present.ok_or_else(|| Fenced("the job was removed".to_owned()))?;
+    fn handle_conflict(&mut self, present: Option<Entry>) -> Result<(), CommitError> {
+        let entry = present.ok_or_else(|| CommitError::Fenced("the job was removed".to_owned()))?;
         let current: CommitEntry = serde_json::from_slice(&entry.value)
-            .map_err(|error| Fenced(format!("failed to parse the job's commit entry: {error}")))?;
+            .map_err(|error| CommitError::Fenced(format!("failed to parse the job's commit entry: {error}")))?;
         if current.attempt != self.attempt {
-            return Err(Fenced(format!("attempt {} has taken over the job", current.attempt)));
+            return Err(CommitError::Fenced(format!(
+                "attempt {} has taken over the job",
+                current.attempt
+            )));
         }
         // Restored masters lack the commits and savepoints since their backup.
         if current.epoch >= self.current.epoch {
@@ -248,4 +234,8 @@ impl Committer {
             text,
         });
     }
+}
+
+fn writer_stopped(_: oneshot::error::RecvError) -> CommitError {
+    CommitError::Fenced("the thread that writes manifests has stopped".to_owned())
 }

@@ -135,10 +135,8 @@ impl Write for DataStream {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(stream) => stream.flush(),
-            Self::Encrypted(stream) => stream.flush(),
-        }
+        // Neither variant buffers writes.
+        Ok(())
     }
 }
 

@@ -1,8 +1,9 @@
 //! Conversion of counters to rates, and aggregation over workers.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use proffer_stream_engine::dataflow::Measures;
+use proffer_units::unix_time;
 
 use crate::report::Vertex;
 
@@ -92,8 +93,7 @@ fn add(sum: &mut Vertex, vertex: &Vertex) {
 
 /// Unix time in milliseconds.
 pub(super) fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(unix_time::now().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The resident memory of this process in bytes; zero if unknown.

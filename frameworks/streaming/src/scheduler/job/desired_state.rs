@@ -40,15 +40,9 @@ impl Job {
                 // The change may have fixed the cause, so retry at once.
                 waiting.not_before = now;
                 self.failures = Failures::default();
-                if self.record.wish != DesiredState::Run {
+                if self.record.wish == DesiredState::Stop {
                     // A waiting job is already at its last snapshot.
-                    let outcome = match self.record.wish {
-                        DesiredState::Stop => Some(Outcome::Stopped),
-                        DesiredState::Run | DesiredState::Drain => None,
-                    };
-                    outcome
-                        .into_iter()
-                        .for_each(|outcome| self.finish(now, outcome, effects));
+                    self.finish(now, Outcome::Stopped, effects);
                 }
             }
             Stage::Active(_) | Stage::Ended => {}
@@ -121,9 +115,13 @@ impl Job {
 
     /// Returns true if the running workers differ from the desired ones.
     fn is_outdated(&self, active: &Active) -> bool {
+        let has_old_program = self.record.attempt.is_some() && !self.runs_current_program();
+        has_old_program || active.places.len() != self.record.workers || self.is_on_draining_agent(active)
+    }
+
+    fn runs_current_program(&self) -> bool {
         let attempt = self.record.attempt.as_ref();
-        let program = attempt.is_some_and(|attempt| attempt.program_version != self.record.versions.program_version);
-        program || active.places.len() != self.record.workers || self.is_on_draining_agent(active)
+        attempt.is_some_and(|attempt| attempt.program_version == self.record.versions.program_version)
     }
 
     /// Returns true if a worker is on a draining agent.
@@ -137,8 +135,7 @@ impl Job {
         let Stage::Active(active) = &self.stage else { return };
         if active.processing_since.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
             // It is blocked on its store, perhaps forever, and has no progress for a savepoint to keep.
-            let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
-            if self.record.wish == DesiredState::Stop || program != Some(self.record.versions.program_version) {
+            if self.record.wish == DesiredState::Stop || !self.runs_current_program() {
                 return self.kill_and_restart(now, effects);
             }
         }
@@ -156,8 +153,7 @@ impl Job {
         let needs_placements = kept.len() < self.record.workers;
         // A scale-up can wait for resources indefinitely. A new program or a drain cannot.
         let is_only_scale_up = active.places.len() < self.record.workers && kept.len() == active.places.len();
-        let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
-        let is_only_scale_up = is_only_scale_up && program == Some(self.record.versions.program_version);
+        let is_only_scale_up = is_only_scale_up && self.runs_current_program();
         let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !is_only_scale_up;
         if let Stage::Active(active) = &mut self.stage {
             active.outdated_since = since;

@@ -200,11 +200,7 @@ impl Job {
 
     /// Records the result of a host probe.
     pub fn on_probe(&mut self, attempt: u64, worker: usize, probe: ProbeResult) {
-        let is_current = self
-            .attempt()
-            .is_some_and(|current_attempt| current_attempt.number == attempt);
-        if let Stage::Active(active) = &mut self.stage
-            && is_current
+        if let Some(active) = self.active_mut(attempt)
             && let Some(previous) = active.probes.get_mut(worker)
         {
             *previous = Some(probe);
@@ -213,11 +209,7 @@ impl Job {
 
     /// Records that an attempt's snapshots are not visible on the scheduler's host.
     pub fn snapshot_unseen(&mut self, attempt: u64, place: &str) {
-        let is_current = self
-            .attempt()
-            .is_some_and(|current_attempt| current_attempt.number == attempt);
-        if let Stage::Active(active) = &mut self.stage
-            && is_current
+        if let Some(active) = self.active_mut(attempt)
             && let Some(first) = active.places.first()
         {
             let host = &first.hostname;
