@@ -84,7 +84,7 @@ fn round(agents: u32, ruled: bool) -> Times {
                 task_id: instance.task_id("1"),
                 instance,
                 version: 1,
-                machine: decision.machine,
+                machine: decision.agent,
                 gates: ReadinessGates::of(&spec),
                 ports: Vec::new(),
                 sidecars: Vec::new(),

@@ -385,9 +385,7 @@ impl Plan {
         for service in self.services.values_mut() {
             service.apply_liveness(self.outage_detector.unresponsive());
         }
-        for id in self.services.keys().cloned().collect::<Vec<_>>() {
-            self.reconcile_all_slots(now, &id, effects);
-        }
+        self.reconcile_services(now, effects);
     }
 
     /// Applies the set of draining agents to all services.
@@ -395,9 +393,7 @@ impl Plan {
         for service in self.services.values_mut() {
             service.apply_draining(&self.draining);
         }
-        for id in self.services.keys().cloned().collect::<Vec<_>>() {
-            self.reconcile_all_slots(now, &id, effects);
-        }
+        self.reconcile_services(now, effects);
     }
 
     fn put(&mut self, now: Millis, put: DesiredService, effects: &mut Vec<Effect>) {
@@ -575,6 +571,12 @@ impl Plan {
             let abandoned = service.reconcile_due_slots(now, effects);
             self.abandon(abandoned, effects);
             self.advance_rollout(now, id, effects);
+        }
+    }
+
+    fn reconcile_services(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+        for id in self.services.keys().cloned().collect::<Vec<_>>() {
+            self.reconcile_all_slots(now, &id, effects);
         }
     }
 

@@ -200,8 +200,8 @@ fn plan_starts(
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
     let starts = decisions.into_iter().map(|decision| PlannedStart {
         index: decision.index,
-        agent_id: decision.machine.agent_id,
-        host: decision.machine.hostname,
+        agent_id: decision.agent.agent_id,
+        host: decision.agent.hostname,
     });
     starts.collect()
 }

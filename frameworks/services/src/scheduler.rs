@@ -353,11 +353,7 @@ impl Scheduler for Services {
                 error = &error as &dyn std::error::Error,
                 "failed to store launches; retrying before the tasks are launched"
             );
-            let sender = context.sender();
-            tokio::spawn(async move {
-                tokio::time::sleep(STORE_RETRY).await;
-                let _ = sender.send(Message::Wake);
-            });
+            send_after(context, STORE_RETRY, Message::Wake);
             return;
         }
         let now = Instant::now();
@@ -456,4 +452,14 @@ impl Scheduler for Services {
 
 fn kill(context: &mut Context<Message>, task_id: &TaskId, grace_ms: u64) {
     context.kill_with(task_id, Some(task::kill_policy(grace_ms as f64 / 1_000.0)));
+}
+
+/// Sends a message to the event loop after a delay.
+fn send_after(context: &Context<Message>, delay: Duration, message: Message) -> AbortHandle {
+    let sender = context.sender();
+    let timer = tokio::spawn(async move {
+        tokio::time::sleep(delay).await;
+        let _ = sender.send(message);
+    });
+    timer.abort_handle()
 }

@@ -31,7 +31,7 @@ mod problems;
 mod redaction;
 mod run;
 mod sidecars;
-mod unsupported;
+
 mod update;
 mod values;
 mod volumes;
@@ -246,7 +246,8 @@ impl ServiceSpec {
     /// Parses as much as possible, and returns the syntax problems of the rest.
     fn read(value: Value) -> Result<(Self, Problems), Rejection> {
         let mut fields = FieldReader::new(value)?;
-        let has_unsupported = unsupported::take(&mut fields);
+        let instead = "`command` with `sidecars`; Marathon pods are not supported";
+        let has_unsupported = fields.reject_unsupported("containers", instead);
         let defaults = Self::command(String::new(), String::new());
         let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
@@ -283,12 +284,8 @@ impl ServiceSpec {
             constraints: fields.list("constraints", Constraint::read),
             spread: fields.list("spread", Spread::read),
             affinity: fields.list("affinity", Affinity::read),
-            drain_seconds: fields
-                .optional("drain_seconds", "a number of seconds")
-                .unwrap_or(defaults.drain_seconds),
-            kill_grace_seconds: fields
-                .optional("kill_grace_seconds", "a number of seconds")
-                .unwrap_or(defaults.kill_grace_seconds),
+            drain_seconds: fields.seconds("drain_seconds", defaults.drain_seconds),
+            kill_grace_seconds: fields.seconds("kill_grace_seconds", defaults.kill_grace_seconds),
             backoff: fields.nested("backoff", Backoff::read).unwrap_or_default(),
             partition: fields.nested("partition", Partition::read).unwrap_or_default(),
             update: fields.nested("update", UpdatePolicy::read).unwrap_or_default(),
@@ -302,13 +299,8 @@ impl ServiceSpec {
     fn check_startable(self) -> Result<Self, Rejection> {
         let mut problems = artifacts::check_fetchable(&self.artifacts);
         problems.push(self.check_expansion());
-        for (index, sidecar) in self.sidecars.iter().enumerate() {
-            problems.push(
-                artifacts::check_fetchable(&sidecar.artifacts)
-                    .at(index)
-                    .within("sidecars"),
-            );
-        }
+        let check = |sidecar: &Sidecar| artifacts::check_fetchable(&sidecar.artifacts);
+        problems.push_each("sidecars", &self.sidecars, check);
         problems.into_result()?;
         Ok(self)
     }
@@ -464,17 +456,13 @@ fn top_level_field(path: &str) -> &str {
 }
 
 fn run_templates<'a>(prefix: &str, run: &'a Run, texts: &mut Vec<(String, &'a str)>) {
-    match run {
-        Run::Command(line) => texts.push((format!("{prefix}command"), line)),
-        Run::Argv(argv) => {
-            let numbered = argv.iter().enumerate();
-            texts.extend(numbered.map(|(index, word)| (format!("{prefix}argv[{index}]"), word.as_str())));
-        }
-        Run::Arguments(arguments) => {
-            let numbered = arguments.iter().enumerate();
-            texts.extend(numbered.map(|(index, word)| (format!("{prefix}arguments[{index}]"), word.as_str())));
-        }
-    }
+    let (field, words) = match run {
+        Run::Command(line) => return texts.push((format!("{prefix}command"), line)),
+        Run::Argv(argv) => ("argv", argv),
+        Run::Arguments(arguments) => ("arguments", arguments),
+    };
+    let numbered = words.iter().enumerate();
+    texts.extend(numbered.map(|(index, word)| (format!("{prefix}{field}[{index}]"), word.as_str())));
 }
 
 fn env_templates<'a>(prefix: &str, variables: &'a BTreeMap<String, String>, texts: &mut Vec<(String, &'a str)>) {

@@ -25,7 +25,7 @@ pub(crate) use replicated::FRAMEWORK_ID;
 pub use replicated::Replicated;
 
 /// The location of the persistent state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum StateLocation {
     /// A local directory.
     Directory(PathBuf),
@@ -79,7 +79,7 @@ impl From<LeadershipError> for StoreError {
     fn from(error: LeadershipError) -> Self {
         let key = LEADER.to_owned();
         match error {
-            LeadershipError::Fenced => Self::Fenced(key),
+            LeadershipError::Overtaken => Self::Fenced(key),
             LeadershipError::State { action, source } => Self::State { action, key, source },
         }
     }

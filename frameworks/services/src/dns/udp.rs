@@ -126,8 +126,8 @@ mod tests {
             }
             client.send(b"who").await.unwrap();
             let mut buffer = [0; 8];
-            let (length, client) = server.receive(&mut buffer).await.unwrap();
-            server.reply(&buffer[..length], client).await.unwrap();
+            let (length, sender) = server.receive(&mut buffer).await.unwrap();
+            server.reply(&buffer[..length], sender).await.unwrap();
             let answered = tokio::time::timeout(Duration::from_secs(20), client.recv(&mut buffer)).await;
             assert_eq!(answered.unwrap_or_else(|_| panic!("{listens} {local}")).unwrap(), 3);
         }

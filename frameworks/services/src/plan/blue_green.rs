@@ -57,11 +57,6 @@ impl BlueGreen {
         self.switching = false;
     }
 
-    /// The offset of an index within its side.
-    pub(super) fn number(index: u32) -> u32 {
-        index % SECOND_SIDE_START
-    }
-
     /// Returns true if the index is on the serving side.
     pub(super) fn serves(&self, index: u32) -> bool {
         index / SECOND_SIDE_START == self.base / SECOND_SIDE_START

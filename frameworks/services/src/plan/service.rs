@@ -132,7 +132,7 @@ impl Service {
 
     /// The offset of an instance within its blue-green side.
     pub fn number(index: u32) -> u32 {
-        BlueGreen::number(index)
+        index % SECOND_SIDE_START
     }
 
     /// Returns true if two indices are on the same blue-green side.

@@ -12,7 +12,7 @@ use super::task_group::{GroupUpdate, TaskGroup};
 use super::{CheckResults, Effect, Launch, Millis, ObservedState, TaskUpdate, millis};
 
 /// The life cycle phase of an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// It has no task, and may be launched from `due` on.
     Missing {
@@ -20,6 +20,7 @@ pub enum Phase {
         due: Millis,
     },
     /// Its task was launched and is not running yet.
+    #[default]
     Starting,
     /// Its task is running.
     Running {
@@ -45,7 +46,7 @@ pub(super) struct AbandonedTask {
 }
 
 /// The state of one instance index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Slot {
     pub phase: Phase,
     /// Its task; present in every phase but [`Phase::Missing`].
@@ -82,20 +83,8 @@ impl Slot {
     pub(super) fn missing(due: Millis) -> Self {
         Self {
             phase: Phase::Missing { due },
-            task: None,
-            killing: false,
             is_reconciled: true,
-            checks: CheckResults::default(),
-            members: TaskGroup::default(),
-            failures: 0,
-            recent_restarts: VecDeque::new(),
-            ready_since: None,
-            has_been_ready: false,
-            last_end: None,
-            last_end_at: None,
-            progress: None,
-            image: None,
-            addresses: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Context};
 
 use super::launching::OfferDecisions;
-use super::{Accepted, ChangeError, Message, Request, Services};
+use super::{Accepted, ChangeError, Message, Request, STORE_RETRY, Services, send_after};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{DesiredService, Effect, Input, Launch};
 use crate::proxy_labels;
@@ -92,14 +92,11 @@ impl Services {
                     error = &error as &dyn std::error::Error,
                     "failed to store the switch to the new version; retrying"
                 );
-                let sender = context.sender();
-                tokio::spawn(async move {
-                    tokio::time::sleep(super::STORE_RETRY).await;
-                    let _ = sender.send(Message::SwitchFailed {
-                        service: id,
-                        base: before,
-                    });
-                });
+                let message = Message::SwitchFailed {
+                    service: id,
+                    base: before,
+                };
+                send_after(context, STORE_RETRY, message);
             }
         }
     }

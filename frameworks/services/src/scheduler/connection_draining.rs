@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use proffer_sdk::Context;
 
-use super::{Message, Services, kill};
+use super::{Message, Services, kill, send_after};
 
 impl Services {
     /// Kills a task after `drain_ms`.
     pub(super) fn drain(&mut self, context: &mut Context<Message>, task_id: String, grace_ms: u64, drain_ms: u64) {
         tracing::info!(task_id, drain_ms, "draining instance");
         self.draining.insert(task_id.clone());
-        let sender = context.sender();
-        tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(drain_ms)).await;
-            let _ = sender.send(Message::Drained { task_id, grace_ms });
-        });
+        let delay = Duration::from_millis(drain_ms);
+        send_after(context, delay, Message::Drained { task_id, grace_ms });
     }
 
     /// Kills a task after its drain period, unless it has already terminated.

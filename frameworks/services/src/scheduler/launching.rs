@@ -260,7 +260,7 @@ impl Services {
             let Some(decision) = decision else {
                 return;
             };
-            let agent = decision.machine.agent_id.as_str();
+            let agent = decision.agent.agent_id.as_str();
             let with_volumes = agents
                 .get(agent)
                 .and_then(|offers| volume_affinity::place_with_volumes(offers, spec, &shape, &instance, None, role));
@@ -270,7 +270,7 @@ impl Services {
                     .placed
                     .extend(launch_with_volumes(service, instance.index, volumes));
             }
-            placed_agents.push(decision.machine);
+            placed_agents.push(decision.agent);
         }
     }
 
@@ -361,7 +361,7 @@ fn launch_with_volumes(
     let decision = InstancePlacement {
         index,
         placement: volumes.placement,
-        machine: volumes.volume_set.machine.clone(),
+        agent: volumes.volume_set.machine.clone(),
     };
     let mut placed = build_instances(service, vec![decision]);
     let mut instance = placed.pop()?;
@@ -397,7 +397,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
                 instance,
                 version: service.instance_version,
                 ports: task::ports(spec, &decision.placement),
-                machine: decision.machine,
+                machine: decision.agent,
                 gates: ReadinessGates::of(spec),
                 sidecars: LaunchedSidecar::all_of(spec),
             };

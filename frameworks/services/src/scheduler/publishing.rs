@@ -5,7 +5,7 @@ use std::time::Duration;
 use proffer_proto::v1::{TaskState, TaskStatus};
 use proffer_sdk::Context;
 
-use super::{Message, Services};
+use super::{Message, Services, send_after};
 use crate::catalogue::Catalogue;
 use crate::plan::Millis;
 
@@ -72,13 +72,8 @@ impl Services {
             }
             timer.abort();
         }
-        let sender = context.sender();
-        let wait = Duration::from_millis(wake_at.saturating_sub(now));
-        let timer = tokio::spawn(async move {
-            tokio::time::sleep(wait).await;
-            let _ = sender.send(Message::Wake);
-        });
-        self.timer = Some((wake_at, timer.abort_handle()));
+        let delay = Duration::from_millis(wake_at.saturating_sub(now));
+        self.timer = Some((wake_at, send_after(context, delay, Message::Wake)));
     }
 
     pub(super) fn record_latency(&mut self, status: &TaskStatus) {

@@ -1,5 +1,6 @@
 //! Artifacts: files that the agent fetches into an instance's sandbox before it starts.
 
+use percent_encoding::percent_decode_str;
 use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
@@ -78,12 +79,8 @@ impl Artifact {
 }
 
 pub(super) fn validate(artifacts: &[Artifact]) -> Problems {
-    let mut problems = Problems::default();
-    problems.push(check_count("artifacts", artifacts.len(), ARTIFACTS_MAX));
-    for (index, artifact) in artifacts.iter().enumerate() {
-        let validated = artifact.validate();
-        problems.push(validated.map_err(|rejection| rejection.at(index).within("artifacts")));
-    }
+    let mut problems = Problems::from(check_count("artifacts", artifacts.len(), ARTIFACTS_MAX));
+    problems.push_each("artifacts", artifacts, Artifact::validate);
     problems
 }
 
@@ -139,7 +136,8 @@ impl Artifact {
                     let accepted = "a URL without user name and password";
                     return Err(Rejection::new("uri", "has a user name or password", accepted));
                 }
-                path.rsplit('/').next().map(percent_decode).unwrap_or_default()
+                let name = path.rsplit('/').next().unwrap_or_default();
+                percent_decode_str(name).decode_utf8_lossy().into_owned()
             }
         };
         let ending = base.to_ascii_lowercase();
@@ -174,26 +172,4 @@ impl Artifact {
             .map(|(stem, _)| stem.to_owned());
         Ok(Some(stem.unwrap_or(destination)))
     }
-}
-
-/// Percent-decodes a string. Malformed escapes are kept.
-fn percent_decode(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('%') {
-        bytes.extend_from_slice(&rest.as_bytes()[..at]);
-        let digits = rest.get(at + 1..at + 3);
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &rest[at + 3..];
-            }
-            None => {
-                bytes.push(b'%');
-                rest = &rest[at + 1..];
-            }
-        }
-    }
-    bytes.extend_from_slice(rest.as_bytes());
-    String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -49,9 +49,7 @@ impl Backoff {
             factor: fields
                 .optional("factor", "a number of at least 1")
                 .unwrap_or(defaults.factor),
-            reset_after_seconds: fields
-                .optional("reset_after_seconds", "a number of seconds")
-                .unwrap_or(defaults.reset_after_seconds),
+            reset_after_seconds: fields.seconds("reset_after_seconds", defaults.reset_after_seconds),
         };
         fields.finish(backoff)
     }

@@ -81,10 +81,10 @@ impl HealthCheck {
         let mut fields = FieldReader::new(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
-            delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
-            interval_seconds: seconds(&mut fields, "interval_seconds", defaults.interval_seconds),
-            timeout_seconds: seconds(&mut fields, "timeout_seconds", defaults.timeout_seconds),
-            grace_seconds: seconds(&mut fields, "grace_seconds", defaults.grace_seconds),
+            delay_seconds: fields.seconds("delay_seconds", defaults.delay_seconds),
+            interval_seconds: fields.seconds("interval_seconds", defaults.interval_seconds),
+            timeout_seconds: fields.seconds("timeout_seconds", defaults.timeout_seconds),
+            grace_seconds: fields.seconds("grace_seconds", defaults.grace_seconds),
             failures: fields
                 .optional("failures", "a positive integer")
                 .unwrap_or(defaults.failures),
@@ -121,9 +121,9 @@ impl ReadinessCheck {
         let mut fields = FieldReader::new(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
-            delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
-            interval_seconds: seconds(&mut fields, "interval_seconds", defaults.interval_seconds),
-            timeout_seconds: seconds(&mut fields, "timeout_seconds", defaults.timeout_seconds),
+            delay_seconds: fields.seconds("delay_seconds", defaults.delay_seconds),
+            interval_seconds: fields.seconds("interval_seconds", defaults.interval_seconds),
+            timeout_seconds: fields.seconds("timeout_seconds", defaults.timeout_seconds),
             ..defaults
         };
         fields.finish(check)
@@ -207,10 +207,6 @@ impl Probe {
             }
         }
     }
-}
-
-fn seconds(fields: &mut FieldReader, name: &'static str, default: f64) -> f64 {
-    fields.optional(name, "a number of seconds").unwrap_or(default)
 }
 
 fn validate_timings(delay: f64, interval: f64, timeout: f64) -> Problems {

@@ -141,12 +141,8 @@ impl Serialize for Constraint {
 }
 
 pub(super) fn validate(constraints: &[Constraint]) -> Problems {
-    let mut problems = Problems::default();
-    problems.push(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
-    for (index, constraint) in constraints.iter().enumerate() {
-        let validated = constraint.validate();
-        problems.push(validated.map_err(|rejection| rejection.at(index).within("constraints")));
-    }
+    let mut problems = Problems::from(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
+    problems.push_each("constraints", constraints, Constraint::validate);
     problems
 }
 

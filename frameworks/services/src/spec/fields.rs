@@ -40,10 +40,13 @@ impl FieldReader {
         self.problems.0.extend(problems.into().0);
     }
 
-    /// Removes an unsupported field and records its rejection.
-    pub(super) fn reject_field(&mut self, name: &str, rejection: Rejection) {
-        self.unread.remove(name);
-        self.reject(rejection);
+    /// Removes and rejects an unsupported field. Returns true if it was present.
+    pub(super) fn reject_unsupported(&mut self, name: &str, instead: &str) -> bool {
+        let is_present = self.unread.remove(name).is_some();
+        if is_present {
+            self.reject(Rejection::new(name, "is not supported", instead));
+        }
+        is_present
     }
 
     pub(super) fn optional<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
@@ -58,6 +61,11 @@ impl FieldReader {
             self.reject(Rejection::new(name, format!("is {found}"), accepted));
         }
         parsed
+    }
+
+    /// Takes a number of seconds.
+    pub(super) fn seconds(&mut self, name: &'static str, default: f64) -> f64 {
+        self.optional(name, "a number of seconds").unwrap_or(default)
     }
 
     /// Like [`Self::optional`], but treats null as absent.

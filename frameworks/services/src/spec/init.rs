@@ -33,8 +33,7 @@ impl InitStep {
 }
 
 pub(super) fn validate(steps: &[InitStep]) -> Problems {
-    let mut problems = Problems::default();
-    problems.push(check_count("init", steps.len(), INIT_MAX));
+    let mut problems = Problems::from(check_count("init", steps.len(), INIT_MAX));
     let mut names = Vec::new();
     for (index, step) in steps.iter().enumerate() {
         let mut step_problems = Problems::default();

@@ -6,8 +6,7 @@
 use proffer_proto::Rejection;
 use serde_json::Value;
 
-use super::problems::Problems;
-use super::{ServiceSpec, document};
+use super::document;
 
 mod application;
 mod artifacts;
@@ -25,43 +24,11 @@ pub(crate) use group::is_document;
 pub(crate) use ids::same_application;
 pub(super) use variables::update_resource_variables;
 
-/// A converted application.
-#[derive(Clone, Debug)]
-pub struct Converted {
-    pub spec: ServiceSpec,
-    /// The unsupported fields.
-    pub unsupported: Vec<Rejection>,
-}
-
-impl Converted {
-    /// Returns the specification if all fields were supported.
-    ///
-    /// # Errors
-    /// The rejection lists all unsupported fields, and has the path of the first.
-    pub fn whole(self) -> Result<ServiceSpec, Rejection> {
-        Problems(self.unsupported).into_result()?;
-        Ok(self.spec)
-    }
-}
-
 /// Returns true if the document has Marathon-specific fields and no native `command` or `argv`.
 pub fn is_application(value: &Value) -> bool {
     let has = |name: &str| value.get(name).is_some();
     let is_native = ["command", "argv", "containers"].iter().any(|name| has(name));
     value.is_object() && !is_native && application::MARATHON_FIELDS.iter().any(|name| has(name))
-}
-
-/// Converts an application.
-///
-/// # Errors
-/// The rejection lists all values that are invalid for Marathon or for a service.
-pub fn convert(value: Value) -> Result<Converted, Rejection> {
-    let application = Application::read(value, "/");
-    application.invalid()?;
-    Ok(Converted {
-        unsupported: application.unsupported,
-        spec: application.draft,
-    })
 }
 
 /// Parses JSON or YAML with one application, a group, a list, or a response of Marathon's API.

@@ -42,8 +42,7 @@ impl PortSpec {
 }
 
 pub(super) fn validate(ports: &[PortSpec]) -> Problems {
-    let mut problems = Problems::default();
-    problems.push(check_count("ports", ports.len(), PORTS_MAX));
+    let mut problems = Problems::from(check_count("ports", ports.len(), PORTS_MAX));
     let (mut names, mut numbers) = (BTreeSet::new(), BTreeSet::new());
     for (index, port) in ports.iter().enumerate() {
         let field = format!("ports[{index}].name");

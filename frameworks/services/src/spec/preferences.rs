@@ -107,16 +107,9 @@ impl Affinity {
 }
 
 pub(super) fn validate(spread: &[Spread], affinity: &[Affinity]) -> Problems {
-    let mut problems = Problems::default();
-    problems.push(check_count("spread", spread.len(), PREFERENCES_MAX));
+    let mut problems = Problems::from(check_count("spread", spread.len(), PREFERENCES_MAX));
     problems.push(check_count("affinity", affinity.len(), PREFERENCES_MAX));
-    for (index, preference) in spread.iter().enumerate() {
-        let validated = preference.validate();
-        problems.push(validated.map_err(|rejection| rejection.at(index).within("spread")));
-    }
-    for (index, preference) in affinity.iter().enumerate() {
-        let validated = preference.validate();
-        problems.push(validated.map_err(|rejection| rejection.at(index).within("affinity")));
-    }
+    problems.push_each("spread", spread, Spread::validate);
+    problems.push_each("affinity", affinity, Affinity::validate);
     problems
 }

@@ -14,6 +14,13 @@ impl Problems {
         self.0.extend(result.into().0);
     }
 
+    /// Validates each element of the list field `name`.
+    pub(super) fn push_each<T, R: Into<Self>>(&mut self, name: &str, list: &[T], mut validate: impl FnMut(&T) -> R) {
+        for (index, element) in list.iter().enumerate() {
+            self.push(validate(element).into().at(index).within(name));
+        }
+    }
+
     /// Prefixes the paths with an enclosing field.
     #[must_use]
     pub(super) fn within(self, outer: impl Display) -> Self {

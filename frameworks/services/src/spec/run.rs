@@ -54,26 +54,18 @@ impl Run {
     }
 
     pub(super) fn validate(&self) -> Problems {
-        match self {
-            Run::Command(command) => check_text("command", command, 1, TEXT_BYTES_MAX).into(),
-            Run::Argv(argv) => {
-                if argv.first().is_none_or(String::is_empty) {
-                    let accepted = "a list that begins with a program";
-                    return Rejection::new("argv", "has no program", accepted).into();
-                }
-                let mut problems = Problems::default();
-                for (index, argument) in argv.iter().enumerate() {
-                    problems.push(check_text(&format!("argv[{index}]"), argument, 0, TEXT_BYTES_MAX));
-                }
-                problems
+        let (field, words) = match self {
+            Run::Command(command) => return check_text("command", command, 1, TEXT_BYTES_MAX).into(),
+            Run::Argv(argv) if argv.first().is_none_or(String::is_empty) => {
+                return Rejection::new("argv", "has no program", "a list that begins with a program").into();
             }
-            Run::Arguments(arguments) => {
-                let mut problems = Problems::default();
-                for (index, argument) in arguments.iter().enumerate() {
-                    problems.push(check_text(&format!("arguments[{index}]"), argument, 0, TEXT_BYTES_MAX));
-                }
-                problems
-            }
+            Run::Argv(argv) => ("argv", argv),
+            Run::Arguments(arguments) => ("arguments", arguments),
+        };
+        let mut problems = Problems::default();
+        for (index, word) in words.iter().enumerate() {
+            problems.push(check_text(&format!("{field}[{index}]"), word, 0, TEXT_BYTES_MAX));
         }
+        problems
     }
 }

@@ -102,9 +102,7 @@ impl UpdatePolicy {
             minimum_healthy: fields.optional("minimum_healthy", "a fraction from 0 to 1"),
             over_capacity: fields.optional("over_capacity", "a fraction from 0 to 1"),
             min_ready_seconds: fields.optional("min_ready_seconds", "a number of seconds"),
-            progress_deadline_seconds: fields
-                .optional("progress_deadline_seconds", "a number of seconds")
-                .unwrap_or(defaults.progress_deadline_seconds),
+            progress_deadline_seconds: fields.seconds("progress_deadline_seconds", defaults.progress_deadline_seconds),
             on_failure: fields
                 .optional("on_failure", "revert or pause")
                 .unwrap_or(defaults.on_failure),
@@ -175,7 +173,7 @@ impl CanaryPolicy {
         };
         let policy = Self {
             size,
-            watch_seconds: fields.optional("watch_seconds", "a number of seconds").unwrap_or(60.0),
+            watch_seconds: fields.seconds("watch_seconds", 60.0),
             max_failures: fields.optional("max_failures", "a non-negative integer").unwrap_or(0),
         };
         fields.finish(policy)

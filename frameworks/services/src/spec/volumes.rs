@@ -60,11 +60,8 @@ pub struct FileSpec {
 impl VolumeSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
-        let has_image = fields.has("image");
-        if has_image {
-            let accepted = "`host` or `persistent`; to run from an image, set `image` on the service";
-            fields.reject_field("image", Rejection::new("image", "is not supported", accepted));
-        }
+        let instead = "`host` or `persistent`; to run from an image, set `image` on the service";
+        let has_image = fields.reject_unsupported("image", instead);
         let missing = !fields.has("host") && !fields.has("persistent") && !has_image;
         let host = fields.optional("host", "an absolute path on the agent's host");
         let persistent = fields.nested("persistent", |value| {

@@ -102,9 +102,7 @@ impl Directory {
     }
 
     pub(super) fn save_service(&self, versions: &Versions) -> Result<(), StoreError> {
-        let path = self.service_path(&versions.current.spec.id);
-        let text = serde_json::to_vec_pretty(versions).map_err(|error| io_error("encode", &path)(error.into()))?;
-        write_atomically(&path, &text)
+        write_json(&self.service_path(&versions.current.spec.id), versions)
     }
 
     pub(super) fn delete_service(&self, id: &str) -> Result<(), StoreError> {
@@ -122,9 +120,7 @@ impl Directory {
     }
 
     pub(super) fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
-        let path = self.volume_set_path(&volume_set.id);
-        let text = serde_json::to_vec_pretty(volume_set).map_err(|error| io_error("encode", &path)(error.into()))?;
-        write_atomically(&path, &text)
+        write_json(&self.volume_set_path(&volume_set.id), volume_set)
     }
 
     pub(super) fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
@@ -327,6 +323,11 @@ fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
 fn push_line(lines: &mut Vec<u8>, line: &LogLine<'_>) {
     serde_json::to_writer(&mut *lines, line).expect("a log line is serializable");
     lines.push(b'\n');
+}
+
+fn write_json(path: &Path, value: &impl Serialize) -> Result<(), StoreError> {
+    let text = serde_json::to_vec_pretty(value).map_err(|error| io_error("encode", path)(error.into()))?;
+    write_atomically(path, &text)
 }
 
 /// Replaces a file atomically and durably.

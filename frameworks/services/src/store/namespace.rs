@@ -18,13 +18,7 @@ use super::replicated::WrittenKeys;
 #[derive(Clone)]
 pub struct Namespace {
     name: String,
-    snapshot: SharedSnapshot,
-}
-
-impl Namespace {
-    pub(super) fn snapshot(&self) -> &SharedSnapshot {
-        &self.snapshot
-    }
+    pub(super) snapshot: SharedSnapshot,
 }
 
 impl From<String> for Namespace {
@@ -49,14 +43,6 @@ impl fmt::Debug for Namespace {
         f.write_str(&self.name)
     }
 }
-
-impl PartialEq for Namespace {
-    fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
-    }
-}
-
-impl Eq for Namespace {}
 
 /// The snapshot from the last scheduler in this process.
 pub(super) type SharedSnapshot = Arc<Mutex<Option<StateSnapshot>>>;

@@ -95,7 +95,7 @@ impl Replicated {
             state,
             fence,
             written: WrittenKeys::default(),
-            snapshot: namespace.snapshot().clone(),
+            snapshot: namespace.snapshot.clone(),
         };
         replicated.repair_from_snapshot().await?;
         let recovered = replicated.read().await?;

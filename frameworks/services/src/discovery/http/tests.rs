@@ -86,7 +86,7 @@ async fn a_parameter_that_is_not_accepted_is_named() {
         assert_eq!(bench.ask(query).await.0, 400, "{query}");
     }
     let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
-    let rejection = DiscoveryRequest::read(&one("wait", "601")).unwrap_err();
+    let rejection = DiscoveryRequest::parse(&one("wait", "601")).unwrap_err();
     assert_eq!(
         rejection.to_string(),
         "`wait` is \"601\"; accepted: seconds from 0 to 600"

@@ -4,8 +4,8 @@ use crate::discovery::{Directory, directory::Addresses};
 
 fn view(ready: &[bool]) -> View {
     let mut directory = Directory::new(6);
-    let name: Addresses = addresses();
-    directory.update(&web(ready), &name);
+    let resolved: Addresses = addresses();
+    directory.update(&web(ready), &resolved);
     directory.ready
 }
 

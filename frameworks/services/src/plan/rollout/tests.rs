@@ -72,7 +72,10 @@ fn bounds_are_shares_rounded_up_and_always_let_something_change() {
         let bounds = UpdateBounds::of(&spec(instances, policy(minimum, over)));
         assert_eq!(
             bounds,
-            UpdateBounds { least, extra },
+            UpdateBounds {
+                min_available: least,
+                max_surge: extra
+            },
             "{instances} {minimum:?} {over:?}"
         );
     }

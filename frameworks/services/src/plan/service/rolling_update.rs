@@ -86,11 +86,15 @@ impl Service {
                 })
                 .copied()
         {
-            if let Some(slot) = self.slots.get_mut(&index) {
-                slot.kill(&self.spec, effects);
-            }
-            self.update_counters(index);
+            self.kill(index, effects);
         }
+    }
+
+    fn kill(&mut self, index: u32, effects: &mut Vec<Effect>) {
+        if let Some(slot) = self.slots.get_mut(&index) {
+            slot.kill(&self.spec, effects);
+        }
+        self.update_counters(index);
     }
 
     /// Returns true if another instance may get the new version. A canary limits this until it has passed.
@@ -111,10 +115,7 @@ impl Service {
             .chain(&self.counters.outdated_ready);
         let older: Vec<u32> = older.filter(aside).copied().collect();
         for index in older {
-            if let Some(slot) = self.slots.get_mut(&index) {
-                slot.kill(&self.spec, effects);
-            }
-            self.update_counters(index);
+            self.kill(index, effects);
         }
         let is_current = |index: u32| {
             self.counters

@@ -70,14 +70,6 @@ impl Application {
         &self.draft
     }
 
-    /// If any value is invalid, fails with all invalid and unsupported fields.
-    pub(super) fn invalid(&self) -> Result<(), Rejection> {
-        match self.invalid.is_empty() {
-            true => Ok(()),
-            false => Problems([self.invalid.as_slice(), &self.unsupported].concat()).into_result(),
-        }
-    }
-
     pub(super) fn read(value: Value, group: &str) -> Self {
         let mut draft = Draft::new();
         let mut id = String::new();

@@ -72,11 +72,7 @@ fn convert_definition(path: &str, value: Value, draft: &mut Draft) -> Option<(Op
         let problem = "is not tcp, the only protocol that discovery announces";
         draft.add_unsupported(format!("{path}.protocol"), problem, "tcp");
     }
-    let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
-    if labels.is_some_and(|labels| !labels.is_empty()) {
-        let accepted = "`labels` of the application";
-        draft.add_unsupported(format!("{path}.labels"), "is not supported", accepted);
-    }
+    check_no_labels(&mut fields, path, draft);
     draft.close(path, fields);
     let index = path.trim_start_matches("portDefinitions");
     draft.map_path(format!("ports{index}"), path.to_owned());
@@ -118,11 +114,7 @@ fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft
     // The service port is meant for an external load balancer.
     let _: Option<u16> = fields.integer("servicePort", "a port from 0 to 65535");
     let protocols: Option<String> = fields.nullable("protocol", "tcp, udp, or udp,tcp");
-    let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
-    if labels.is_some_and(|labels| !labels.is_empty()) {
-        let accepted = "`labels` of the application";
-        draft.add_unsupported(format!("{path}.labels"), "is not supported", accepted);
-    }
+    check_no_labels(&mut fields, path, draft);
     let name = name.unwrap_or_else(|| unused_port_name(&draft.spec.ports, names));
     for protocol in protocols.as_deref().unwrap_or("tcp").split(',') {
         let protocol = match protocol {
@@ -157,11 +149,7 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
     let docker_network = fields
         .peek("container")
         .and_then(|container| container["docker"]["network"].as_str());
-    let docker_network = match docker_network {
-        Some("BRIDGE") => Some(DEFAULT_NETWORK.to_owned()),
-        _ => None,
-    };
-    draft.spec.network = docker_network;
+    draft.spec.network = (docker_network == Some("BRIDGE")).then(|| DEFAULT_NETWORK.to_owned());
     draft.map_path("network".into(), "networks[0]".into());
     for (index, value) in networks.into_iter().enumerate() {
         let path = format!("networks[{index}]");
@@ -202,4 +190,12 @@ fn unused_port_name(ports: &[PortSpec], used_names: &[String]) -> String {
     let is_free = |name: &String| !used_names.contains(name) && ports.iter().all(|port| port.name != *name);
     let mut names = (ports.len()..).map(|index| format!("port{index}"));
     names.find(is_free).unwrap_or_default()
+}
+
+fn check_no_labels(fields: &mut FieldReader, path: &str, draft: &mut Draft) {
+    let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
+    if labels.is_some_and(|labels| !labels.is_empty()) {
+        let accepted = "`labels` of the application";
+        draft.add_unsupported(format!("{path}.labels"), "is not supported", accepted);
+    }
 }

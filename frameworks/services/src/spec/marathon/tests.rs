@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::spec::{
-    Artifact, Backoff, Constraint, HealthCheck, Operator, Partition, PortSpec, Probe, Run, UpdatePolicy, VolumeSpec,
-    volumes,
+    Artifact, Backoff, Constraint, HealthCheck, Operator, Partition, PortSpec, Probe, Run, ServiceSpec, UpdatePolicy,
+    VolumeSpec, volumes,
 };
 
 /// An application as exported by Marathon's API, with status fields and all defaults.
@@ -32,8 +32,18 @@ const EXPORTED: &str = r#"{
   "tasksUnhealthy": 0, "deployments": []
 }"#;
 
+struct Converted {
+    spec: ServiceSpec,
+    unsupported: Vec<Rejection>,
+}
+
 fn application(json: &str) -> Converted {
-    convert(serde_json::from_str(json).unwrap()).unwrap()
+    let application = Application::read(serde_json::from_str(json).unwrap(), "/");
+    assert_eq!(application.invalid, []);
+    Converted {
+        spec: application.draft,
+        unsupported: application.unsupported,
+    }
 }
 
 #[test]

@@ -294,7 +294,7 @@ fn keyword_holds(root: &Value, schema: &Map<String, Value>, keyword: &str, wante
             .as_array()
             .unwrap()
             .iter()
-            .filter(|rejection| valid(root, rejection, value))
+            .filter(|variant| valid(root, variant, value))
             .count()
     };
     let limit = || wanted.as_f64().unwrap();
