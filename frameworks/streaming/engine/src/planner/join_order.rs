@@ -89,7 +89,7 @@ impl Numbering {
                 Some(nullable)
             });
         }
-        let (start, first) = (self.columns.len(), self.ends.final_filters().copied().unwrap_or(0));
+        let (start, first) = (self.columns.len(), self.ends.last().copied().unwrap_or(0));
         let padded = matches!(item.outer, JoinKind::Left | JoinKind::Full);
         let columns = (first..).zip(&item.relation.columns).map(|(number, column)| Column {
             expr: numbered(number, column, padded),
@@ -260,7 +260,7 @@ impl<'a> JoinOrder<'a> {
             shared_conditions.extend(implied);
         }
         Ok(JoinOrder {
-            output_positions: vec![0; numbering.ends.final_filters().copied().unwrap_or(0)],
+            output_positions: vec![0; numbering.ends.last().copied().unwrap_or(0)],
             unjoined: items.into_iter().map(Some).collect(),
             numbering,
             join_conditions,

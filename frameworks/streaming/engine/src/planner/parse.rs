@@ -178,7 +178,7 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     let mut tokens = Vec::new();
     Tokenizer::new(&StreamingDialect, script)
         .tokenize_with_location_into_buf_with_mapper(&mut tokens, charge_budget)
-        .at(error.location)?;
+        .map_err(|error| PlanError::new(error.location, error.message))?;
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
     // Every space is a token, so indentation would take more memory than the statements.
     let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));

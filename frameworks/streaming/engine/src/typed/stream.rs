@@ -135,7 +135,7 @@ impl<T: Record> Stream<T> {
             return raw;
         }
         let select = SelectColumns {
-            columns: (side_port.skip..output.skip + S::WIDTH).collect(),
+            columns: (side_port.skip..side_port.skip + S::WIDTH).collect(),
             schema: schema::<S>(),
         };
         raw.stateless("late", false, move |_| Box::new(select))

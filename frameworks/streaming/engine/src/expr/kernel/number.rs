@@ -366,7 +366,7 @@ fn math_function(math: Math, operands: &[Operand]) -> ArrayRef {
     let y = operands
         .get(1)
         .map_or(NumericOperand::Scalar(0.0), NumericOperand::new::<Float64Type>);
-    let op = |x: f64, other: f64| {
+    let op = |x: f64, y: f64| {
         let result = match math {
             Math::Power => x.powf(y),
             Math::Sqrt => x.sqrt(),

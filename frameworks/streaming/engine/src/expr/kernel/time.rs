@@ -119,7 +119,7 @@ mod tests {
         TimePattern::new(pattern).unwrap().read(text)
     }
 
-    fn moment(text: &str) -> i64 {
+    fn timestamp(text: &str) -> i64 {
         read("yyyy-MM-dd HH:mm:ss", text).unwrap()
     }
 
