@@ -201,7 +201,7 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
     effects: Effects<P::Output>,
     watermark: EventTime,
     now_ms: i64,
-    restored_watermarks: Option<RestoredWatermarks>,
+    restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
     base_bytes: usize,
     key_fingerprint: u32,
@@ -223,7 +223,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             },
             watermark: BEGINNING,
             now_ms: 0,
-            restored_watermarks: None,
+            restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
             base_bytes: 0,
             key_fingerprint: type_fingerprint::<K>(),
@@ -240,10 +240,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         rejected: impl FnOnce(&K) -> String,
     ) {
         let entry = self.entries.get(slot);
-        let floor = self
-            .restored_watermarks
-            .as_ref()
-            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(entry.hash));
+        let floor = self.restored_watermarks.for_hash(entry.hash);
         let mut context = Context {
             key: &entry.key,
             watermark: self.watermark.max(floor),
@@ -314,13 +311,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks.release(watermark);
         let set = self.entries.event_timers.len() as u64;
         let mut fired = 0;
         while let Some(&(time, slot)) = self.entries.event_timers.first()
@@ -378,8 +369,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
+        self.restored_watermarks.snapshot(self.watermark, writer);
         let changed = std::mem::take(&mut self.entries.changed);
         let mut removed = std::mem::take(&mut self.entries.removed);
         let mut slots: Vec<(u16, u32)> = Vec::new();
@@ -428,10 +418,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let restore_error =
             |reason: String| OperatorError(format!("failed to restore state from the snapshot: {reason}"));
-        let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
-            restored_watermarks
-                .get(block)
+            self.restored_watermarks
+                .deserialize(block)
                 .ok_or_else(|| restore_error("the stored watermark is truncated".to_owned()))?;
         }
         for (_, block) in &part.blocks {
