@@ -51,9 +51,17 @@ fn clean_up(assignment: &Assignment, graph: Graph) -> Result<(), ConnectError> {
         // Without a snapshot there is nothing to commit, and the store may be the reason why the job failed.
         Err(_) if assignment.begin.manifest.is_none() => None,
         Err(error) if error.is_not_found() => {
-            return Err(ConnectError::lost("failed to read the snapshot", with_causes(&error)));
+            return Err(ConnectError::permanent(
+                "failed to read the snapshot",
+                with_causes(&error),
+            ));
         }
-        Err(error) => return Err(ConnectError::again("failed to read the snapshot", with_causes(&error))),
+        Err(error) => {
+            return Err(ConnectError::retriable(
+                "failed to read the snapshot",
+                with_causes(&error),
+            ));
+        }
     };
     let snapshot = snapshot.as_ref().map(|(store, manifest)| (store, manifest));
     dataflow::clean_up(graph, &assignment.job, assignment.attempt, snapshot)

@@ -195,7 +195,7 @@ impl Files {
     fn open(out: PathBuf, context: &SinkContext) -> Result<Files, ConnectError> {
         for directory in ["staged", "seen"] {
             let made = fs::create_dir_all(out.join(directory));
-            made.map_err(|error| ConnectError::lost("cannot make a directory", error))?;
+            made.map_err(|error| ConnectError::permanent("cannot make a directory", error))?;
         }
         Ok(Files {
             out,
@@ -225,7 +225,7 @@ impl Sink for Files {
         }
         let name = format!("{epoch}-{}", self.name);
         fs::write(self.out.join("staged").join(&name), std::mem::take(&mut self.rows))
-            .map_err(|error| ConnectError::again("cannot stage a file", error))?;
+            .map_err(|error| ConnectError::retriable("cannot stage a file", error))?;
         Ok(Some(name.into_bytes()))
     }
 
@@ -234,7 +234,7 @@ impl Sink for Files {
         let seen = self.out.join("seen").join(name);
         match fs::rename(self.out.join("staged").join(name), &seen) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && seen.exists() => Ok(()),
-            renamed => renamed.map_err(|error| ConnectError::again("cannot show a file", error)),
+            renamed => renamed.map_err(|error| ConnectError::retriable("cannot show a file", error)),
         }
     }
 }

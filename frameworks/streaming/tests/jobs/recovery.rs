@@ -164,7 +164,10 @@ fn a_restore_that_makes_progress_outlasts_every_timeout() {
                 .ok()
         };
         assert!(
-            status.troubles.iter().all(|trouble| !trouble.text.contains("no byte")),
+            status
+                .troubles
+                .iter()
+                .all(|trouble| !trouble.text.contains("no data was sent")),
             "{status:?}"
         );
         status.troubles.iter().any(|trouble| received(&trouble.text) > Some(60))
@@ -186,7 +189,7 @@ fn an_unresponsive_store_is_reported() {
         let troubles = job.status(0).map(|status| status.troubles).unwrap_or_default();
         troubles
             .iter()
-            .any(|trouble| trouble.text.contains("no byte was sent or received for 200ms"))
+            .any(|trouble| trouble.text.contains("no data was sent or received for 200ms"))
     });
 }
 

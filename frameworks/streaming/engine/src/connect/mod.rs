@@ -31,6 +31,8 @@ pub use crate::changes::DELETES;
 pub use crate::options::{OptionError, Options};
 pub use crate::read_result::{ReadResult, Rejected};
 
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
 /// An error of a source or sink, classified by how to handle it.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
@@ -43,7 +45,7 @@ pub enum ConnectError {
         /// The failed operation and its object.
         what: String,
         /// The cause.
-        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+        source: Option<BoxError>,
     },
     /// An error that needs manual intervention, such as an expired offset, a missing permission or a deleted topic.
     #[error("{what}")]
@@ -51,7 +53,7 @@ pub enum ConnectError {
         /// The failed operation and its object.
         what: String,
         /// The cause.
-        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+        source: Option<BoxError>,
     },
     /// A fatal error: the job cannot work as it is written, and fails.
     #[error("{what}")]
@@ -59,13 +61,13 @@ pub enum ConnectError {
         /// The failed operation and its object.
         what: String,
         /// The cause.
-        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+        source: Option<BoxError>,
     },
 }
 
 impl ConnectError {
     /// Creates a retriable error.
-    pub fn again(what: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ConnectError {
+    pub fn retriable(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
         ConnectError::Again {
             what: what.into(),
             source: Some(source.into()),
@@ -73,15 +75,15 @@ impl ConnectError {
     }
 
     /// Creates an error that needs manual intervention.
-    pub fn lost(what: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ConnectError {
+    pub fn permanent(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
         ConnectError::Lost {
             what: what.into(),
             source: Some(source.into()),
         }
     }
 
-    /// Like [`ConnectError::lost`], without an underlying cause.
-    pub fn gone(what: impl Into<String>) -> ConnectError {
+    /// Like [`ConnectError::permanent`], without an underlying cause.
+    pub fn permanent_msg(what: impl Into<String>) -> ConnectError {
         ConnectError::Lost {
             what: what.into(),
             source: None,
@@ -89,14 +91,37 @@ impl ConnectError {
     }
 
     /// Creates a fatal error.
-    pub fn hopeless(
-        what: impl Into<String>,
-        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-    ) -> ConnectError {
+    pub fn fatal(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
         ConnectError::Hopeless {
             what: what.into(),
             source: Some(source.into()),
         }
+    }
+}
+
+impl ConnectError {
+    /// The former name of [`ConnectError::retriable`].
+    #[deprecated(note = "renamed to `retriable`")]
+    pub fn again(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
+        ConnectError::retriable(what, source)
+    }
+
+    /// The former name of [`ConnectError::permanent`].
+    #[deprecated(note = "renamed to `permanent`")]
+    pub fn lost(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
+        ConnectError::permanent(what, source)
+    }
+
+    /// The former name of [`ConnectError::permanent_msg`].
+    #[deprecated(note = "renamed to `permanent_msg`")]
+    pub fn gone(what: impl Into<String>) -> ConnectError {
+        ConnectError::permanent_msg(what)
+    }
+
+    /// The former name of [`ConnectError::fatal`].
+    #[deprecated(note = "renamed to `fatal`")]
+    pub fn hopeless(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
+        ConnectError::fatal(what, source)
     }
 }
 

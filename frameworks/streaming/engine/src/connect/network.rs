@@ -115,7 +115,7 @@ impl Background {
             .thread_name(name)
             .enable_all()
             .build()
-            .map_err(|error| ConnectError::again("failed to start the background thread of a connector", error))?;
+            .map_err(|error| ConnectError::retriable("failed to start the background thread of a connector", error))?;
         runtime.spawn(task);
         Ok(Background(Some(runtime)))
     }

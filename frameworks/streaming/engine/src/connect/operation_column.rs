@@ -65,7 +65,7 @@ impl Sink for WithOperation {
         columns.push(names);
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
         self.sink
-            .write(&batch.map_err(|error| ConnectError::lost("failed to add the operation column", error))?)
+            .write(&batch.map_err(|error| ConnectError::permanent("failed to add the operation column", error))?)
     }
 
     fn end(&mut self) {

@@ -67,7 +67,7 @@ impl<T> Outbox<T> {
     /// The reason why delivery is pending: the last error, or backpressure.
     fn pending_error(&self) -> ConnectError {
         match &self.state.lock().error {
-            Some((message, cause)) => ConnectError::again(message.clone(), io::Error::other(cause.clone())),
+            Some((message, cause)) => ConnectError::retriable(message.clone(), io::Error::other(cause.clone())),
             None => ConnectError::Busy,
         }
     }

@@ -54,7 +54,7 @@ impl Sink for Print {
         };
         let printed = printed.and_then(|()| output.flush());
         self.records.clear();
-        printed.map_err(|error| ConnectError::lost("failed to write to standard output", error))
+        printed.map_err(|error| ConnectError::permanent("failed to write to standard output", error))
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {

@@ -130,10 +130,10 @@ impl Sink for TablePrinter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let text = self
             .text(batch)
-            .map_err(|error| ConnectError::lost("failed to format rows as a table", error))?;
+            .map_err(|error| ConnectError::permanent("failed to format rows as a table", error))?;
         let mut output = io::stdout().lock();
         let printed = output.write_all(text.as_bytes()).and_then(|()| output.flush());
-        printed.map_err(|error| ConnectError::lost("failed to write to standard output", error))
+        printed.map_err(|error| ConnectError::permanent("failed to write to standard output", error))
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {

@@ -72,7 +72,7 @@ pub fn open_sink(
 }
 
 fn invalid_options(error: OptionError) -> ConnectError {
-    ConnectError::lost("invalid connector options", error)
+    ConnectError::permanent("invalid connector options", error)
 }
 
 enum SourceConfig {

@@ -10,7 +10,7 @@
 //! ```
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::io::Write;
 use std::sync::Arc;
@@ -26,18 +26,10 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::key;
 
 /// The schemas of this process's batches, by fingerprint.
-static SCHEMAS: RwLock<Option<HashMap<u64, SchemaRef>>> = RwLock::new(None);
+static SCHEMAS: RwLock<BTreeMap<u64, SchemaRef>> = RwLock::new(BTreeMap::new());
 
 pub(super) fn register(schema: &SchemaRef) {
-    let mut schemas = SCHEMAS.write();
-    schemas
-        .get_or_insert_default()
-        .insert(fingerprint(schema), Arc::clone(schema));
-}
-
-fn lookup_schema(fingerprint: u64) -> Option<SchemaRef> {
-    let schemas = SCHEMAS.read();
-    schemas.as_ref()?.get(&fingerprint).cloned()
+    SCHEMAS.write().insert(fingerprint(schema), Arc::clone(schema));
 }
 
 /// A non-zero hash of a schema that is the same in every process.
@@ -195,10 +187,11 @@ fn decode(bytes: &[u8]) -> Option<BatchMessage> {
     let length = u32::from_le_bytes(*length) as usize;
     let (message, body) = rest.split_at_checked(length + padding(length))?;
     let message = arrow_ipc::root_as_message(&message[..length]).ok()?;
+    let schema = SCHEMAS.read().get(&fingerprint).cloned()?;
     let batch = arrow_ipc::reader::read_record_batch(
         &Buffer::from(body),
         message.header_as_record_batch()?,
-        lookup_schema(fingerprint)?,
+        schema,
         &HashMap::new(),
         None,
         &message.version(),

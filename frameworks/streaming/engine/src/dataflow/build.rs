@@ -301,7 +301,7 @@ fn add_source<'scope>(
     builder.build(move |capabilities| {
         let mut capability: Option<[Capability<Time>; 2]> = capabilities.try_into().ok();
         move |_| {
-            let result = {
+            let delay = {
                 let mut rows = rows.activate();
                 let mut rejected = rejected.activate();
                 let mut give = |capabilities: &[Capability<Time>; 2], port: usize, batch: RecordBatch| {
@@ -313,7 +313,7 @@ fn add_source<'scope>(
                 };
                 source.borrow_mut().poll(&mut capability, &mut give)
             };
-            match result.next {
+            match delay {
                 Some(Duration::ZERO) => activator.activate(),
                 Some(delay) => activator.activate_after(delay),
                 None => {}

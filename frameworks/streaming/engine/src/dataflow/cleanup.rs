@@ -58,11 +58,11 @@ fn clean_up_sink(
             let mut manifest = manifest.clone();
             manifest.parts.retain(|part| part.participant == context.sink);
             let restore = store.restore(&manifest, 0, 1);
-            restore.map_err(|error| ConnectError::again("failed to read the snapshot", with_causes(&error)))?
+            restore.map_err(|error| ConnectError::retriable("failed to read the snapshot", with_causes(&error)))?
         }
     };
     let mut committed = Ok(());
-    for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::gone)? {
+    for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::permanent_msg)? {
         match sink.commit(&handle) {
             // The sweep would abort it.
             Err(error) if is_retriable(&error) => return Err(error),

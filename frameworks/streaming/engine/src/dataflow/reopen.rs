@@ -70,12 +70,15 @@ impl Retries {
                 (retries.report)(&name, Some(with_causes(error)));
                 thread::sleep(backoff);
                 backoff = (backoff * 2).min(BACKOFF_MAX);
-                let mut vertices = (retries.build)().map_err(ConnectError::gone)?.vertices.into_iter();
+                let mut vertices = (retries.build)()
+                    .map_err(ConnectError::permanent_msg)?
+                    .vertices
+                    .into_iter();
                 let open = vertices
                     .find(|vertex| vertex.name == name)
                     .and_then(|vertex| opener(vertex.body));
                 opened = open.ok_or_else(|| {
-                    ConnectError::gone(
+                    ConnectError::permanent_msg(
                         "failed to reopen a connector: the rebuilt job graph no longer contains its vertex",
                     )
                 })?(context);
@@ -97,9 +100,9 @@ mod tests {
 
     #[test]
     fn only_retriable_errors_are_retried_and_each_is_reported() {
-        let again = |text: &str| ConnectError::again("cannot connect", text);
+        let again = |text: &str| ConnectError::retriable("cannot connect", text);
         let errors = Rc::new(RefCell::new(vec![
-            ConnectError::gone("no topic"),
+            ConnectError::permanent_msg("no topic"),
             again("reset"),
             again("refused"),
         ]));

@@ -10,7 +10,7 @@ use crate::state::{LAST, Writer, WrittenEpoch, WrittenPart};
 /// The maximum number of deltas between two bases.
 const DELTAS_MAX: u32 = 100;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Participant {
     name: String,
     /// The last epoch that it has delivered.
@@ -49,10 +49,7 @@ impl SnapshotTracker {
         self.participants.push(Participant {
             name: name.to_owned(),
             through_epoch: self.restored,
-            base_bytes: 0,
-            delta_bytes: 0,
-            delta_count: 0,
-            has_base: false,
+            ..Participant::default()
         });
         self.participants.len() - 1
     }

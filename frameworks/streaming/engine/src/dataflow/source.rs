@@ -95,11 +95,6 @@ pub(super) struct SourceVertex {
 /// Sends a batch to an output port.
 type Emit<'a> = dyn FnMut(&[Capability<Time>; 2], usize, RecordBatch) + 'a;
 
-pub(super) struct PollResult {
-    /// The delay until the next time slice, or `None` if the source has ended.
-    pub(super) next: Option<Duration>,
-}
-
 impl SourceVertex {
     #[expect(clippy::too_many_arguments, reason = "these are the fields of the vertex")]
     pub(super) fn new(
@@ -187,11 +182,14 @@ impl SourceVertex {
         })
     }
 
-    /// Reads for one time slice. Passes batches to `emit`, with `capability` as their timestamp.
-    pub(super) fn poll(&mut self, capability: &mut Option<[Capability<Time>; 2]>, emit: &mut Emit<'_>) -> PollResult {
-        let Some(capabilities) = capability else {
-            return PollResult { next: None };
-        };
+    /// Reads for one time slice. Passes batches to `emit`, with `capability` as their timestamp. Returns the
+    /// delay until the next time slice, or `None` if the source has ended.
+    pub(super) fn poll(
+        &mut self,
+        capability: &mut Option<[Capability<Time>; 2]>,
+        emit: &mut Emit<'_>,
+    ) -> Option<Duration> {
+        let capabilities = capability.as_mut()?;
         let started_at = Instant::now();
         self.advance_epoch();
         self.downgrade(capabilities);
@@ -199,17 +197,13 @@ impl SourceVertex {
             ReadLimit::Unlimited => {}
             ReadLimit::Drain => self.drain(),
             ReadLimit::Stop => {
-                return PollResult {
-                    next: Some(IDLE_BACKOFF_MAX),
-                };
+                return Some(IDLE_BACKOFF_MAX);
             }
         }
         self.discover_splits(started_at);
         if self.waiting_since.is_some_and(|since| !self.are_tables_loaded(since)) {
             self.open_splits(started_at);
-            return PollResult {
-                next: Some(IDLE_BACKOFF_MAX),
-            };
+            return Some(IDLE_BACKOFF_MAX);
         }
         let (mut has_records, mut empty_reads) = (false, 0);
         let mut output = Output::default();
@@ -242,20 +236,18 @@ impl SourceVertex {
         if self.is_discovery_complete && self.splits.iter().all(SplitReader::is_finished) {
             self.finish();
             *capability = None;
-            return PollResult { next: None };
+            return None;
         }
         self.idle_backoff = if has_records {
             IDLE_BACKOFF_MIN
         } else {
             (self.idle_backoff * 2).min(IDLE_BACKOFF_MAX)
         };
-        PollResult {
-            next: Some(if more && self.shared.may_read() {
-                Duration::ZERO
-            } else {
-                self.idle_backoff
-            }),
-        }
+        Some(if more && self.shared.may_read() {
+            Duration::ZERO
+        } else {
+            self.idle_backoff
+        })
     }
 
     /// Returns true once the lookup tables are loaded, and new rows would be processed after theirs.

@@ -71,10 +71,7 @@ impl<'a> Node<'a> {
                             return Err(Malformed);
                         }
                         let name = string(scanner, unescaped)?;
-                        if scanner.skip_whitespace() != b':' {
-                            return Err(Malformed);
-                        }
-                        scanner.advance();
+                        scanner.expect(b':')?;
                         scanner.skip_whitespace();
                         object.push((name, Node::parse_value(source, scanner, depth, unescaped)?));
                     } else {

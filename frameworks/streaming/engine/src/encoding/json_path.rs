@@ -1,6 +1,6 @@
 //! JSON path lookup. It scans the text once, and copies only the value at the path.
 
-use super::json_scan::{Malformed, Scanner, Text};
+use super::json_scan::{Malformed, Scanner};
 
 /// The maximum number of steps in a path.
 const DEPTH_MAX: usize = 127;
@@ -75,25 +75,19 @@ impl<'a, 'b> PathSearch<'a, 'b> {
 
     fn members(&mut self) -> Result<Vec<(String, Option<String>)>, Malformed> {
         let mut members = Vec::new();
-        self.expect(b'{')?;
-        let mut is_done = self.expect(b'}').is_ok();
+        self.scanner.expect(b'{')?;
+        let mut is_done = self.scanner.expect(b'}').is_ok();
         while !is_done {
             if self.scanner.skip_whitespace() != b'"' {
                 return Err(Malformed);
             }
             self.copy_value()?;
             let key = self.output.clone();
-            self.expect(b':')?;
+            self.scanner.expect(b':')?;
             members.push((key, self.value(&[])?.then(|| self.output.clone())));
             is_done = self.read_separator(b'}')?;
         }
         Ok(members)
-    }
-
-    fn expect(&mut self, byte: u8) -> Result<(), Malformed> {
-        (self.scanner.skip_whitespace() == byte)
-            .then(|| self.scanner.advance())
-            .ok_or(Malformed)
     }
 
     /// Consumes a value. Returns true if it has an accepted value at the path.
@@ -121,10 +115,7 @@ impl<'a, 'b> PathSearch<'a, 'b> {
             _ => {}
         }
         let found = match next {
-            b'"' => match self.scanner.string(&mut self.unescaped)? {
-                Text::Plain(text) => text,
-                Text::Escaped => &self.unescaped,
-            },
+            b'"' => self.scanner.string(&mut self.unescaped)?.content(&self.unescaped),
             b'n' => return self.skip_value(),
             _ => self.scanner.value(&mut self.unescaped)?,
         };
@@ -135,23 +126,16 @@ impl<'a, 'b> PathSearch<'a, 'b> {
     fn member(&mut self, wanted: &str, steps: &[Step]) -> Result<bool, Malformed> {
         let mut found = false;
         self.scanner.advance();
-        if self.scanner.skip_whitespace() == b'}' {
-            self.scanner.advance();
+        if self.scanner.expect(b'}').is_ok() {
             return Ok(false);
         }
         loop {
             if self.scanner.skip_whitespace() != b'"' {
                 return Err(Malformed);
             }
-            let name = match self.scanner.string(&mut self.unescaped)? {
-                Text::Plain(name) => name,
-                Text::Escaped => &self.unescaped,
-            };
+            let name = self.scanner.string(&mut self.unescaped)?.content(&self.unescaped);
             let is_match = name == wanted.as_bytes();
-            if self.scanner.skip_whitespace() != b':' {
-                return Err(Malformed);
-            }
-            self.scanner.advance();
+            self.scanner.expect(b':')?;
             if is_match {
                 found = self.value(steps)?;
             } else {
@@ -166,8 +150,7 @@ impl<'a, 'b> PathSearch<'a, 'b> {
     fn element(&mut self, wanted: usize, steps: &[Step]) -> Result<bool, Malformed> {
         let mut found = false;
         self.scanner.advance();
-        if self.scanner.skip_whitespace() == b']' {
-            self.scanner.advance();
+        if self.scanner.expect(b']').is_ok() {
             return Ok(false);
         }
         for index in 0.. {

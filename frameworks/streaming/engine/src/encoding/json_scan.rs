@@ -18,6 +18,17 @@ pub(crate) enum Text<'a> {
     Escaped,
 }
 
+impl<'a> Text<'a> {
+    /// The content, given the buffer that was passed to [`Scanner::string`].
+    #[inline]
+    pub(crate) fn content(self, unescaped: &'a [u8]) -> &'a [u8] {
+        match self {
+            Text::Plain(text) => text,
+            Text::Escaped => unescaped,
+        }
+    }
+}
+
 /// A cursor in JSON text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scanner<'a> {
@@ -116,6 +127,14 @@ impl<'a> Scanner<'a> {
             next = self.peek();
         }
         next
+    }
+
+    /// Skips whitespace, and consumes `byte`.
+    #[inline]
+    pub(crate) fn expect(&mut self, byte: u8) -> Result<(), Malformed> {
+        (self.skip_whitespace() == byte)
+            .then(|| self.advance())
+            .ok_or(Malformed)
     }
 
     /// Skips one byte.
@@ -355,8 +374,7 @@ impl<'a> Scanner<'a> {
     /// Skips an array or object, starting at its opening bracket.
     fn skip_container(&mut self, depth: u32, end: u8, unescaped: &mut Vec<u8>) -> Result<(), Malformed> {
         self.offset += 1;
-        if self.skip_whitespace() == end {
-            self.offset += 1;
+        if self.expect(end).is_ok() {
             return Ok(());
         }
         loop {
@@ -365,10 +383,7 @@ impl<'a> Scanner<'a> {
                     return Err(Malformed);
                 }
                 self.string(unescaped)?;
-                if self.skip_whitespace() != b':' {
-                    return Err(Malformed);
-                }
-                self.offset += 1;
+                self.expect(b':')?;
             }
             self.skip_whitespace();
             self.skip_value(depth, unescaped)?;

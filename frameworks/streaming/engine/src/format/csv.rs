@@ -380,11 +380,11 @@ impl Encoder for CsvEncoder {
                 }
                 field.clear();
                 let pattern = self.patterns[index].as_ref();
-                if let Some(text) = pattern.and_then(|pattern| cells.offset(row).format_with(pattern)) {
+                if let Some(text) = pattern.and_then(|pattern| cells.at(row).format_with(pattern)) {
                     self.put(text.as_bytes(), &mut records.bytes);
                     continue;
                 }
-                match cells.offset(row) {
+                match cells.at(row) {
                     Cell::Null => {
                         records.bytes.extend_from_slice(&self.dialect.null);
                         continue;
@@ -489,12 +489,15 @@ mod tests {
         decoder.header(b"new,ok , ID").unwrap();
         decoder.record(b"'it''s, new',TRUE,7,more").unwrap();
         for (record, reason) in [
-            (&b"1,true"[..], "fewer than 3 fields"),
+            (&b"1,true"[..], "the CSV record has fewer than 3 fields"),
             (b"1,true,x", "id: not a value of BIGINT"),
             (b"'1,true,2", "invalid CSV: unclosed quote"),
             (b"'1'0,true,2", "invalid CSV: text after a closing quote"),
             (b"\xff,true,2", "not UTF-8"),
-            (b"1;true;2", "fewer than 3 fields: the delimiter was not found"),
+            (
+                b"1;true;2",
+                "the CSV record has fewer than 3 fields: the delimiter was not found",
+            ),
         ] {
             assert_eq!(decoder.record(record).unwrap_err().to_string(), reason);
         }

@@ -183,7 +183,7 @@ impl<T: Record, F: FnMut(&T) -> WriteResult + Send> Sink for EachSink<F, fn() ->
         if outcome.is_ok() {
             self.written_rows = 0;
         }
-        outcome.map_err(|error| ConnectError::again("failed to write a record", error))
+        outcome.map_err(|error| ConnectError::retriable("failed to write a record", error))
     }
 
     fn prepare(&mut self, _: u64) -> Result<Option<Vec<u8>>, ConnectError> {
@@ -229,8 +229,9 @@ impl<T: Record, F: FnMut(&str, Vec<T>) -> WriteResult + Send> Sink for Committed
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let type_changed =
-            || ConnectError::gone("failed to read staged records: the columns of the record type have changed");
+        let type_changed = || {
+            ConnectError::permanent_msg("failed to read staged records: the columns of the record type have changed")
+        };
         let mut reader = Reader(handle);
         reader
             .u32()
@@ -244,6 +245,6 @@ impl<T: Record, F: FnMut(&str, Vec<T>) -> WriteResult + Send> Sink for Committed
         while !reader.is_empty() {
             records.push(T::get(&mut reader).ok_or_else(type_changed)?);
         }
-        (self.write)(id, records).map_err(|error| ConnectError::again("failed to write records", error))
+        (self.write)(id, records).map_err(|error| ConnectError::retriable("failed to write records", error))
     }
 }

@@ -234,12 +234,13 @@ where
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let read = |position| {
             P::get(position).map_err(|error| {
-                ConnectError::lost(format!("failed to decode the stored position in split {split}"), error)
+                ConnectError::permanent(format!("failed to decode the stored position in split {split}"), error)
             })
         };
         let records = (self.open)(split, position.map(read).transpose()?);
         Ok(Box::new(IteratorSplit {
-            records: records.map_err(|error| ConnectError::again(format!("failed to open split {split}"), error))?,
+            records: records
+                .map_err(|error| ConnectError::retriable(format!("failed to open split {split}"), error))?,
             position: position.map(<[u8]>::to_vec).unwrap_or_default(),
             drained: false,
             marker: PhantomData::<fn() -> (T, P)>,
@@ -271,7 +272,7 @@ impl<T, P: State, I: Records<T, P> + Send> Split for IteratorSplit<I, fn() -> (T
         self.position.clear();
         position
             .put(&mut self.position)
-            .map_err(|error| ConnectError::lost("failed to encode the position of a split", error))?;
+            .map_err(|error| ConnectError::permanent("failed to encode the position of a split", error))?;
         Ok(Progress::More)
     }
 

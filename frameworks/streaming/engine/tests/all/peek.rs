@@ -186,7 +186,7 @@ fn rows_behind_the_sample_correct_the_declaration() {
     let (statement, rows) = read("t.csv", text.as_bytes(), "a");
     assert_eq!(rows.len(), 2_101);
     for part in [
-        "-- Rejected records: 1, the first at /t.csv:52537 (line 2103): fewer than 3 fields",
+        "-- Rejected records: 1, the first at /t.csv:52537 (line 2103): the CSV record has fewer than 3 fields",
         "a DOUBLE",
         "b VARCHAR",
         "INTERVAL '125' SECOND",

@@ -115,9 +115,9 @@ impl CopyTracker {
         let (last_length, changed_at) = self
             .possible_copies
             .entry(split.to_owned())
-            .or_insert((length, Instant::current()));
+            .or_insert((length, Instant::now()));
         if *last_length != length {
-            (*last_length, *changed_at) = (length, Instant::current());
+            (*last_length, *changed_at) = (length, Instant::now());
         }
         Ok((!is_same || changed_at.elapsed() >= COPY_TIMEOUT).then_some(false))
     }

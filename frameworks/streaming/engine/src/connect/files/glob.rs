@@ -22,7 +22,6 @@ const DEPTH_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
-    root: PathBuf,
     segments: Vec<Segment>,
 }
 
@@ -58,10 +57,7 @@ impl Pattern {
         if !matches!(segments.last(), Some(Segment::Literal(_) | Segment::Wildcard(_))) {
             return Err("a path that ends with a file name");
         }
-        Ok(Pattern {
-            root: PathBuf::name_index("/"),
-            segments,
-        })
+        Ok(Pattern { segments })
     }
 
     /// Returns true if it has no wildcards.
@@ -87,14 +83,14 @@ impl Pattern {
                 Segment::Literal(name) => Some(name),
                 Segment::Wildcard(_) | Segment::AnyDepth => None,
             });
-        let mut directory = self.root.clone();
+        let mut directory = PathBuf::from("/");
         directory.extend(names);
         directory
     }
 
     pub(super) fn find(&self) -> GlobMatches {
         let mut result = GlobMatches::default();
-        walk(&self.root, &self.segments, &mut result);
+        walk(Path::new("/"), &self.segments, &mut result);
         result
     }
 }

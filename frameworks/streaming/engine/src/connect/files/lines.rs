@@ -170,7 +170,7 @@ impl FileLines {
         let (start, fingerprint) = match position {
             None => (LinePosition::BEGINNING, None),
             Some(position) => decode_position(position).ok_or_else(|| {
-                ConnectError::gone("failed to restore a file source: its stored position is truncated")
+                ConnectError::permanent_msg("failed to restore a file source: its stored position is truncated")
             })?,
         };
         let mut file = FileLines {
@@ -288,7 +288,7 @@ impl FileLines {
     fn handle_vanished(&mut self) -> Result<(), ConnectError> {
         let error = self
             .source_file
-            .gone(&format!("{} bytes", self.reader.lines.mark().offset));
+            .vanished_error(&format!("{} bytes", self.reader.lines.mark().offset));
         if self.bounded {
             return Err(error);
         }

@@ -23,7 +23,7 @@ use super::parquet_pages::Pages;
 use super::parquet_types::{convert, sql_type};
 use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
-use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
+use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
 use crate::format::{Columns, DecodeError, check_types};
 
 /// The columns of a file, with the SQL types that hold their values.
@@ -72,8 +72,6 @@ fn reader(
     )?)
 }
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Checks that the types of the used columns are supported.
 pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
     check_types(columns.wanted())?;
@@ -116,7 +114,7 @@ impl ParquetRows {
         let rows = match position {
             None => 0,
             Some(position) => position.try_into().map(u64::from_le_bytes).map_err(|error| {
-                ConnectError::lost(
+                ConnectError::permanent(
                     "failed to restore a Parquet source: its stored position is not 8 bytes long",
                     error,
                 )
@@ -314,7 +312,7 @@ fn with_utc(schema: &SchemaRef) -> SchemaRef {
 }
 
 fn write_error(error: ParquetError) -> ConnectError {
-    ConnectError::lost("failed to write a Parquet file", error)
+    ConnectError::permanent("failed to write a Parquet file", error)
 }
 
 impl ParquetBuffer {

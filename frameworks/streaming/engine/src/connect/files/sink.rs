@@ -184,7 +184,9 @@ impl FileSink {
     /// Appends rows to the open file of a partition. Returns its previous length.
     fn append(&mut self, partition: &Path, batch: &RecordBatch) -> Result<u64, ConnectError> {
         let Some(staged) = self.open_files.get_mut(partition) else {
-            return Err(ConnectError::gone("internal error: a partition has no open file"));
+            return Err(ConnectError::permanent_msg(
+                "internal error: a partition has no open file",
+            ));
         };
         let previous_length = staged.bytes();
         if let Some(parquet) = &mut staged.parquet {
@@ -303,7 +305,7 @@ impl Sink for FileSink {
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
         let (attempt, entries) = read_handle(handle)
-            .ok_or_else(|| ConnectError::gone("failed to commit files: the commit handle is truncated"))?;
+            .ok_or_else(|| ConnectError::permanent_msg("failed to commit files: the commit handle is truncated"))?;
         let mut directories = BTreeSet::new();
         for entry in &entries {
             if attempt != self.attempt {

@@ -177,7 +177,8 @@ impl Source for FileSource {
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let identity = FileId::parse(split);
-        let identity = identity.ok_or_else(|| ConnectError::gone(format!("invalid file split name {split:?}")))?;
+        let identity =
+            identity.ok_or_else(|| ConnectError::permanent_msg(format!("invalid file split name {split:?}")))?;
         if position.is_none() && (self.compressed.is_copy(split) || self.copies.is_known_copy(split)) {
             return Ok(Box::new(SkippedCopy));
         }
@@ -249,7 +250,7 @@ impl FileSource {
         if let Some(error) = error {
             // An unbounded source follows the files that it can list. A bounded one needs all of them.
             if self.config.bounded || paths_by_split.is_empty() {
-                return Err(ConnectError::again(
+                return Err(ConnectError::retriable(
                     format!("failed to list {}", self.config.path),
                     error,
                 ));
@@ -290,7 +291,7 @@ impl FileSource {
         let status = match matched_directory {
             Some(matched_directory) if self.config.pattern.is_plain() => {
                 let hint = format!("use {path}/* to read the files in it");
-                return Err(ConnectError::hopeless(
+                return Err(ConnectError::fatal(
                     format!("{} is a directory", matched_directory.display()),
                     hint,
                 ));

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use super::file_id::FileId;
 use super::source::SharedListing;
-use crate::connect::ConnectError;
+use crate::connect::{BoxError, ConnectError};
 
 /// An unchanged file counts as corrupt after it has failed to decode for this long.
 const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same timeout for a followed file that is incomplete, whose writer may be slow.
 const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
-
-type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// A file's identity, with its last known path.
 #[derive(Debug)]
@@ -35,8 +33,8 @@ impl SourceFile {
     }
 
     /// A retriable I/O error.
-    pub(super) fn io_error(&self, error: impl Into<Cause>) -> ConnectError {
-        ConnectError::again(format!("failed to read {}", self.path.display()), error)
+    pub(super) fn io_error(&self, error: impl Into<BoxError>) -> ConnectError {
+        ConnectError::retriable(format!("failed to read {}", self.path.display()), error)
     }
 
     /// Classifies an error of the operating system or of a decompressor.
@@ -49,17 +47,17 @@ impl SourceFile {
     }
 
     /// The content cannot be decoded. The error is retriable until it has persisted while the file did not change.
-    pub(super) fn corrupt_error(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+    pub(super) fn corrupt_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
         self.decode_failure("the file is corrupt", error.into(), CORRUPT_TIMEOUT, bounded)
     }
 
     /// The content ends too early.
-    pub(super) fn incomplete_error(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+    pub(super) fn incomplete_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
         let timeout = if bounded { CORRUPT_TIMEOUT } else { INCOMPLETE_TIMEOUT };
         self.decode_failure("the file is truncated", error.into(), timeout, bounded)
     }
 
-    fn decode_failure(&self, message: &str, error: Cause, timeout: Duration, bounded: bool) -> ConnectError {
+    fn decode_failure(&self, message: &str, error: BoxError, timeout: Duration, bounded: bool) -> ConnectError {
         let metadata = std::fs::metadata(&self.path);
         match metadata.is_ok_and(|metadata| self.listing.failing_for(self.identity.split(), &metadata) >= timeout) {
             true => self.mismatch_error(message, error, bounded),
@@ -69,11 +67,11 @@ impl SourceFile {
 
     /// The file does not match the source's declaration. This fails a bounded job. An unbounded one goes on with other
     /// files, and retries this one.
-    pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<Cause>, bounded: bool) -> ConnectError {
+    pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<BoxError>, bounded: bool) -> ConnectError {
         let message = format!("{}: {message}", self.path.display());
         match bounded {
-            true => ConnectError::hopeless(message, cause),
-            false => ConnectError::lost(message, cause),
+            true => ConnectError::fatal(message, cause),
+            false => ConnectError::permanent(message, cause),
         }
     }
 
@@ -110,7 +108,7 @@ impl SourceFile {
 
     /// The error for a file that vanished before it was read to its end.
     pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
-        ConnectError::gone(format!(
+        ConnectError::permanent_msg(format!(
             "file {} no longer exists; only {read} of it were read",
             self.identity.split()
         ))

@@ -74,7 +74,7 @@ impl StagedFile {
             .and_then(|()| self.file.seek(SeekFrom::Start(bytes)));
         // Not retriable: the leftover bytes would end up in the middle of the file.
         truncate.map_err(|error| {
-            ConnectError::lost(format!("failed to truncate {}", self.staging_path.display()), error)
+            ConnectError::permanent(format!("failed to truncate {}", self.staging_path.display()), error)
         })?;
         self.bytes = bytes;
         Ok(())
@@ -212,7 +212,7 @@ pub(super) fn read_handle(handle: &[u8]) -> Option<(u64, Vec<HandleEntry>)> {
 }
 
 pub(super) fn io_error(action: &str, path: &Path, error: io::Error) -> ConnectError {
-    ConnectError::again(format!("failed to {action} {}", path.display()), error)
+    ConnectError::retriable(format!("failed to {action} {}", path.display()), error)
 }
 
 /// Makes the entries of a directory durable.

@@ -16,13 +16,8 @@ pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
 pub(super) enum ParquetRows {}
 
 impl ParquetRows {
-    pub(super) fn open(
-        _: SourceFile,
-        columns: &Columns,
-        _: bool,
-        _: Option<&[u8]>,
-    ) -> Result<ParquetRows, ConnectError> {
-        Err(unsupported_error(columns))
+    pub(super) fn open(_: SourceFile, _: &Columns, _: bool, _: Option<&[u8]>) -> Result<ParquetRows, ConnectError> {
+        Err(ConnectError::permanent_msg(UNSUPPORTED))
     }
 }
 
@@ -40,8 +35,8 @@ impl Split for ParquetRows {
 pub(super) enum ParquetBuffer {}
 
 impl ParquetBuffer {
-    pub(super) fn new(schema: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
-        Err(unsupported_error(&schema.into()))
+    pub(super) fn new(_: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
+        Err(ConnectError::permanent_msg(UNSUPPORTED))
     }
 
     pub(super) fn write(&mut self, _: &RecordBatch) -> Result<(), ConnectError> {
@@ -57,9 +52,4 @@ impl ParquetBuffer {
     }
 }
 
-fn unsupported_error(columns: &Columns) -> ConnectError {
-    match self::columns(columns) {
-        Err(error) => ConnectError::gone(error.to_string()),
-        Ok(_) => ConnectError::gone("this program was built without Parquet"),
-    }
-}
+const UNSUPPORTED: &str = "this program was built without Parquet";

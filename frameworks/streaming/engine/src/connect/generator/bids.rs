@@ -4,6 +4,7 @@
 //! With `h = splitmix64(n)` of row `n`: `auction = h mod keys`, `bidder = (h >> 20) & 0xffff`, `price = 1 + ((h >> 40) &
 //! 0xfffff)`, and `ts = i * splits / 100` milliseconds for row `i` of a split.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, TimestampMillisecondArray};
@@ -33,11 +34,9 @@ pub(super) struct Bids {
 
 impl Bids {
     pub(super) fn parse(schema: &SchemaRef, splits: u64, options: &mut Options) -> Result<Bids, OptionError> {
-        let expected = "a positive integer";
-        let keys = options.parsed("keys", expected)?.unwrap_or(DEFAULT_KEYS);
-        if keys == 0 {
-            return Err(OptionError::new("keys", expected));
-        }
+        let keys = options
+            .parsed("keys", "a positive integer")?
+            .map_or(DEFAULT_KEYS, NonZeroU64::get);
         let columns = schema
             .fields()
             .iter()

@@ -33,11 +33,9 @@ pub(super) struct Config {
 
 impl Config {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Config, OptionError> {
-        let expected = "a positive integer";
-        let positive = |number: &u64| *number > 0;
         let rows = options.parsed("rows", "a non-negative integer")?;
-        let splits = options.parsed("splits", expected)?.unwrap_or(1);
-        if !positive(&splits) || splits > 4_096 {
+        let splits: u64 = options.parsed("splits", "a positive integer")?.unwrap_or(1);
+        if !(1..=4_096).contains(&splits) {
             return Err(OptionError::new("splits", "an integer from 1 to 4096"));
         }
         let rate = options.parsed("rate", "rows per second")?;
@@ -85,16 +83,10 @@ impl Source for Generator {
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let Config { rows, splits, rate, .. } = self.config;
         let number = split.parse().ok().filter(|number| *number < splits);
-        let number = number.ok_or_else(|| ConnectError::gone(format!("generator has no split {split:?}")))?;
-        let next = match position {
-            None => 0,
-            Some(position) => position.try_into().map(u64::from_le_bytes).map_err(|error| {
-                ConnectError::lost(
-                    "failed to restore a generator: its stored position is not 8 bytes long",
-                    error,
-                )
-            })?,
-        };
+        let number = number.ok_or_else(|| ConnectError::permanent_msg(format!("generator has no split {split:?}")))?;
+        let next = position.map_or(Ok(0), |position| position.try_into().map(u64::from_le_bytes));
+        let message = "failed to restore a generator: its stored position is not 8 bytes long";
+        let next = next.map_err(|error| ConnectError::permanent(message, error))?;
         Ok(Box::new(GeneratorSplit {
             schema: self.config.schema.clone(),
             generator: Arc::clone(&self.config.generator),
@@ -138,7 +130,7 @@ impl Split for GeneratorSplit {
         let numbers = RowNumbers::new(self.next, count as usize, self.number, self.splits);
         let columns = self.generator.columns(&numbers);
         let batch = batch_with_rows(&self.schema, columns, numbers.count)
-            .map_err(|error| ConnectError::lost("generated rows do not match the schema", error))?;
+            .map_err(|error| ConnectError::permanent("generated rows do not match the schema", error))?;
         result.bytes += batch.get_array_memory_size() as u64;
         result.batches.push(batch);
         self.next += count;

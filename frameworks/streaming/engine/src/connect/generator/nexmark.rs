@@ -4,6 +4,7 @@
 //! between tables are consistent across workers. Half of the bids are for a hot auction, three quarters are by a hot
 //! bidder, and three quarters of the auctions have a hot seller.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, StringArray, TimestampMillisecondArray};
@@ -91,10 +92,9 @@ impl Nexmark {
         let table = options.choice("table", &tables)?;
         let table = table.ok_or_else(|| OptionError::new("table", "one of bid, auction, person"))?;
         let expected = "a positive integer of events per second of event time";
-        let event_rate = options.parsed("event_rate", expected)?.unwrap_or(EVENT_RATE);
-        if event_rate == 0 {
-            return Err(OptionError::new("event_rate", expected));
-        }
+        let event_rate = options
+            .parsed("event_rate", expected)?
+            .map_or(EVENT_RATE, NonZeroU64::get);
         let column = |field: &Arc<crate::batch::Field>| column(table, field.name(), field.data_type());
         Ok(Nexmark {
             table,

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
+use crate::connect::{BoxError, ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 
@@ -138,8 +138,6 @@ impl Sink for HttpSink {
         Ok(())
     }
 }
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The background task that sends the requests.
 struct RequestSender {

@@ -339,7 +339,7 @@ impl Split for RequestSplit {
                 None => Ok(Progress::Waiting),
                 Some(error) => {
                     let error = io::Error::new(error.kind(), error.to_string());
-                    Err(ConnectError::again(
+                    Err(ConnectError::retriable(
                         format!("failed to listen on {}", self.config.address),
                         error,
                     ))

@@ -52,7 +52,7 @@ pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transaction
         let described = admin.describe_transactions(ids, DescribeTransactionsOptions::default());
         let described = described.await?;
         open.retain(|name| match described.get(&name.id()) {
-            Some(Ok(transaction)) => transaction.partitions.iter().any_used(|part| part.topic == topic),
+            Some(Ok(transaction)) => transaction.partitions.iter().any(|part| part.topic == topic),
             _ => false,
         });
         Ok(open)

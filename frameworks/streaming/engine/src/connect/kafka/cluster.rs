@@ -1,6 +1,7 @@
 //! The connection options that sources and sinks share: brokers, TLS and SASL.
 
 use std::error::Error;
+use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::time::Duration;
 use std::{fmt, fs, io};
@@ -115,14 +116,14 @@ impl Cluster {
     async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: &Tls) -> Result<Client, ConnectError> {
         let config = tls.tunnel_config();
         let config = config.map_err(|error| {
-            ConnectError::lost(
+            ConnectError::permanent(
                 "failed to read the certificate or key files of the `tls` options",
                 error,
             )
         })?;
         let tunnel = Tunnel::open(config, CONNECT_TIMEOUT).await;
         let tunnel = tunnel
-            .map_err(|error| ConnectError::again("failed to listen on loopback for the Kafka TLS tunnel", error))?;
+            .map_err(|error| ConnectError::retriable("failed to listen on loopback for the Kafka TLS tunnel", error))?;
         match builder.proxy(tunnel.proxy.clone()).connect().await {
             Ok(kafka) => Ok(Client {
                 kafka,
@@ -138,7 +139,7 @@ impl Cluster {
     fn connect_error(&self, error: KrafkaError) -> ConnectError {
         let message = format!("failed to connect to Kafka at {}", self.brokers);
         match certificate_rejection(&error) {
-            Some(reason) => ConnectError::lost(message, reason),
+            Some(reason) => ConnectError::permanent(message, reason),
             None => classify_error(message, error),
         }
     }
@@ -161,8 +162,9 @@ impl Cluster {
             Secret::Literal(password) => password.clone(),
             Secret::File(path) => {
                 let text = fs::read_to_string(path);
-                let text = text
-                    .map_err(|error| ConnectError::lost(format!("failed to read sasl.password_file {path}"), error))?;
+                let text = text.map_err(|error| {
+                    ConnectError::permanent(format!("failed to read sasl.password_file {path}"), error)
+                })?;
                 text.trim_end_matches(['\r', '\n']).to_owned()
             }
         };
@@ -270,8 +272,8 @@ fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>
 /// Classifies an error of the client library as retriable or not.
 pub(super) fn classify_error(message: impl Into<String>, error: KrafkaError) -> ConnectError {
     match error.is_retriable() || matches!(error, KrafkaError::DeliveryTimeout { .. }) {
-        true => ConnectError::again(message, error),
-        false => ConnectError::lost(message, error),
+        true => ConnectError::retriable(message, error),
+        false => ConnectError::permanent(message, error),
     }
 }
 
@@ -285,10 +287,6 @@ pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
 
 /// Parses a positive number of milliseconds.
 pub(super) fn duration(key: &'static str, options: &mut Options) -> Result<Option<Duration>, OptionError> {
-    let expected = "a positive number of milliseconds";
-    let ms = options.parsed(key, expected)?;
-    if ms == Some(0) {
-        return Err(OptionError::new(key, expected));
-    }
-    Ok(ms.map(Duration::from_millis))
+    let ms = options.parsed(key, "a positive number of milliseconds")?;
+    Ok(ms.map(|ms: NonZeroU64| Duration::from_millis(ms.get())))
 }

@@ -10,6 +10,7 @@
 
 mod abort_stale;
 mod append_times;
+mod client_thread;
 mod cluster;
 mod metadata_columns;
 mod position;

@@ -35,7 +35,7 @@ impl Position {
             reader.is_empty().then_some(Position { next, end, topic })
         };
         read().ok_or_else(|| {
-            ConnectError::gone("failed to restore a Kafka source: a stored position is not 32 bytes long")
+            ConnectError::permanent_msg("failed to restore a Kafka source: a stored position is not 32 bytes long")
         })
     }
 

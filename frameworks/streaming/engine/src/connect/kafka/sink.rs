@@ -145,7 +145,7 @@ impl KeyEncoder {
     }
 
     fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
-        let encode_error = |error| ConnectError::lost("failed to encode Kafka record keys", error);
+        let encode_error = |error| ConnectError::permanent("failed to encode Kafka record keys", error);
         Ok(match self {
             KeyEncoder::None => vec![None; batch.num_rows()],
             KeyEncoder::Text(column) => {
@@ -230,14 +230,15 @@ impl Sink for KafkaSink {
         let Some(prepared) = prepared else { return Ok(None) };
         let handle = serde_json::to_vec(&prepared);
         self.prepared_since.extend(since.map(|since| (prepared, since)));
-        let handle =
-            handle.map_err(|error| ConnectError::lost("failed to serialize a prepared Kafka transaction", error))?;
+        let handle = handle
+            .map_err(|error| ConnectError::permanent("failed to serialize a prepared Kafka transaction", error))?;
         Ok(Some(handle))
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let prepared: PreparedTransaction = serde_json::from_slice(handle)
-            .map_err(|error| ConnectError::lost("the snapshot contains an invalid Kafka transaction handle", error))?;
+        let prepared: PreparedTransaction = serde_json::from_slice(handle).map_err(|error| {
+            ConnectError::permanent("the snapshot contains an invalid Kafka transaction handle", error)
+        })?;
         let timeout = if self.restored.is_some() {
             RESTORE_TIMEOUT
         } else {
@@ -266,7 +267,7 @@ impl Sink for KafkaSink {
     fn check_expiry(&mut self) -> Result<(), ConnectError> {
         let oldest = self.prepared_since.front().map(|(_, since)| *since).or(self.open_since);
         match oldest.zip(self.timeout) {
-            Some((since, timeout)) if since.elapsed() >= timeout - timeout / 10 => Err(ConnectError::gone(
+            Some((since, timeout)) if since.elapsed() >= timeout - timeout / 10 => Err(ConnectError::permanent_msg(
                 "a Kafka transaction is about to time out: its epoch, snapshot or commit takes longer than transaction_timeout_ms allows",
             )),
             _ => Ok(()),

@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{self as commands, error::TrySendError};
 
 use super::abort_stale;
+use super::client_thread;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
 use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionalId, Transactions};
 use crate::connect::ConnectError;
@@ -113,27 +114,12 @@ impl WriterHandle {
     pub(super) fn start(settings: Settings) -> Result<WriterHandle, ConnectError> {
         let error_prefix = settings.write_error_prefix();
         let (commands, receiver) = commands::channel(BATCHES_MAX);
-        let (started_sender, started) = mpsc::channel();
+
         let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
-        let write = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            match runtime {
-                Ok(runtime) => {
-                    runtime.block_on(write(settings, receiver, &stopped, &started_sender));
-                    // Do not wait for pending DNS lookups.
-                    runtime.shutdown_background();
-                }
-                Err(error) => drop(started_sender.send(Err(ConnectError::lost(
-                    "failed to start the Kafka producer runtime",
-                    error,
-                )))),
-            }
-        };
-        let thread = thread::Builder::new()
-            .name("kafka-writer".to_owned())
-            .spawn(write)
-            .map_err(|error| ConnectError::again("failed to start the Kafka producer thread", error))?;
+        let (thread, started) = client_thread::spawn("kafka-writer", "producer", move |runtime, started| {
+            runtime.block_on(write(settings, receiver, &stopped, started));
+        })?;
         let handle = WriterHandle {
             commands,
             stop,
@@ -154,15 +140,9 @@ impl WriterHandle {
         &mut self,
         records: impl FnOnce() -> Result<Vec<KeyValue>, ConnectError>,
     ) -> Result<(), ConnectError> {
-        let error = match self.commands.try_reserve() {
-            Ok(permit) => {
-                permit.send(Command::Write(records()?));
-                self.busy_since = None;
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        Err(self.send_error(&error))
+        self.try_send(|| records().map(Command::Write))?;
+        self.busy_since = None;
+        Ok(())
     }
 
     /// Flushes all records to the brokers. Returns their transaction, if there is one.
@@ -206,14 +186,8 @@ impl WriterHandle {
 
     fn send_command<T>(&mut self, command: impl FnOnce(Reply<T>) -> Command) -> Result<Response<T>, ConnectError> {
         let (reply, response) = mpsc::channel();
-        let error = match self.commands.try_reserve() {
-            Ok(permit) => {
-                permit.send(command(reply));
-                return Ok(response);
-            }
-            Err(error) => error,
-        };
-        Err(self.send_error(&error))
+        self.try_send(|| Ok(command(reply)))?;
+        Ok(response)
     }
 
     /// Returns `None` if there is no response yet.
@@ -224,14 +198,20 @@ impl WriterHandle {
                 Some(response)
             }
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Err(ConnectError::gone(THREAD_EXITED))),
+            Err(RecvTimeoutError::Disconnected) => Some(Err(ConnectError::permanent_msg(THREAD_EXITED))),
         }
     }
 
-    fn send_error(&mut self, error: &TrySendError<()>) -> ConnectError {
-        match error {
-            TrySendError::Full(()) => self.busy_error(),
-            TrySendError::Closed(()) => ConnectError::gone(THREAD_EXITED),
+    /// Builds and queues a command, unless the queue is full.
+    fn try_send(&mut self, command: impl FnOnce() -> Result<Command, ConnectError>) -> Result<(), ConnectError> {
+        let sent = self
+            .commands
+            .try_reserve()
+            .map(|permit| command().map(|command| permit.send(command)));
+        match sent {
+            Ok(sent) => sent,
+            Err(TrySendError::Full(())) => Err(self.busy_error()),
+            Err(TrySendError::Closed(())) => Err(ConnectError::permanent_msg(THREAD_EXITED)),
         }
     }
 
@@ -245,7 +225,7 @@ impl WriterHandle {
     }
 
     fn unresponsive_error(&self) -> ConnectError {
-        ConnectError::again(
+        ConnectError::retriable(
             &*self.error_prefix,
             "the brokers are not responding, or not accepting the records",
         )
@@ -359,7 +339,7 @@ impl Writer {
             .map_err(|error| classify_error(message(), error))?
             .remove(topic)
         {
-            Some(Err(error)) if is_unknown_topic(&error) => Err(ConnectError::lost(message(), error)),
+            Some(Err(error)) if is_unknown_topic(&error) => Err(ConnectError::permanent(message(), error)),
             Some(Err(error)) => Err(classify_error(message(), error)),
             _ => Ok(()),
         }
@@ -388,8 +368,9 @@ impl Writer {
         }
         let index = free.unwrap_or(self.slots.len());
         let transactions = self.settings.transactions.as_ref();
-        let transactions = transactions
-            .ok_or_else(|| ConnectError::gone("internal error: an at-least-once sink tried to begin a transaction"))?;
+        let transactions = transactions.ok_or_else(|| {
+            ConnectError::permanent_msg("internal error: an at-least-once sink tried to begin a transaction")
+        })?;
         let name = TransactionalId {
             prefix: transactions.prefix.clone(),
             attempt: transactions.attempt,
@@ -465,7 +446,7 @@ impl Writer {
             Some(open) => open,
             None => {
                 let slot = self
-                    .slot()
+                    .acquire_slot()
                     .await
                     .map_err(|error| KrafkaError::illegal_state(proffer_errors::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
@@ -511,7 +492,10 @@ impl Writer {
             self.failure.get_or_insert(error);
         }
         if let Some(error) = &self.failure {
-            return Err(ConnectError::lost(self.settings.write_error_prefix(), error.clone()));
+            return Err(ConnectError::permanent(
+                self.settings.write_error_prefix(),
+                error.clone(),
+            ));
         }
         let (Some(open), Some(transactions)) = (open, &self.settings.transactions) else {
             return Ok(None);
@@ -552,7 +536,7 @@ impl Writer {
                 );
                 // Commits happen in order, so every later transaction would stay open until it timed out too.
                 self.failure.get_or_insert(KrafkaError::illegal_state(&message));
-                return Err(ConnectError::gone(message));
+                return Err(ConnectError::permanent_msg(message));
             }
         }
         self.release_slots(prepared);

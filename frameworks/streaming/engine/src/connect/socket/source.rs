@@ -102,7 +102,7 @@ impl LastError {
 
     fn check(&self) -> Result<(), ConnectError> {
         match &*self.0.lock() {
-            Some((message, error)) => Err(ConnectError::again(
+            Some((message, error)) => Err(ConnectError::retriable(
                 message.clone(),
                 io::Error::new(error.kind(), error.to_string()),
             )),

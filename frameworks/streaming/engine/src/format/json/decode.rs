@@ -2,7 +2,7 @@
 
 use super::{not_json, strip_registry_prefix};
 use crate::batch::RecordBatch;
-use crate::encoding::json_scan::{Malformed, Number, Scanner, Text};
+use crate::encoding::json_scan::{Malformed, Number, Scanner};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::{BatchBuilder, Column, Values, put};
 use crate::encoding::text::{self, Timestamps};
@@ -146,15 +146,9 @@ impl JsonDecoder {
             }
             _ => return Err(RecordError::Malformed),
         }
-        let name = match scanner.string(&mut self.unescaped)? {
-            Text::Plain(name) => name,
-            Text::Escaped => &self.unescaped,
-        };
+        let name = scanner.string(&mut self.unescaped)?.content(&self.unescaped);
         let column = self.names.find(name);
-        if scanner.skip_whitespace() != b':' {
-            return Err(RecordError::Malformed);
-        }
-        scanner.advance();
+        scanner.expect(b':')?;
         scanner.skip_whitespace();
         let prefix = scanner.slice_from(start);
         if is_learning && self.shape.len() < MEMBERS_MAX && prefix.is_ascii() {
@@ -194,10 +188,7 @@ impl JsonDecoder {
         }
         let fits = match next {
             b'"' => {
-                let text = match scanner.string(&mut self.unescaped)? {
-                    Text::Plain(text) => text,
-                    Text::Escaped => &self.unescaped,
-                };
+                let text = scanner.string(&mut self.unescaped)?.content(&self.unescaped);
                 column.put_text(text, self.timestamps)
             }
             b'-' | b'0'..=b'9' => put_number(column, &scanner.number()?, self.timestamps),
@@ -228,7 +219,7 @@ impl JsonDecoder {
     fn reject(&mut self, error: &RecordError, record: &[u8]) -> DecodeError {
         self.rows.roll_back();
         let json = strip_registry_prefix(record);
-        if json.len() < record.len() && json.trim_ascii_start().is_first() != Some(&b'{') {
+        if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
             return not_json(record);
         }
         if let Err(decode_error) = text::utf8(json) {

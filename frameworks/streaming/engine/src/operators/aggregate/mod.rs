@@ -418,7 +418,7 @@ impl Operator for WindowAggregate {
                 }
             }
             Slicing::Clock { slices } => self.process_slice(slices.slice_of(self.now), batch, output),
-            Slicing::Unwindowed => self.accumulate(0, batch, output),
+            Slicing::Unwindowed => self.process_slice(0, batch, output),
         }
         Ok(())
     }

@@ -261,7 +261,7 @@ fn many_rows_become_one_for_each_group_on_the_worker_where_they_come() {
     first.watermark(9, &mut output).unwrap();
     first.end_epoch(&mut output).unwrap();
     let given: Vec<_> = output.drain().map(|(port, batch)| (port, batch.num_rows())).collect();
-    assert_eq!(given, [(PARTIALS_PORT, 5), (COMBINED, 5)]);
+    assert_eq!(given, [(PARTIALS_PORT, 5), (PARTIALS_PORT, 5)]);
 }
 
 #[test]

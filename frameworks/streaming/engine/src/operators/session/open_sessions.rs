@@ -23,7 +23,7 @@ struct Session {
 }
 
 /// The sessions that have not fired.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct OpenSessions {
     gap: i64,
     sessions: Vec<Session>,
@@ -41,14 +41,7 @@ impl OpenSessions {
     pub(super) fn new(gap: i64) -> OpenSessions {
         OpenSessions {
             gap,
-            sessions: Vec::new(),
-            free: Vec::new(),
-            heads: Vec::new(),
-            keys_in_use: 0,
-            timers: BinaryHeap::new(),
-            changed: Vec::new(),
-            changed_keys: Vec::new(),
-            merges: Vec::new(),
+            ..OpenSessions::default()
         }
     }
 

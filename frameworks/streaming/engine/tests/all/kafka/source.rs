@@ -76,7 +76,7 @@ fn rows_know_where_they_were_and_what_is_no_row_is_told_with_its_place() {
     assert_eq!(rows, [r#"7 t 1 0 5 k {"h":"1"}"#, "9 t 1 4 5 NULL {}"]);
     let places: Vec<_> = rejected.iter().map(|rejected| &*rejected.place).collect();
     assert_eq!(places, ["t/1 offset 1", "t/1 offset 2", "t/1 offset 3"]);
-    assert_eq!(rejected[1].reason, "no value");
+    assert_eq!(rejected[1].reason, "the record has no value");
     assert_eq!(rejected[2].reason, "kafka_key: not UTF-8");
 
     let position = split.position();

@@ -8,7 +8,6 @@ mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::Duration;
 
 use krafka::__private::kafka_metadata;
@@ -28,6 +27,7 @@ use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
 pub(super) use self::queues::{Next, QueueHandle};
 use super::append_times::{LastAppendTime, lookup_append_times};
+use super::client_thread;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
@@ -113,27 +113,12 @@ impl ReaderHandle {
         let handle = ReaderHandle {
             shared: Arc::clone(&shared),
         };
-        let (started_sender, started) = mpsc::channel();
-        let read = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            match runtime {
-                Ok(runtime) => {
-                    runtime.block_on(read(settings, shared, &started_sender));
-                    runtime.shutdown_background();
-                }
-                Err(error) => drop(started_sender.send(Err(ConnectError::lost(
-                    "failed to start the Kafka consumer runtime",
-                    error,
-                )))),
-            }
-        };
-        thread::Builder::new()
-            .name("kafka-reader".to_owned())
-            .spawn(read)
-            .map_err(|error| ConnectError::rewound("failed to start the Kafka consumer thread", error))?;
+        let (_, started) = client_thread::spawn("kafka-reader", "consumer", move |runtime, started| {
+            runtime.block_on(read(settings, shared, started));
+        })?;
         let started = started.recv_timeout(START_TIMEOUT);
         let not_responding =
-            |error| ConnectError::rewound(format!("Kafka at {} is not responding", handle.shared.brokers), error);
+            |error| ConnectError::retriable(format!("Kafka at {} is not responding", handle.shared.brokers), error);
         started.map_err(not_responding)??;
         Ok(handle)
     }
@@ -274,7 +259,7 @@ impl Reader {
         };
         let missing = reader.discover().await?;
         match missing.first() {
-            Some(topic) => Err(ConnectError::gone(format!(
+            Some(topic) => Err(ConnectError::permanent_msg(format!(
                 "topic {topic} does not exist in Kafka at {}",
                 reader.settings.cluster.brokers()
             ))),

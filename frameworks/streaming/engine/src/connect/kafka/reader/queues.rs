@@ -35,7 +35,7 @@ impl FetchError {
                 what: message.clone(),
                 source: None,
             },
-            FetchError::Permanent(message) => ConnectError::gone(message),
+            FetchError::Permanent(message) => ConnectError::permanent_msg(message),
         }
     }
 }

@@ -160,10 +160,7 @@ struct Members<'a> {
 impl<'a> Members<'a> {
     fn new(text: &'a [u8]) -> Result<Members<'a>, Malformed> {
         let mut scanner = Scanner::new(text);
-        if scanner.skip_whitespace() != b'{' {
-            return Err(Malformed);
-        }
-        scanner.advance();
+        scanner.expect(b'{')?;
         Ok(Members {
             scanner,
             is_first: true,
@@ -187,10 +184,7 @@ impl<'a> Members<'a> {
             return Err(Malformed);
         }
         let name = scanner.value(unescaped)?;
-        if scanner.skip_whitespace() != b':' {
-            return Err(Malformed);
-        }
-        scanner.advance();
+        scanner.expect(b':')?;
         scanner.skip_whitespace();
         Ok(Some(name))
     }
