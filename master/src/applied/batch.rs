@@ -1,5 +1,5 @@
-//! A write batch: turns committed changes into the last write of each key. It follows the same rules as the core's
-//! registry.
+//! A write batch for the registry cache: turns committed changes into the last write of each key. It follows the same
+//! rules as the core's registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

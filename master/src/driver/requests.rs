@@ -1,4 +1,4 @@
-//! Translation of transport requests into core inputs.
+//! Translation of the transport's requests into inputs of the core, the master's state machine.
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 

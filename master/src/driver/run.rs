@@ -1,4 +1,4 @@
-//! The driver's main loop.
+//! The main loop of the driver, the thread that owns the master's state machine (the core) and its raft member.
 
 use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;

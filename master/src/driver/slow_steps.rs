@@ -26,7 +26,7 @@ impl StepTimer {
         let elapsed = self.started.elapsed();
         if elapsed >= SLOW_STEP_THRESHOLD {
             let (input, spent_ms) = (self.kind, elapsed.as_millis() as u64);
-            tracing::warn!(input, spent_ms, effects, "slow step");
+            tracing::warn!(input, spent_ms, effects, "a scheduling step was slow enough to delay raft heartbeats");
         }
     }
 }
