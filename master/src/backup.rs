@@ -46,18 +46,10 @@ pub struct Backup {
 pub enum Error {
     /// The file cannot be read.
     #[error("failed to read backup {}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// The file is not a valid backup.
     #[error("{} is not a valid backup: {problem}", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        problem: &'static str,
-    },
+    Damaged { path: PathBuf, problem: &'static str },
     /// The work directory cannot be used.
     #[error(transparent)]
     WorkDirectory(#[from] work_directory::Error),
@@ -70,11 +62,7 @@ pub enum Error {
          different --work-dir",
         path.display()
     )]
-    Occupied {
-        /// The directory.
-        path: PathBuf,
-        cluster_id: String,
-    },
+    Occupied { path: PathBuf, cluster_id: String },
 }
 
 /// Encodes a backup file. This is slow for a large registry.

@@ -450,43 +450,14 @@ pub struct Error {
 impl Config {
     /// Returns default settings for a work directory, with an ephemeral loopback port.
     pub fn in_directory(work_dir: &Path) -> Self {
+        use clap::{Args as _, FromArgMatches as _};
+        let command = Args::augment_args(clap::Command::new("master")).mut_args(|arg| arg.env(None::<&str>));
+        let args = Args::from_arg_matches(&command.get_matches_from(["master"]));
+        let defaults = args.ok().and_then(|args| Self::from_args(args).ok());
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
-            advertise: None,
             work_dir: work_dir.to_path_buf(),
-            begin: Bootstrap::Alone,
-            join_token: None,
-            cluster_key_file: None,
-            new_key: false,
-            tls_files: None,
-            ca_cert: None,
-            plain: None,
-            audit_file: None,
-            level: LEVEL,
-            cluster: "proffer".to_owned(),
-            domain: None,
-            offer_timeout: Some(Duration::from_secs(300)),
-            contended_offer_timeout: Some(Duration::from_secs(1)),
-            gang_wait_max: Duration::from_secs(3600),
-            idle_after: Duration::from_secs(60),
-            revocable_grace: Duration::from_secs(10),
-            allocator: Policy::default(),
-            agent_order: AgentOrder::default(),
-            agent_ping_interval: Duration::from_secs(15),
-            agent_ping_misses: 5,
-            agent_reregister_timeout: Duration::from_secs(600),
-            framework_resubscribe_timeout: Duration::from_secs(60),
-            snapshot_entries: 100_000,
-            state_bytes_max: 128 << 20,
-            log_level: "info".to_owned(),
-            log_format: LogFormat::Text,
-            address_file: None,
-            page_hosts: Vec::new(),
-            page_links: PageLinks::default(),
-            pages: Pages::default(),
-            page_code: None,
-            settings: Vec::new(),
-            stream_bounds: QueueLimits::default(),
+            ..defaults.expect("the default flags are valid")
         }
     }
 

@@ -19,11 +19,8 @@ const CLASSES: [&str; 3] = ["v", "v two", "v three"];
 pub enum Unit {
     /// Plain numbers.
     Number,
-    /// Bytes.
     Bytes,
-    /// Seconds.
     Seconds,
-    /// Percent.
     Percent,
 }
 

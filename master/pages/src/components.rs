@@ -28,7 +28,6 @@ impl Link {
 /// A filter chip or view option.
 #[derive(Debug, Clone)]
 pub struct Choice {
-    /// The label.
     pub text: String,
     /// The number of matching rows; may be empty.
     pub count: String,
@@ -116,7 +115,6 @@ pub enum Cell {
     Quiet(String),
     /// Monospaced text.
     Mono(String),
-    /// A link.
     Link(Link),
     /// Several links.
     Links(Vec<Link>),
@@ -124,7 +122,6 @@ pub enum Cell {
     State(Icon, String),
     /// A short time, and the full timestamp for its tooltip.
     Time(String, String),
-    /// A bar.
     Bar(Bar),
 }
 
@@ -152,7 +149,6 @@ impl Cell {
 pub struct TableCell {
     /// The CSS class of its column.
     pub class: &'static str,
-    /// The content.
     pub cell: Cell,
 }
 
@@ -164,7 +160,6 @@ pub(crate) fn table_cell(class: &'static str, cell: Cell) -> TableCell {
 /// A column heading.
 #[derive(Debug, Clone)]
 pub struct ColumnHeader {
-    /// The label.
     pub text: &'static str,
     /// The CSS class of its column.
     pub class: &'static str,
@@ -172,16 +167,6 @@ pub struct ColumnHeader {
     pub href: String,
     /// `ascending` or `descending` if the table is sorted by this column.
     pub sorted: &'static str,
-}
-
-/// Creates the header of a column that is not sortable.
-pub(crate) fn header(text: &'static str, class: &'static str) -> ColumnHeader {
-    ColumnHeader {
-        text,
-        class,
-        href: String::new(),
-        sorted: "",
-    }
 }
 
 /// A row.
@@ -235,6 +220,24 @@ pub struct Table {
     pub before: String,
     /// The URL of the next page.
     pub next: String,
+}
+
+impl Table {
+    /// Creates a table without sorting or pages. Each header is a label and a CSS class. `empty` may be blank.
+    pub(crate) fn new(headers: &[(&'static str, &'static str)], rows: impl Iterator<Item = Row>, empty: &str) -> Self {
+        let header = |&(text, class): &(&'static str, &'static str)| ColumnHeader {
+            text,
+            class,
+            href: String::new(),
+            sorted: "",
+        };
+        Self {
+            headers: headers.iter().map(header).collect(),
+            rows: rows.collect(),
+            empty: Vec::from_iter((!empty.is_empty()).then(|| Cell::Quiet(empty.to_owned()))),
+            ..Self::default()
+        }
+    }
 }
 
 /// A key metric at the top of a page.
@@ -406,13 +409,11 @@ pub struct Confirmation {
 /// The content of a section.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// Findings.
     Findings(Vec<FindingRow>),
     /// The capacity of each resource.
     Resources(Vec<Resource>),
     /// The agent map.
     Map(Map),
-    /// A table.
     Table(Table),
     /// Key metrics.
     Stats(Vec<Stat>),
@@ -454,7 +455,6 @@ pub struct Section {
     pub choices: Vec<Choice>,
     /// A link to the full list.
     pub more: Option<Link>,
-    /// The content.
     pub body: Body,
 }
 

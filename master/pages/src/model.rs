@@ -53,15 +53,10 @@ pub struct Model {
 /// Amounts of the standard resources, in thousandths of a CPU, GPU or MiB. Ports are a plain count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
-    /// CPUs.
     pub cpus: u64,
-    /// Memory.
     pub mem: u64,
-    /// Disk space.
     pub disk: u64,
-    /// GPUs.
     pub gpus: u64,
-    /// Ports.
     pub ports: u64,
 }
 
@@ -270,7 +265,6 @@ pub struct Framework {
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     pub state: TaskState,
-    /// The timestamp.
     pub at: Option<Millis>,
     /// The source: `master`, `agent` or `executor`.
     pub source: &'static str,
@@ -414,7 +408,6 @@ pub struct Machine {
 pub struct Event {
     /// Its sequence number.
     pub number: u64,
-    /// The timestamp.
     pub at: Millis,
     /// The kind, such as `agent-unreachable`.
     pub kind: String,

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use crate::components::{Cell, ColumnHeader, Row, Table, TableCell};
 use crate::links;
 use crate::query::Query;
+use crate::state_labels::Icon;
 use crate::text::{count, encoded, name};
 
 /// The page size.
@@ -16,9 +17,7 @@ pub(crate) const PAGE_SIZE: usize = 100;
 /// A sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
-    /// A number.
     Number(i64),
-    /// Text.
     Text(&'a str),
 }
 
@@ -88,6 +87,12 @@ impl<'a, T> Column<'a, T> {
     pub(crate) fn name(key: &'static str, title: &'static str, get: impl Fn(&T) -> &'a str + Copy + 'a) -> Self {
         let cell = move |row: &T| Cell::Text(name(get(row)));
         Self::text(key, title, move |row| Key::Text(get(row)), cell)
+    }
+
+    /// Creates the column of state icons and labels, which sorts by `rank`.
+    pub(crate) fn state(rank: impl Fn(&T) -> i64 + 'a, get: impl Fn(&T) -> (Icon, &'static str) + 'a) -> Self {
+        let cell = move |row: &T| Cell::State(get(row).0, get(row).1.to_owned());
+        Self::text("state", "State", move |row| Key::Number(rank(row)), cell)
     }
 
     /// Creates a column of links to roles.

@@ -24,7 +24,6 @@ pub struct Usage {
 /// A usage sample.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 pub struct UsageSample {
-    /// The timestamp.
     pub at_ms: Millis,
     /// The CPUs in use.
     pub cpus: f64,
@@ -35,7 +34,6 @@ pub struct UsageSample {
 /// A pressure sample: the percentage of ten seconds in which some processes were stalled on a resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 pub struct PressureSample {
-    /// The timestamp.
     pub at_ms: Millis,
     /// Stalled on CPU.
     pub cpu: f64,

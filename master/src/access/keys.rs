@@ -24,17 +24,12 @@ pub enum Error {
     #[error("failed to {action} {}", path.display())]
     Io {
         action: &'static str,
-        /// The file.
         path: PathBuf,
         source: io::Error,
     },
     /// The file does not contain a valid key.
     #[error("{}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        source: KeyError,
-    },
+    Unusable { path: PathBuf, source: KeyError },
     /// The master used a key before, and the file is gone.
     #[error(
         "{} is missing, and agents of this cluster require TLS: copy the file from another master or from a \
@@ -48,10 +43,7 @@ pub enum Error {
     /// The file contains the key of a different cluster.
     #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster, or see \
      --new-key", path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-    },
+    Foreign { path: PathBuf },
 }
 
 /// Reads the key if the file exists, and restricts the file to its owner.

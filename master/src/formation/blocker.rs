@@ -7,15 +7,11 @@ use crate::peers::PROTOCOL;
 pub enum Blocker {
     /// A peer is unreachable.
     #[error("waiting for the master at {peer}, which is not reachable yet")]
-    Missing {
-        /// Its address.
-        peer: String,
-    },
+    Missing { peer: String },
     /// A master has a different peer list.
     #[error("the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
          the same list", theirs.join(","), ours.join(","))]
     List {
-        /// Its address.
         peer: String,
         /// Its `--peers`.
         theirs: Vec<String>,
@@ -28,7 +24,6 @@ pub enum Blocker {
          masters need the same name"
     )]
     Name {
-        /// Its address.
         peer: String,
         /// Its `--cluster`.
         theirs: String,
@@ -38,7 +33,6 @@ pub enum Blocker {
     /// A master has a different `cluster.key`, or only one of the two has a key.
     #[error("the master at {peer} has {}: copy the same file to the work directory of each", key_mismatch(*theirs, *ours))]
     Key {
-        /// Its address.
         peer: String,
         /// True if it has a key.
         theirs: bool,
@@ -76,7 +70,6 @@ pub enum Blocker {
         PROTOCOL
     )]
     Protocol {
-        /// Its address.
         peer: String,
         /// The version of the protocol.
         theirs: u32,
@@ -87,7 +80,6 @@ pub enum Blocker {
          one is a member"
     )]
     Formed {
-        /// Its address.
         peer: String,
         /// Its cluster.
         cluster_id: String,
@@ -95,7 +87,6 @@ pub enum Blocker {
     /// A peer belongs to a different cluster.
     #[error("the master at {peer} rejected this one: {answer}")]
     Foreign {
-        /// Its address.
         peer: String,
         /// Its error message.
         answer: String,

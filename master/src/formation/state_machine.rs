@@ -22,13 +22,9 @@ pub enum Input {
         introduction: Introduction,
     },
     /// A peer is unreachable.
-    Unreachable {
-        /// Its address.
-        peer: String,
-    },
+    Unreachable { peer: String },
     /// A peer belongs to a different cluster.
     Foreign {
-        /// Its address.
         peer: String,
         /// Its error message.
         answer: String,

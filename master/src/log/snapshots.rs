@@ -31,17 +31,12 @@ pub enum Error {
     #[error("failed to {action} snapshot {}", path.display())]
     Io {
         action: &'static str,
-        /// The file.
         path: PathBuf,
         source: io::Error,
     },
     /// The snapshot is missing or corrupt.
     #[error("failed to load snapshot {}: {problem}. {}", path.display(), crate::log::ADVICE)]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        problem: &'static str,
-    },
+    Damaged { path: PathBuf, problem: &'static str },
 }
 
 impl Snapshots {

@@ -21,15 +21,6 @@ pub struct Incoming {
     receiving: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-/// The sender and recipient of an envelope or snapshot.
-struct Routing<'a> {
-    protocol: u32,
-    cluster_id: &'a str,
-    from: u64,
-    to: u64,
-    from_address: &'a str,
-}
-
 impl Incoming {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
@@ -87,8 +78,7 @@ impl Incoming {
             let Some(envelope) = next.transpose()? else {
                 return Ok(StreamEnd::default());
             };
-            let head = Routing::of(&envelope);
-            if let Err(reason) = self.check(&head) {
+            if let Err(reason) = self.check(&envelope) {
                 return Ok(rejection(reason));
             }
             let sender = (envelope.from, envelope.from_address.clone());
@@ -121,7 +111,7 @@ impl Incoming {
             return Ok(rejection("the first piece of a snapshot must be its head".to_owned()));
         };
         let checked = self
-            .check(&Routing::of_snapshot(&head))
+            .check(&envelope_of(&head))
             .and_then(|()| self.snapshot_message(&head));
         let mut message = match checked {
             Ok(message) => message,
@@ -209,7 +199,7 @@ impl Incoming {
         Ok(message)
     }
 
-    fn check(&self, head: &Routing<'_>) -> Result<(), String> {
+    fn check(&self, head: &Envelope) -> Result<(), String> {
         let me = &self.shared.me;
         if head.protocol != PROTOCOL {
             return Err(format!(
@@ -218,7 +208,7 @@ impl Incoming {
             ));
         }
         if head.cluster_id != me.cluster_id {
-            self.log_foreign_master(head.from_address, head.cluster_id);
+            self.log_foreign_master(&head.from_address, &head.cluster_id);
             return Err(format!(
                 "this master belongs to cluster {}, not {}",
                 me.cluster_id, head.cluster_id
@@ -235,7 +225,7 @@ impl Incoming {
             return Err(format!("from: {} is not a valid peer id", head.from));
         }
         self.check_member(head.from)?;
-        crate::config::host_and_port(head.from_address).map_err(|accepted| format!("from_address: {accepted}"))?;
+        crate::config::host_and_port(&head.from_address).map_err(|accepted| format!("from_address: {accepted}"))?;
         Ok(())
     }
 
@@ -256,25 +246,15 @@ impl Incoming {
     }
 }
 
-impl<'a> Routing<'a> {
-    fn of(envelope: &'a Envelope) -> Self {
-        Self {
-            protocol: envelope.protocol,
-            cluster_id: &envelope.cluster_id,
-            from: envelope.from,
-            to: envelope.to,
-            from_address: &envelope.from_address,
-        }
-    }
-
-    fn of_snapshot(head: &'a SnapshotHead) -> Self {
-        Self {
-            protocol: head.protocol,
-            cluster_id: &head.cluster_id,
-            from: head.from,
-            to: head.to,
-            from_address: &head.from_address,
-        }
+/// Returns an empty envelope with the sender and recipient of a snapshot.
+fn envelope_of(head: &SnapshotHead) -> Envelope {
+    Envelope {
+        protocol: head.protocol,
+        cluster_id: head.cluster_id.clone(),
+        from: head.from,
+        to: head.to,
+        from_address: head.from_address.clone(),
+        messages: Vec::new(),
     }
 }
 

@@ -35,24 +35,23 @@ pub(super) fn refused(refusal: &Refusal) -> Response {
 /// Returns the response after a handler panicked.
 pub(super) fn internal_error(grpc: bool) -> Response {
     let error = "internal error; see the master's log";
-    if grpc {
-        return Status::internal(error).into_http();
-    }
-    (StatusCode::INTERNAL_SERVER_ERROR, Json(json!({ "error": error }))).into_response()
+    respond(grpc, Status::internal(error), StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// Returns the response for a machine whose certificate does not allow the call.
 pub(super) fn forbidden(grpc: bool, error: &str) -> Response {
-    if grpc {
-        return Status::permission_denied(error).into_http();
-    }
-    (StatusCode::FORBIDDEN, Json(json!({ "error": error }))).into_response()
+    respond(grpc, Status::permission_denied(error), StatusCode::FORBIDDEN)
 }
 
 /// Returns the response for a call that was meant for another cluster.
 pub(super) fn misdirected(grpc: bool, error: String) -> Response {
+    respond(grpc, Status::unavailable(error), StatusCode::MISDIRECTED_REQUEST)
+}
+
+/// Returns `status` to a gRPC client, and its message as JSON with `http_status` to any other.
+pub(super) fn respond(grpc: bool, status: Status, http_status: StatusCode) -> Response {
     if grpc {
-        return Status::unavailable(error).into_http();
+        return status.into_http();
     }
-    (StatusCode::MISDIRECTED_REQUEST, Json(json!({ "error": error }))).into_response()
+    (http_status, Json(json!({ "error": status.message() }))).into_response()
 }

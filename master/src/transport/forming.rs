@@ -75,10 +75,8 @@ async fn ready() -> Page {
 }
 
 async fn unavailable(headers: HeaderMap) -> Page {
-    if is_grpc(&headers) {
-        return Status::unavailable(NOT_FORMED).into_http();
-    }
-    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": NOT_FORMED }))).into_response()
+    let status = Status::unavailable(NOT_FORMED);
+    super::error_responses::respond(is_grpc(&headers), status, StatusCode::SERVICE_UNAVAILABLE)
 }
 
 #[tonic::async_trait]

@@ -55,25 +55,17 @@ const ENTRIES: [&str; 7] = [
 pub enum Error {
     /// Another process holds the lock.
     #[error("work directory {} is in use by another master; use a different --work-dir", path.display())]
-    InUse {
-        /// The directory.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     /// A file system operation failed.
     #[error("failed to {action} {}", path.display())]
     Io {
         action: &'static str,
-        /// The file.
         path: PathBuf,
         source: io::Error,
     },
     /// The directory's contents are invalid.
     #[error("cannot use work directory {}: {problem}", path.display())]
-    Invalid {
-        /// The directory.
-        path: PathBuf,
-        problem: String,
-    },
+    Invalid { path: PathBuf, problem: String },
     /// The log cannot be used.
     #[error("failed to open the raft log in {}", path.display())]
     Log {

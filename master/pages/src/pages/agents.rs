@@ -92,15 +92,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
     let now = view.now;
     let has_racks = rows.iter().any(|agent| !agent.rack().is_empty());
     let mut columns = vec![
-        Col::text(
-            "state",
-            "State",
-            |agent| Key::Number(agent.state as i64),
-            |agent| {
-                let (shape, label) = state_labels::agent(agent.state);
-                Cell::State(shape, label.to_owned())
-            },
-        ),
+        Col::state(|agent| agent.state as i64, |agent| state_labels::agent(agent.state)),
         Col::text(
             "agent",
             "Agent",

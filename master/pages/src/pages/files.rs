@@ -3,7 +3,7 @@
 use proffer_proto::v1::FileInfo;
 
 use super::{PageContent, View, forbidden, not_found};
-use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
+use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, table_cell};
 use crate::links;
 use crate::state_labels;
 use crate::text::{bytes, clock, name, timestamp};
@@ -122,15 +122,6 @@ fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> 
             ],
         }
     };
-    Table {
-        headers: vec![
-            header("Name", ""),
-            header("Size", "num"),
-            header("Modified", "num"),
-            header("Owner", ""),
-        ],
-        rows: files.iter().map(row).collect(),
-        empty: vec![Cell::Quiet("The directory is empty.".to_owned())],
-        ..Table::default()
-    }
+    let headers = [("Name", ""), ("Size", "num"), ("Modified", "num"), ("Owner", "")];
+    Table::new(&headers, files.iter().map(row), "The directory is empty.")
 }

@@ -5,7 +5,7 @@ use proffer_proto::v1::master::response::Explain;
 use super::{PageContent, PageResult, View, find, not_found, offers, tasks, with_empty_text, workloads};
 use crate::actions::Action;
 
-use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Table, table_cell};
 use crate::links;
 use crate::model::{Amounts, Framework, FrameworkState};
 use crate::pagination::{Column, Key, List};
@@ -47,14 +47,9 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
     let (capacity, now) = (view.model.capacity(), view.now);
     let share = move |framework: &Framework| framework.allocated.dominant_share(&capacity);
     let columns = vec![
-        Col::text(
-            "state",
-            "State",
-            |framework| Key::Number(framework.state as i64),
-            |framework| {
-                let (shape, label) = state_labels::framework(framework.state);
-                Cell::State(shape, label.to_owned())
-            },
+        Col::state(
+            |framework| framework.state as i64,
+            |framework| state_labels::framework(framework.state),
         ),
         Col::text(
             "framework",
@@ -228,19 +223,15 @@ fn reasons_table(view: &View<'_>, explanation: &Explain) -> Table {
             }
         })
     });
-    Table {
-        headers: vec![
-            header("Role", ""),
-            header("Framework", ""),
-            header("Agents", "num"),
-            header("Reason", ""),
-            header("Largest free resources", ""),
-            header("Agent", ""),
-        ],
-        rows: rows.collect(),
-        empty: vec![Cell::Quiet("Nothing prevents further offers.".to_owned())],
-        ..Table::default()
-    }
+    let headers = [
+        ("Role", ""),
+        ("Framework", ""),
+        ("Agents", "num"),
+        ("Reason", ""),
+        ("Largest free resources", ""),
+        ("Agent", ""),
+    ];
+    Table::new(&headers, rows, "Nothing prevents further offers.")
 }
 
 fn details(view: &View<'_>, framework: &Framework) -> Vec<(String, Cell)> {

@@ -65,15 +65,7 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
         _ => (Icon::Good, "follower"),
     };
     let columns = vec![
-        Col::text(
-            "state",
-            "State",
-            move |master| Key::Number(state(master).0 as i64),
-            move |master| {
-                let (shape, label) = state(master);
-                Cell::State(shape, label.to_owned())
-            },
-        ),
+        Col::state(move |master| state(master).0 as i64, move |master| state(master)),
         Col::text(
             "address",
             "Master",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{PageContent, View, frameworks, not_found, overview, with_empty_text};
 use crate::actions::Action;
-use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Stat, Table, header, table_cell};
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Stat, Table, table_cell};
 use crate::links;
 use crate::model::Role;
 use crate::pagination::{Column, Key, List};
@@ -234,17 +234,14 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
             ],
         }
     };
-    Table {
-        headers: vec![
-            header("Resource", ""),
-            header("Share of its limit or the cluster", "bars"),
-            header("allocated", "num"),
-            header("in use", "num"),
-            header("guaranteed", "num"),
-            header("limit", "num"),
-            header("cluster total", "num"),
-        ],
-        rows: kinds.into_iter().map(row).collect(),
-        ..Table::default()
-    }
+    let headers = [
+        ("Resource", ""),
+        ("Share of its limit or the cluster", "bars"),
+        ("allocated", "num"),
+        ("in use", "num"),
+        ("guaranteed", "num"),
+        ("limit", "num"),
+        ("cluster total", "num"),
+    ];
+    Table::new(&headers, kinds.into_iter().map(row), "")
 }

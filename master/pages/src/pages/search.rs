@@ -1,7 +1,7 @@
 //! The search page, and the list of keyboard shortcuts.
 
 use super::{PageContent, PageResult, View};
-use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, header, table_cell};
+use crate::components::{Body, Cell, Heading, Link, Row, Section, Table, table_cell};
 use crate::links;
 use crate::state_labels::{self, Icon};
 use crate::text::{count, name, plain};
@@ -197,11 +197,8 @@ fn table(results: Vec<SearchResult>) -> Table {
             table_cell("long", Cell::Quiet(result.details)),
         ],
     };
-    Table {
-        headers: vec![header("State", ""), header("Name", ""), header("Details", "")],
-        rows: results.into_iter().map(row).collect(),
-        ..Table::default()
-    }
+    let headers = [("State", ""), ("Name", ""), ("Details", "")];
+    Table::new(&headers, results.into_iter().map(row), "")
 }
 
 /// Builds the list of keyboard shortcuts.

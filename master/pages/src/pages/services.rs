@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
-use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, TableCell, header, table_cell};
+use crate::components::{Bar, Body, Cell, Link, Row, Section, Stat, Table, TableCell, table_cell};
 use crate::links;
 use crate::model::{Instance, SERVICE, Task, Workload};
 use crate::pagination::Key;
@@ -112,20 +112,16 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
             .concat(),
         }
     });
-    Table {
-        headers: vec![
-            header("Instance", "num"),
-            header("State", ""),
-            header("Task", ""),
-            header("Agent", ""),
-            header("Endpoints", ""),
-            header("Since", "num"),
-            header("Message", ""),
-        ],
-        rows: rows.collect(),
-        empty: vec![Cell::Quiet("It has no instances.".to_owned())],
-        ..Table::default()
-    }
+    let headers = [
+        ("Instance", "num"),
+        ("State", ""),
+        ("Task", ""),
+        ("Agent", ""),
+        ("Endpoints", ""),
+        ("Since", "num"),
+        ("Message", ""),
+    ];
+    Table::new(&headers, rows, "The service has no instances.")
 }
 
 /// Returns the tasks of a workload's instances, by id.
@@ -219,16 +215,13 @@ fn versions(view: &View<'_>) -> Option<Section> {
     };
     let history = response["history"].as_array().map_or(&[][..], Vec::as_slice);
     let earlier = history.iter().rev().map(|version| row(version, false));
-    let table = Table {
-        headers: vec![
-            header("Version", "num"),
-            header("", ""),
-            header("Created", "num"),
-            header("By", ""),
-            header("Description", ""),
-        ],
-        rows: std::iter::once(row(response, true)).chain(earlier).collect(),
-        ..Table::default()
-    };
+    let headers = [
+        ("Version", "num"),
+        ("", ""),
+        ("Created", "num"),
+        ("By", ""),
+        ("Description", ""),
+    ];
+    let table = Table::new(&headers, std::iter::once(row(response, true)).chain(earlier), "");
     Some(Section::new("versions", "Versions", Body::Table(table)))
 }

@@ -6,7 +6,7 @@ use super::services::{instance_cells, instance_tasks};
 use super::{PageContent, PageResult, View, with_empty_text, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, header, table_cell};
+use crate::components::{Body, Cell, Link, Row, Section, Stat, Table, table_cell};
 use crate::dataflow::{Flow, Step};
 use crate::model::{JOB, Millis, Workload};
 use crate::text::{bytes, count, duration, name, plain};
@@ -229,22 +229,19 @@ fn table(steps: &[Value]) -> Table {
             ],
         }
     };
-    Table {
-        headers: vec![
-            header("Step", ""),
-            header("Inputs", ""),
-            header("In/s", "num"),
-            header("Out/s", "num"),
-            header("Busy", "num"),
-            header("Blocked", "num"),
-            header("Lag", "num"),
-            header("State", "num"),
-            header("Late", "num"),
-            header("Rejected", "num"),
-        ],
-        rows: steps.iter().map(row).collect(),
-        ..Table::default()
-    }
+    let headers = [
+        ("Step", ""),
+        ("Inputs", ""),
+        ("In/s", "num"),
+        ("Out/s", "num"),
+        ("Busy", "num"),
+        ("Blocked", "num"),
+        ("Lag", "num"),
+        ("State", "num"),
+        ("Late", "num"),
+        ("Rejected", "num"),
+    ];
+    Table::new(&headers, steps.iter().map(row), "")
 }
 
 fn workers(view: &View<'_>, job: &Workload) -> Table {
@@ -258,16 +255,12 @@ fn workers(view: &View<'_>, job: &Workload) -> Table {
             cells,
         }
     };
-    Table {
-        headers: vec![
-            header("Worker", "num"),
-            header("State", ""),
-            header("Task", ""),
-            header("Agent", ""),
-            header("Message", ""),
-        ],
-        rows: job.instances.iter().map(row).collect(),
-        empty: vec![Cell::Quiet("It has no workers.".to_owned())],
-        ..Table::default()
-    }
+    let headers = [
+        ("Worker", "num"),
+        ("State", ""),
+        ("Task", ""),
+        ("Agent", ""),
+        ("Message", ""),
+    ];
+    Table::new(&headers, job.instances.iter().map(row), "The job has no workers.")
 }

@@ -115,15 +115,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
     let agent = move |task: &Task| task.agent.map_or("", |at| model.agents[at].host.as_str());
     let mut columns = vec![
         // Worst first, then most recent.
-        Col::text(
-            "state",
-            "State",
-            |task| Key::Number(rank(task)),
-            |task| {
-                let (shape, label) = state_labels::task(task.state);
-                Cell::State(shape, label.to_owned())
-            },
-        ),
+        Col::state(|task| rank(task), |task| state_labels::task(task.state)),
         Col::text(
             "task",
             "Task",

@@ -12,7 +12,6 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::scheduler::call::{Subscribe, Type};
 use proffer_proto::v1::scheduler::{Call, Event, event};
-use tokio::sync::oneshot;
 
 use super::event_stream::{self, Records};
 use super::legacy_resources::ResourceFormats;
@@ -68,14 +67,13 @@ impl Api {
             .update_framework
             .as_ref()
             .map(|update| update.framework_info.clone());
-        let (reply, answered) = oneshot::channel();
-        let request = driver::Request::SchedulerCall {
+        let request = |reply| driver::Request::SchedulerCall {
             caller: authentication::caller(&head.extensions),
             stream: stream_id.clone(),
             call: Box::new(call),
             reply,
         };
-        let answer = self.ask(request, answered).await?;
+        let answer = self.handle.call(request).await.map_err(|_| stopping())?;
         if let (Answer::Accepted, Some(info), Some(stream_id)) = (&answer, described, stream_id) {
             self.subscriptions.update(&stream_id, &info);
         }
@@ -101,8 +99,7 @@ impl Api {
         self.subscriptions.put(&text, formats.clone());
         ConnectionCloser::with(head, &outbox);
         let subscriber = Subscription { outbox, formats };
-        let (reply, answered) = oneshot::channel();
-        let request = driver::Request::Subscribe {
+        let request = |reply| driver::Request::Subscribe {
             caller: authentication::caller(&head.extensions),
             stream,
             text: text.clone(),
@@ -111,7 +108,7 @@ impl Api {
             subscriber: Box::new(subscriber),
             reply,
         };
-        let body = match self.ask(request, answered).await? {
+        let body = match self.handle.call(request).await.map_err(|_| stopping())? {
             Answer::Accepted => Body::from_stream(Records::new(reader, encoding)),
             Answer::NotLeader => return Err(self.not_leader(&head.uri)),
             Answer::Exhausted(reason) => return Err(refuse(StatusCode::SERVICE_UNAVAILABLE, reason)),
@@ -124,11 +121,6 @@ impl Api {
             (STREAM_ID, &text),
         ];
         Ok((headers, body).into_response())
-    }
-
-    async fn ask(&self, request: driver::Request, answered: oneshot::Receiver<Answer>) -> Result<Answer, Response> {
-        self.handle.send(request).await.map_err(|_| stopping())?;
-        answered.await.map_err(|_| stopping())
     }
 }
 

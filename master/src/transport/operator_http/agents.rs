@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use axum::response::Response;
-use proffer_http::Refusal;
 use proffer_master_core::view::{AgentState, List, View};
 use proffer_proto::json;
 use proffer_proto::resources::Resources;
@@ -13,7 +11,7 @@ use proffer_proto::v1::{self, Attribute};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
-use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
+use super::query::{self, IdFilter, PageResult, ParsedQuery, seconds};
 use super::resources::{ResourceTotals, format_ranges, format_set, full};
 use crate::view::{EntryEncoder, JsonPlanner, LazyList, agent_encoder, entry_encoder};
 
@@ -22,11 +20,7 @@ pub(super) struct Parameters {
     slave_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, parsed).await)
-}
-
-async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> PageResult {
     let parameters = query::read(parsed)?;
     let cache_key = ("/slaves", parameters.slave_id.clone());
     let page = context.page(cache_key, move |view| {
@@ -47,7 +41,7 @@ async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Resp
         };
         planner.write(&page)
     });
-    page.await
+    Ok(page.await?)
 }
 
 #[derive(serde::Serialize)]

@@ -1,7 +1,5 @@
 //! The Mesos-compatible `/frameworks` endpoint.
 
-use axum::response::Response;
-use proffer_http::Refusal;
 use proffer_master_core::view::{List, View};
 use proffer_proto::json;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
@@ -11,7 +9,7 @@ use proffer_proto::v1::{self, CommandInfo};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
-use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
+use super::query::{self, IdFilter, PageResult, ParsedQuery, seconds};
 use super::resources::{ResourceTotals, role};
 use super::task_json;
 use crate::view::{JsonPlanner, LazyList, entry_encoder};
@@ -21,18 +19,14 @@ pub(super) struct Parameters {
     framework_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, parsed).await)
-}
-
-async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> PageResult {
     let parameters = query::read(parsed)?;
     let cache_key = ("/frameworks", parameters.framework_id.clone());
     let page = context.page(cache_key, move |view| {
         let planner = JsonPlanner::default();
         planner.write(&Frameworks::of(&planner, view, &IdFilter(parameters.framework_id)))
     });
-    page.await
+    Ok(page.await?)
 }
 
 /// All frameworks, with their tasks and executors.

@@ -35,6 +35,19 @@ pub(super) fn seconds(time: Option<&TimeInfo>) -> f64 {
     time.map_or(0.0, |time| time.nanoseconds as f64 / 1e9)
 }
 
-pub(super) fn or_error_response(page: Result<Response, Refusal>) -> Response {
-    page.unwrap_or_else(|refusal| error_responses::refused(&refusal))
+/// The result of a handler. A rejection becomes a JSON error response.
+pub(super) type PageResult = Result<Response, ErrorResponse>;
+
+pub(super) struct ErrorResponse(Refusal);
+
+impl From<Refusal> for ErrorResponse {
+    fn from(refusal: Refusal) -> Self {
+        Self(refusal)
+    }
+}
+
+impl axum::response::IntoResponse for ErrorResponse {
+    fn into_response(self) -> Response {
+        error_responses::refused(&self.0)
+    }
 }

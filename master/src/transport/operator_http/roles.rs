@@ -2,21 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use axum::response::{IntoResponse as _, Json, Response};
-use proffer_http::Refusal;
+use axum::response::{IntoResponse as _, Json};
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::value::Scalar;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::query::or_error_response;
+use super::query::PageResult;
 use super::resources::ResourceTotals;
 
-pub(super) async fn page(context: Context) -> Response {
-    or_error_response(list(&context).await)
-}
-
-async fn list(context: &Context) -> Result<Response, Refusal> {
+pub(super) async fn page(context: Context) -> PageResult {
     let roles = context.get(Type::GetRoles).await?.get_roles.unwrap_or_default();
     let quotas = context.get(Type::GetQuota).await?.get_quota.unwrap_or_default();
     let quotas: BTreeMap<&str, Value> = quotas

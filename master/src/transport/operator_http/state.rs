@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::response::Response;
-use proffer_http::Refusal;
 use proffer_master_core::view::{List, View};
 use proffer_proto::json;
 use proffer_proto::v1::master::call::Type;
@@ -15,15 +13,11 @@ use serde_json::json;
 use super::Context;
 use super::agents::{self, AgentJson};
 use super::frameworks::Frameworks;
-use super::query::{IdFilter, or_error_response};
+use super::query::{IdFilter, PageResult};
 use crate::transport::MasterDescription;
 use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
-pub(super) async fn page(context: Context) -> Response {
-    or_error_response(write(&context).await)
-}
-
-async fn write(context: &Context) -> Result<Response, Refusal> {
+pub(super) async fn page(context: Context) -> PageResult {
     let mut about = context.about.clone();
     let has_flags = context.permit(Type::GetFlags).is_ok();
     if !has_flags {
@@ -34,7 +28,7 @@ async fn write(context: &Context) -> Result<Response, Refusal> {
         let planner = JsonPlanner::default();
         planner.write(&Page::of(&planner, &about, &info, view))
     };
-    context.page(("/state", has_flags), page).await
+    Ok(context.page(("/state", has_flags), page).await?)
 }
 
 #[derive(Serialize)]

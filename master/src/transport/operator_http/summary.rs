@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::response::Response;
 use proffer_master_core::view::{List, View};
 use proffer_proto::json;
 use proffer_proto::v1::TaskState;
@@ -10,11 +9,11 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_frameworks::Framework;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::query::or_error_response;
+use super::query::PageResult;
 use super::{Context, agents, frameworks};
 use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
-pub(super) async fn page(context: Context) -> Response {
+pub(super) async fn page(context: Context) -> PageResult {
     let about = context.about.clone();
     let page = context.page(("/state-summary", ()), move |view| {
         let (by_agent, by_framework) = count_tasks(view);
@@ -40,7 +39,7 @@ pub(super) async fn page(context: Context) -> Response {
                 .collect(),
         })
     });
-    or_error_response(page.await)
+    Ok(page.await?)
 }
 
 #[derive(serde::Serialize)]

@@ -1,12 +1,10 @@
 //! The Mesos-compatible `/tasks` endpoint.
 
-use axum::response::Response;
-use proffer_http::Refusal;
 use proffer_master_core::view::{Entry, List, View};
 use proffer_proto::v1::Task;
 
 use super::Context;
-use super::query::{self, IdFilter, ParsedQuery, or_error_response};
+use super::query::{self, IdFilter, PageResult, ParsedQuery};
 use super::task_json;
 use crate::view::{JsonPlanner, LazyList, decode_entry};
 
@@ -23,11 +21,7 @@ pub(super) struct Parameters {
     order: Option<String>,
 }
 
-pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> Response {
-    or_error_response(list(&context, parsed).await)
-}
-
-async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+pub(super) async fn page(context: Context, parsed: ParsedQuery<Parameters>) -> PageResult {
     let parameters = query::read(parsed)?;
     let page = context.page(("/tasks", parameters.clone()), move |view| {
         let (framework, task) = (IdFilter(parameters.framework_id), IdFilter(parameters.task_id));
@@ -53,7 +47,7 @@ async fn list(context: &Context, parsed: ParsedQuery<Parameters>) -> Result<Resp
             tasks: planner.list(tasks.collect(), &task_json::write()),
         })
     });
-    page.await
+    Ok(page.await?)
 }
 
 #[derive(serde::Serialize)]

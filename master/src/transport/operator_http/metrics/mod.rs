@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::response::{IntoResponse as _, Json, Response};
+use axum::response::{IntoResponse as _, Json};
 use proffer_http::{Refusal, metrics};
 use proffer_master_core::access::Permissions;
 use proffer_master_core::view::Visibility;
@@ -64,17 +64,14 @@ impl Context {
     }
 }
 
-pub(super) async fn page(context: Context) -> Response {
-    let master_metrics = context.master_metrics().await;
-    query::or_error_response(master_metrics.map(|master_metrics| {
-        let page: String = prometheus::page(&context, &master_metrics, &context.metrics_visibility()).into();
-        responses::answer(metrics::CONTENT_TYPE, page)
-    }))
+pub(super) async fn page(context: Context) -> query::PageResult {
+    let master_metrics = context.master_metrics().await?;
+    let page: String = prometheus::page(&context, &master_metrics, &context.metrics_visibility()).into();
+    Ok(responses::answer(metrics::CONTENT_TYPE, page))
 }
 
-pub(super) async fn snapshot_page(context: Context) -> Response {
-    let metrics = context.snapshot().await;
-    query::or_error_response(metrics.map(|metrics| Json(BTreeMap::from_iter(metrics)).into_response()))
+pub(super) async fn snapshot_page(context: Context) -> query::PageResult {
+    Ok(Json(BTreeMap::from_iter(context.snapshot().await?)).into_response())
 }
 
 /// Handles GET_METRICS.
