@@ -451,7 +451,7 @@ impl Startup {
     ) -> anyhow::Result<driver::Running> {
         let description = self.about();
         let administrator = self.administrator();
-        let bounds = self.config.stream_bounds;
+        let limits = self.config.stream_bounds;
         let storage = blocking(move || directory.into_storage()).await??;
         let identity = storage.identity.clone();
         let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
@@ -495,7 +495,7 @@ impl Startup {
             running.incoming.clone(),
             founders.clone(),
             description,
-            bounds,
+            limits,
             self.dial,
             transport::Security {
                 authority: self.authority,

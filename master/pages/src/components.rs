@@ -317,10 +317,10 @@ pub fn format_amounts(amounts: &Amounts) -> String {
         ("ports", 1) => "1 port".to_owned(),
         (kind, amount) => format!("{} {name}", format_amount(kind, amount)),
     };
-    let words: Vec<String> = present.map(label).collect();
-    match words.is_empty() {
+    let parts: Vec<String> = present.map(label).collect();
+    match parts.is_empty() {
         true => "nothing".to_owned(),
-        false => words.join(", "),
+        false => parts.join(", "),
     }
 }
 

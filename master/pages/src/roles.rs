@@ -42,8 +42,8 @@ pub(crate) fn complete(roles: &mut BTreeMap<String, Role>) {
 fn assign_fair_shares(roles: &mut BTreeMap<String, Role>) {
     let is_used = |name: &str, roles: &BTreeMap<String, Role>| {
         let prefix = format!("{name}/");
-        let mut all = roles.range(name.to_owned()..);
-        all.any(|(other, role)| (other == name || other.starts_with(&prefix)) && !role.frameworks.is_empty())
+        let mut candidates = roles.range(name.to_owned()..);
+        candidates.any(|(other, role)| (other == name || other.starts_with(&prefix)) && !role.frameworks.is_empty())
     };
     let mut sums: BTreeMap<Option<String>, u64> = BTreeMap::new();
     let used: Vec<String> = roles.keys().filter(|name| is_used(name, roles)).cloned().collect();
@@ -70,18 +70,20 @@ pub fn subtree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a
             .strip_prefix(name)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    let all = model
+    let candidates = model
         .roles
         .range::<str, _>((Included(name), Unbounded))
         .take_while(move |(other, _)| other.starts_with(name));
-    all.filter(move |(other, _)| is_in_subtree(other))
+    candidates
+        .filter(move |(other, _)| is_in_subtree(other))
         .map(|(other, role)| (other.as_str(), role))
 }
 
 /// Returns what a role or one of its descendants is waiting for.
 pub fn subtree_wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
-    let mut all = subtree(model, name).map(|(name, _)| wait_reason(model, free, name));
-    all.find(|reason| *reason != WaitReason::Nothing)
+    let mut candidates = subtree(model, name).map(|(name, _)| wait_reason(model, free, name));
+    candidates
+        .find(|reason| *reason != WaitReason::Nothing)
         .unwrap_or(WaitReason::Nothing)
 }
 

@@ -202,12 +202,12 @@ impl Rotation {
         if !self.pending_renewals.lock().contains_key(credential) {
             return Err(RotationError::NoCertificate);
         }
-        let answer = join::certify_agent(&next, public_key)?;
+        let response = join::certify_agent(&next, public_key)?;
         self.pending_renewals
             .lock()
             .remove(credential)
             .ok_or(RotationError::NoCertificate)?;
-        Ok(answer)
+        Ok(response)
     }
 
     fn lock_rotation(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, RotationError> {

@@ -219,14 +219,14 @@ impl AppliedRegistry {
     fn write(&mut self, index: u64, writes: BTreeMap<Vec<u8>, Write>) -> Result<(), Error> {
         let previous = self.summary;
         self.summary.applied = index;
-        let written = self.records(writes).and_then(|mut batch| {
+        let result = self.records(writes).and_then(|mut batch| {
             batch.insert(keys::SUMMARY, self.summary.encode());
             Ok(self.db.apply_batch(batch)?)
         });
-        if written.is_err() {
+        if result.is_err() {
             self.summary = previous;
         }
-        written
+        result
     }
 
     /// Converts writes to a sled batch, and updates the summary.

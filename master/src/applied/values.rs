@@ -72,7 +72,7 @@ impl ValueStore {
                 std::fs::create_dir_all(&self.directory)?;
                 std::fs::write(&path, value)
             }
-            written => written,
+            result => result,
         }
     }
 

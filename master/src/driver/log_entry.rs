@@ -20,7 +20,7 @@ pub(super) fn encode(change: &Change) -> Vec<u8> {
 pub(crate) fn decode(index: u64, data: &Bytes) -> Result<Change, Error> {
     let change = match data.first() {
         Some(&ENTRY_CHANGE) => Change::decode(data.slice(1..)).map_err(|source| Error::Undecodable {
-            what: "a raft log entry",
+            object: "a raft log entry",
             source,
         })?,
         kind => {
@@ -36,7 +36,7 @@ pub(crate) fn decode(index: u64, data: &Bytes) -> Result<Change, Error> {
 
 pub(crate) fn decode_registry(data: Bytes) -> Result<Registry, Error> {
     Registry::decode(data).map_err(|source| Error::Undecodable {
-        what: "the snapshot",
+        object: "the snapshot",
         source,
     })
 }

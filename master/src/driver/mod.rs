@@ -78,10 +78,10 @@ pub enum Error {
     #[error(transparent)]
     Write(#[from] WriteError),
     /// A log entry or snapshot cannot be decoded.
-    #[error("failed to decode {what}; a newer version may have written it")]
+    #[error("failed to decode {object}; a newer version may have written it")]
     Undecodable {
         /// The kind of data.
-        what: &'static str,
+        object: &'static str,
         source: prost::DecodeError,
     },
     /// An entry is of an unknown kind.

@@ -71,8 +71,8 @@ impl Driver {
             }
             if !closed_streams.is_empty() {
                 // Handle the messages that were queued before the stream closed, but none that arrive meanwhile.
-                let waiting = inbox.requests.len();
-                inbox.requests.recv_many(&mut requests, waiting).await;
+                let queued = inbox.requests.len();
+                inbox.requests.recv_many(&mut requests, queued).await;
             }
             self.poll_writer()?;
             self.resume_drained_streams();

@@ -92,7 +92,10 @@ pub async fn form(
                         directory = write(directory, founding).await?;
                         formation.step(Input::Written, &mut effects);
                     }
-                    Effect::Answer { ticket, refusal } => answer(replies.remove(&ticket), refusal),
+                    Effect::Answer {
+                        ticket,
+                        refusal: rejection,
+                    } => answer(replies.remove(&ticket), rejection),
                     Effect::Report(blocker) if blocker.is_error() => tracing::error!("{blocker}"),
                     Effect::Report(blocker) => tracing::info!("{blocker}"),
                     Effect::Formed { founding, founder } => formed = Some((founding, founder)),
@@ -124,13 +127,16 @@ async fn write(mut directory: WorkDirectory, founding: Founding) -> Result<WorkD
     }
 }
 
-fn answer(reply: Option<oneshot::Sender<Founded>>, refusal: Option<String>) {
-    if let Some(refusal) = &refusal {
-        tracing::error!(refusal, "rejected another master's initial group configuration");
+fn answer(reply: Option<oneshot::Sender<Founded>>, rejection: Option<String>) {
+    if let Some(rejection) = &rejection {
+        tracing::error!(
+            refusal = rejection,
+            "rejected another master's initial group configuration"
+        );
     }
     if let Some(reply) = reply {
         // The caller retries.
-        let _ = reply.send(Founded { refusal });
+        let _ = reply.send(Founded { refusal: rejection });
     }
 }
 

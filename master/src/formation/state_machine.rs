@@ -280,9 +280,9 @@ impl Formation {
     }
 
     fn handle_founding(&mut self, announced: Founding, ticket: u64, effects: &mut Vec<Effect>) {
-        let reject = |refusal| Effect::Answer {
+        let reject = |rejection| Effect::Answer {
             ticket,
-            refusal: Some(refusal),
+            refusal: Some(rejection),
         };
         if let Err(problem) = founding::check(&announced, self.me.id) {
             effects.push(reject(problem));

@@ -194,10 +194,10 @@ impl Peers {
     /// Sets the members and their addresses from the registry. The map may include this master.
     pub fn set(&self, mut members: BTreeMap<u64, String>) {
         members.remove(&self.shared.me.member);
-        let known = self.shared.book.set(members);
+        let member_ids = self.shared.book.set(members);
         let mut peers = self.peers.lock();
-        peers.retain(|id, _| known.contains(id));
-        for id in known {
+        peers.retain(|id, _| member_ids.contains(id));
+        for id in member_ids {
             self.open(&mut peers, id);
         }
     }

@@ -23,15 +23,15 @@ pub(super) struct Service {
     handle: Handle,
     /// This master's advertised address.
     address: String,
-    bounds: QueueLimits,
+    limits: QueueLimits,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, address: String, bounds: QueueLimits) -> Self {
+    pub(super) fn new(handle: Handle, address: String, limits: QueueLimits) -> Self {
         Self {
             handle,
             address,
-            bounds,
+            limits,
         }
     }
 }
@@ -55,7 +55,7 @@ impl AgentLink for Service {
         let connection = self.handle.new_connection();
         let (close_sender, closed) = oneshot::channel::<()>();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.bounds, move || {
+        let (outbox, reader) = outbox(self.limits, move || {
             drop(close_sender);
             handle.end(ClosedStream::Agent(connection));
         });

@@ -44,11 +44,11 @@ impl AgentTokens {
             call: Box::new(Call { body }),
             reply,
         };
-        let answer = match status::ask(&self.handle, call).await? {
-            Answer::Access(answer) => answer.body,
+        let response = match status::ask(&self.handle, call).await? {
+            Answer::Access(response) => response.body,
             _ => None,
         };
-        let Some(answer::Body::Pass(grant)) = answer else {
+        let Some(answer::Body::Pass(grant)) = response else {
             return Err(Status::internal("internal error: unexpected response to this call"));
         };
         let issued = issue(self.authority.as_deref(), name, &pass_request, grant);

@@ -62,7 +62,7 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 
 /// Authorizes a call that does not reach the core.
 pub(super) fn check(handle: &Handle, caller: &Caller, required: RequiredPermission) -> Result<(), Refusal> {
-    permit(&handle.access(), caller, required).map_err(|refusal| match refusal {
+    permit(&handle.access(), caller, required).map_err(|rejection| match rejection {
         access::AuthError::Unauthenticated => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
         access::AuthError::Forbidden(reason) => Refusal::new(StatusCode::FORBIDDEN, reason),
     })
@@ -93,9 +93,9 @@ pub(super) async fn authenticate_request(
             caller: Caller::Unknown(address),
             ends_ms: None,
         },
-        Err(refusal) => {
+        Err(rejection) => {
             state.audit.count_unauthenticated();
-            return unauthorized(request.headers(), &refusal.to_string());
+            return unauthorized(request.headers(), &rejection.to_string());
         }
     };
     if owner.caller.is_unknown() && access.is_closed() && !is_machine {
@@ -138,11 +138,11 @@ pub(super) async fn authenticate_request(
     let handler = async {
         // A machine's certificate determines what it may call.
         let is_certificate_only = is_machine && owner.caller.is_unknown();
-        if !is_certificate_only && let Err(refusal) = check_path(&state.handle, &owner.caller, request.uri().path()) {
+        if !is_certificate_only && let Err(rejection) = check_path(&state.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
-                true => status::of_refusal(&refusal).into_http(),
-                false if is_page(request.uri().path()) => login::forbidden(request.headers(), &refusal),
-                false => error_responses::refused(&refusal),
+                true => status::of_refusal(&rejection).into_http(),
+                false if is_page(request.uri().path()) => login::forbidden(request.headers(), &rejection),
+                false => error_responses::refused(&rejection),
             };
         }
         request.extensions_mut().insert(owner);

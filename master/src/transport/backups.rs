@@ -45,8 +45,8 @@ impl Backups for Service {
     type TakeStream = Iter<Chunks>;
 
     async fn take(&self, _: Request<TakeBackup>) -> Result<Response<Self::TakeStream>, Status> {
-        let answer = status::send(&self.handle, |reply| driver::Request::Backup { reply }).await?;
-        let registry = answer.map_err(|error| masters::refusal(&self.handle, error))?;
+        let response = status::send(&self.handle, |reply| driver::Request::Backup { reply }).await?;
+        let registry = response.map_err(|error| masters::refusal(&self.handle, error))?;
         let me = self.me.clone();
         let encoding =
             tokio::task::spawn_blocking(move || backup::encode(&me.cluster_id, &me.cluster, &me.version, &registry));

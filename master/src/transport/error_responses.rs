@@ -27,9 +27,14 @@ pub(super) async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
 }
 
 /// Returns the response for a rejected request.
-pub(super) fn refused(refusal: &Refusal) -> Response {
-    let body = Json(json!({ "error": refusal.text }));
-    (refusal.status, Extension(RejectionReason(refusal.text.clone())), body).into_response()
+pub(super) fn refused(rejection: &Refusal) -> Response {
+    let body = Json(json!({ "error": rejection.text }));
+    (
+        rejection.status,
+        Extension(RejectionReason(rejection.text.clone())),
+        body,
+    )
+        .into_response()
 }
 
 /// Returns the response after a handler panicked.

@@ -104,8 +104,10 @@ impl Raft for Service {
 
     async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
         let Some(peer_calls) = &self.0.peer_calls else {
-            let refusal = "this master was started with --join, and cannot be an initial member".to_owned();
-            return Ok(Response::new(Founded { refusal: Some(refusal) }));
+            let rejection = "this master was started with --join, and cannot be an initial member".to_owned();
+            return Ok(Response::new(Founded {
+                refusal: Some(rejection),
+            }));
         };
         let (reply, response) = oneshot::channel();
         let founding = request.into_inner();

@@ -39,7 +39,8 @@ impl Joining for Service {
             return Err(Status::failed_precondition("join tokens are accepted only over TLS"));
         }
         let address = caller.map(|caller| caller.address);
-        let admission = admit(authority, request.get_ref(), SystemTime::now()).map_err(|refusal| refused(&refusal))?;
+        let admission =
+            admit(authority, request.get_ref(), SystemTime::now()).map_err(|rejection| refused(&rejection))?;
         let is_valid = match admission.spend {
             // The registry decides, so that two masters cannot each admit a machine for the last use.
             Some(spend) => {
@@ -64,9 +65,9 @@ impl Joining for Service {
     }
 }
 
-fn refused(refusal: &JoinError) -> Status {
-    match refusal {
-        JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
-        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(refusal.to_string()),
+fn refused(rejection: &JoinError) -> Status {
+    match rejection {
+        JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(rejection.to_string()),
+        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(rejection.to_string()),
     }
 }

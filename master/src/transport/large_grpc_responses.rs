@@ -56,8 +56,8 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
         if !context.leads() {
             return status::not_leader(context.handle.leader()).into_http();
         }
-        if let Err(refusal) = context.permit(kind) {
-            return status::of_refusal(&refusal).into_http();
+        if let Err(rejection) = context.permit(kind) {
+            return status::of_refusal(&rejection).into_http();
         }
         return match context
             .readers
@@ -65,7 +65,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
             .await
         {
             Ok(answer) => grpc_response(answer),
-            Err(refusal) => status::of_refusal(&refusal).into_http(),
+            Err(rejection) => status::of_refusal(&rejection).into_http(),
         };
     }
     let request = Request::from_parts(head, Body::from(body));
@@ -90,10 +90,10 @@ fn grpc_response(answer: std::sync::Arc<SharedResponse>) -> Response {
     let mut head = BytesMut::with_capacity(HEAD_BYTES);
     head.put_u8(0);
     head.put_u32(length);
-    let pieces = once(ready(Ok(head.freeze()))).chain(answer.read());
+    let chunks = once(ready(Ok(head.freeze()))).chain(answer.read());
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
-    let frames = pieces.map(|piece| piece.map(Frame::data));
+    let frames = chunks.map(|chunk| chunk.map(Frame::data));
     let frames = frames.chain(iter([Ok(Frame::trailers(trailers))]));
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
     let media_type = HeaderValue::from_static("application/grpc");

@@ -25,8 +25,8 @@ impl Service {
 
 /// Sends a membership call to the driver, and returns the resulting list.
 pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersList, Status> {
-    let answer = status::send(handle, |reply| driver::Request::Masters { call, reply }).await?;
-    answer.map_err(|error| refusal(handle, error))
+    let response = status::send(handle, |reply| driver::Request::Masters { call, reply }).await?;
+    response.map_err(|error| refusal(handle, error))
 }
 
 pub(super) fn refusal(handle: &Handle, error: MastersError) -> Status {

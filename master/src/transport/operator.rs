@@ -33,14 +33,14 @@ impl Service {
             return Err(status::not_leader(context.handle.leader()));
         }
         let permitted = context.permit(call.r#type());
-        permitted.map_err(|refusal| status::of_refusal(&refusal))?;
+        permitted.map_err(|rejection| status::of_refusal(&rejection))?;
         if let Some(answer) = process_calls::answer(&context, &call).await {
-            let answer = answer.map_err(|refusal| status::of_refusal(&refusal))?;
+            let answer = answer.map_err(|rejection| status::of_refusal(&rejection))?;
             return Ok(answer.unwrap_or_default());
         }
         if let Some(response) = context.read(&call).await {
-            return response.map_err(|refusal| match context.leads() {
-                true => status::of_refusal(&refusal),
+            return response.map_err(|rejection| match context.leads() {
+                true => status::of_refusal(&rejection),
                 false => status::not_leader(context.handle.leader()),
             });
         }
@@ -73,10 +73,10 @@ impl Operator for Service {
         }
         let context = self.context.of(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
-        let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
+        let (view, events) = events.map_err(|rejection| status::of_refusal(&rejection))?;
         let build_first = move || events::subscribed_event(&view);
         let first = reader_permit().await.run(build_first).await;
-        let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
+        let first = first.map_err(|rejection| status::of_refusal(&rejection))?;
         let decoded = |event: Result<EncodedEvent, Status>| {
             let event = Event::decode_from(&event?.0);
             event.map_err(|error| Status::internal(error.to_string()))

@@ -140,19 +140,19 @@ impl Raft for Service {
             }
         }
         let request = |reply| driver::Request::Introduce { peer, reply };
-        let answer = status::send(&self.handle, request).await?;
-        Ok(Response::new(answer))
+        let response = status::send(&self.handle, request).await?;
+        Ok(Response::new(response))
     }
 
     async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
         let founding = request.into_inner();
         let me = self.incoming.me();
-        let refusal = if founding.cluster_id == me.cluster_id {
+        let rejection = if founding.cluster_id == me.cluster_id {
             formation::check(&founding, me.member).err()
         } else {
             Some(format!("this master belongs to cluster {}", me.cluster_id))
         };
-        Ok(Response::new(Founded { refusal }))
+        Ok(Response::new(Founded { refusal: rejection }))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
@@ -163,8 +163,8 @@ impl Raft for Service {
             newcomer: new_member,
             reply,
         };
-        let answer = status::send(&self.handle, request).await?;
-        Ok(Response::new(answer))
+        let response = status::send(&self.handle, request).await?;
+        Ok(Response::new(response))
     }
 }
 

@@ -18,12 +18,12 @@ use crate::stream_queue::{QueueLimits, Reader, outbox};
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    bounds: QueueLimits,
+    limits: QueueLimits,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, bounds: QueueLimits) -> Self {
-        Self { handle, bounds }
+    pub(super) fn new(handle: Handle, limits: QueueLimits) -> Self {
+        Self { handle, limits }
     }
 }
 
@@ -35,7 +35,7 @@ impl Scheduler for Service {
     async fn subscribe(&self, request: Request<Call>) -> Result<Response<Reader<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Scheduler(stream)));
+        let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Scheduler(stream)));
         let text = uuid::Uuid::new_v4().to_string();
         let metadata = MetadataValue::try_from(text.as_str())
             .map_err(|_| Status::internal("failed to encode the stream id as metadata"))?;

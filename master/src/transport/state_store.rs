@@ -20,16 +20,16 @@ type Answers = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<state::A
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    bounds: QueueLimits,
+    limits: QueueLimits,
     /// The key that encrypts secrets.
     authority: Option<Arc<Authority>>,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, bounds: QueueLimits, authority: Option<Arc<Authority>>) -> Self {
+    pub(super) fn new(handle: Handle, limits: QueueLimits, authority: Option<Arc<Authority>>) -> Self {
         Self {
             handle,
-            bounds,
+            limits,
             authority,
         }
     }
@@ -78,7 +78,7 @@ impl State for Service {
     async fn watch(&self, request: Request<Watch>) -> Result<Response<Reader<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Watch(stream)));
+        let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Watch(stream)));
         let watch = |reply| driver::Request::Watch {
             caller: authentication::caller(request.extensions()),
             stream,

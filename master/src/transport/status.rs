@@ -47,8 +47,8 @@ pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status
 }
 
 /// Converts an HTTP error to a gRPC status.
-pub(super) fn of_refusal(refusal: &Refusal) -> Status {
-    let code = match refusal.status {
+pub(super) fn of_refusal(rejection: &Refusal) -> Status {
+    let code = match rejection.status {
         StatusCode::BAD_REQUEST => Code::InvalidArgument,
         StatusCode::UNAUTHORIZED => Code::Unauthenticated,
         StatusCode::FORBIDDEN => Code::PermissionDenied,
@@ -57,7 +57,7 @@ pub(super) fn of_refusal(refusal: &Refusal) -> Status {
         StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
         _ => Code::Internal,
     };
-    Status::new(code, refusal.text.clone())
+    Status::new(code, rejection.text.clone())
 }
 
 /// Returns the status that redirects a client to the leader.

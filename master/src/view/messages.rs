@@ -98,7 +98,7 @@ pub fn is_streamed(kind: Type) -> bool {
 }
 
 /// Plans the response to a call for which [`is_streamed`] is true. The plan is empty for other calls.
-pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> ResponsePlan {
+pub(super) fn response(view: &View, kind: Type, encoding: Encoding) -> ResponsePlan {
     let Some((number, part)) = field(kind) else {
         return ResponsePlan::default();
     };

@@ -57,7 +57,7 @@ struct State {
 struct Started {
     request: Key,
     at: Instant,
-    answer: Weak<SharedResponse>,
+    response: Weak<SharedResponse>,
 }
 
 impl Readers {
@@ -80,10 +80,10 @@ impl Readers {
     /// # Errors
     /// 503 if this master is not the leader, or is stopping.
     pub async fn view(&self, visibility: Visibility) -> Result<Arc<View>, Refusal> {
-        let refused = |text: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
+        let unavailable = |text: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
         let view = self.handle.view().await;
-        let view = view.map_err(|_| refused("the master is stopping"))?;
-        let view = view.ok_or_else(|| refused("this master is not the leader"))?;
+        let view = view.map_err(|_| unavailable("the master is stopping"))?;
+        let view = view.ok_or_else(|| unavailable("this master is not the leader"))?;
         Ok(Arc::new(view.with_visibility(visibility)))
     }
 
@@ -97,15 +97,15 @@ impl Readers {
         encoding: Encoding,
         visibility: Visibility,
     ) -> Result<Arc<SharedResponse>, Refusal> {
-        let plan = move |view: &View| messages::answer(view, kind, encoding);
-        self.answer(ReadRequest::Call(kind, encoding), visibility, plan).await
+        let plan = move |view: &View| messages::response(view, kind, encoding);
+        self.response(ReadRequest::Call(kind, encoding), visibility, plan).await
     }
 
     /// Starts a response, or shares a matching one that started after this request arrived.
     ///
     /// # Errors
     /// See [`Readers::view`].
-    pub async fn answer(
+    pub async fn response(
         &self,
         request: ReadRequest,
         visibility: Visibility,
@@ -118,8 +118,8 @@ impl Readers {
         let permit = loop {
             let mut notified = pin!(state.on_started.notified());
             notified.as_mut().enable();
-            if let Some(answer) = state.find(&request, requested_at) {
-                return Ok(answer);
+            if let Some(response) = state.find(&request, requested_at) {
+                return Ok(response);
             }
             tokio::select! {
                 permit = &mut permit => break permit.ok(),
@@ -127,25 +127,25 @@ impl Readers {
             }
         };
         let _guard = state.start_lock.lock().await;
-        if let Some(answer) = state.find(&request, requested_at) {
-            return Ok(answer);
+        if let Some(response) = state.find(&request, requested_at) {
+            return Ok(response);
         }
-        let at = Instant::now();
+        let started_at = Instant::now();
         let view = self.view(request.1.clone()).await?;
         let (plan, view) = reader_permit().await.run(move || (plan(&view), view)).await?;
-        let answer = Arc::new(SharedResponse::new(view, plan, permit));
-        let is_alive = |started: &Started| started.answer.strong_count() > 0;
-        let mut all = state.started.lock();
-        all.retain(is_alive);
-        all.push(Started {
+        let response = Arc::new(SharedResponse::new(view, plan, permit));
+        let is_alive = |started: &Started| started.response.strong_count() > 0;
+        let mut responses = state.started.lock();
+        responses.retain(is_alive);
+        responses.push(Started {
             request,
-            at,
-            answer: Arc::downgrade(&answer),
+            at: started_at,
+            response: Arc::downgrade(&response),
         });
-        drop(all);
+        drop(responses);
         state.on_started.notify_waiters();
-        tokio::spawn(release_when_idle(Arc::downgrade(&answer)));
-        Ok(answer)
+        tokio::spawn(release_when_idle(Arc::downgrade(&response)));
+        Ok(response)
     }
 }
 
@@ -154,20 +154,20 @@ async fn release_when_idle(started: Weak<SharedResponse>) {
     let mut idle = Duration::ZERO;
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
-        let Some(answer) = started.upgrade() else { return };
-        idle += IDLE_CHECK_INTERVAL * u32::from(answer.is_idle());
+        let Some(response) = started.upgrade() else { return };
+        idle += IDLE_CHECK_INTERVAL * u32::from(response.is_idle());
         if idle >= IDLE_MAX {
-            return answer.release_permit();
+            return response.release_permit();
         }
     }
 }
 
 impl State {
     fn find(&self, request: &Key, requested_at: Instant) -> Option<Arc<SharedResponse>> {
-        let all = self.started.lock();
-        let mut matching = all
+        let responses = self.started.lock();
+        let mut matching = responses
             .iter()
             .filter(|started| started.at >= requested_at && started.request == *request);
-        matching.find_map(|started| started.answer.upgrade())
+        matching.find_map(|started| started.response.upgrade())
     }
 }

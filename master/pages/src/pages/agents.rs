@@ -41,8 +41,8 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         .and_then(|requested| STATES.iter().find(|(key, ..)| *key == requested));
     let [zone, rack, search_text] = ["zone", "rack", "q"].map(|parameter| query.get(parameter));
     let matches_filter = |agent: &Agent| {
-        let has_attribute = |kind: &str, wanted: Option<&str>| {
-            wanted.is_none_or(|wanted| agent.attributes.get(kind).is_some_and(|value| value == wanted))
+        let has_attribute = |kind: &str, expected: Option<&str>| {
+            expected.is_none_or(|expected| agent.attributes.get(kind).is_some_and(|value| value == expected))
         };
         let texts = || {
             let texts = [&agent.host, &agent.id].into_iter().chain(agent.attributes.values());
@@ -51,7 +51,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         states.is_none_or(|(.., states)| states.contains(&agent.state))
             && has_attribute("zone", zone)
             && has_attribute("rack", rack)
-            && search_text.is_none_or(|wanted| contains_ignoring_case(&texts(), wanted))
+            && search_text.is_none_or(|expected| contains_ignoring_case(&texts(), expected))
     };
     let rows: Vec<&Agent> = model.agents.iter().filter(|agent| matches_filter(agent)).collect();
     let mut chips = filter_chips(query, "state", total, &kinds);
@@ -232,8 +232,8 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let usage = match &view.extras.usage {
         Some(Ok(usage)) => usage,
         Some(Err(error)) => {
-            let words = Body::note(error);
-            return vec![Section::new("lately", "The last 30 minutes", words)];
+            let body = Body::note(error);
+            return vec![Section::new("lately", "The last 30 minutes", body)];
         }
         None => return Vec::new(),
     };
@@ -245,11 +245,11 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
         ("lately-memory", "Memory in use", memory),
         ("pressure", "Resource pressure", pressure),
     ];
-    let shown = charts
+    let sections = charts
         .into_iter()
         .filter_map(|(id, title, chart)| Some((id, title, chart?)));
-    let shown = shown.map(|(id, title, chart)| Section::new(id, title, Body::Chart(chart)).wide("c4"));
-    shown.collect()
+    let sections = sections.map(|(id, title, chart)| Section::new(id, title, Body::Chart(chart)).wide("c4"));
+    sections.collect()
 }
 
 fn heading(view: &View<'_>, agent: &Agent, shape: state_labels::Icon, label: &str) -> Heading {

@@ -191,7 +191,7 @@ fn table(results: Vec<SearchResult>) -> Table {
                 "",
                 result
                     .state
-                    .map_or_else(Cell::none, |(shape, label)| Cell::State(shape, label.to_owned())),
+                    .map_or_else(Cell::none, |(icon, label)| Cell::State(icon, label.to_owned())),
             ),
             table_cell("", Cell::Link(result.link)),
             table_cell("long", Cell::Quiet(result.details)),

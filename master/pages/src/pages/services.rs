@@ -14,7 +14,7 @@ use crate::state_labels;
 use crate::text::{count, name, plain};
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let all: Vec<&Workload> = view.model.workloads_of_kind(SERVICE).collect();
+    let workloads: Vec<&Workload> = view.model.workloads_of_kind(SERVICE).collect();
     let mut columns = workloads::first_columns("Service");
     columns.extend([
         workloads::Col::text(
@@ -43,9 +43,9 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         workloads::metric("restarts", "Restarts"),
     ]);
     columns.extend(workloads::last_columns(view));
-    let heading = workloads::headline(&all, "service");
-    let number = all.len() as u64;
-    let table = workloads::table(columns, all, view.query);
+    let heading = workloads::headline(&workloads, "service");
+    let number = workloads.len() as u64;
+    let table = workloads::table(columns, workloads, view.query);
     let empty_text = "No services. `proffer services --service web.yaml` starts the scheduler with one.";
     let table = with_empty_text(table, number, "services", empty_text, view.query);
     PageContent::table(heading, table)
@@ -69,10 +69,10 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         Stat::new("Replaced", count(service.number("restarts")), "instances so far"),
     ];
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats))];
-    let shown = service.instances.len() as u64;
-    let note = match shown < desired {
-        true => format!("{} of them, the worst first", count(shown)),
-        false => count(shown),
+    let listed = service.instances.len() as u64;
+    let note = match listed < desired {
+        true => format!("{} of them, the worst first", count(listed)),
+        false => count(listed),
     };
     sections.push(Section::new("instances", "Instances", Body::Table(instances(view, service))).note(note));
     sections.extend(versions(view));
@@ -184,8 +184,8 @@ fn versions(view: &View<'_>) -> Option<Section> {
     let response = match view.extras.versions.as_ref()? {
         Ok(response) => response,
         Err(error) => {
-            let words = Body::note(error);
-            return Some(Section::new("versions", "Versions", words));
+            let body = Body::note(error);
+            return Some(Section::new("versions", "Versions", body));
         }
     };
     let text = |value: &Value| value.as_str().map(plain).unwrap_or_default();

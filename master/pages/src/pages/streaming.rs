@@ -15,7 +15,7 @@ use crate::text::{bytes, count, duration, name, plain};
 const BOTTLENECK_PERCENT: u64 = 80;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
-    let all: Vec<&Workload> = view.model.workloads_of_kind(JOB).collect();
+    let workloads: Vec<&Workload> = view.model.workloads_of_kind(JOB).collect();
     let mut columns = workloads::first_columns("Job");
     columns.extend([
         workloads::Col::number(
@@ -37,9 +37,9 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         workloads::metric("restarts", "Restarts"),
     ]);
     columns.extend(workloads::last_columns(view));
-    let heading = workloads::headline(&all, "job");
-    let number = all.len() as u64;
-    let table = workloads::table(columns, all, view.query);
+    let heading = workloads::headline(&workloads, "job");
+    let number = workloads.len() as u64;
+    let table = workloads::table(columns, workloads, view.query);
     let empty_text =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
     let table = with_empty_text(table, number, "jobs", empty_text, view.query);
@@ -61,8 +61,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     sections.extend(history_charts(view, job));
     let failure = job.details["last_failure"].as_str();
     if let Some(failure) = failure {
-        let words = Body::Words(vec![Cell::Text(plain(failure))]);
-        sections.push(Section::new("failure", "Last failure", words));
+        let body = Body::Words(vec![Cell::Text(plain(failure))]);
+        sections.push(Section::new("failure", "Last failure", body));
     }
     sections.push(Section::new("workers", "Workers", Body::Table(workers(view, job))));
     let savepoints = job.details["savepoints"].as_array().map_or(&[][..], Vec::as_slice);

@@ -47,12 +47,12 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
     let [framework, agent, role, search_text] =
         ["framework", "agent", "role", "q"].map(|parameter| query.get(parameter));
     let matches_filter = |task: &Task| {
-        let passes = |wanted: Option<&str>, value: &String| wanted.is_none_or(|wanted| wanted == value);
+        let passes = |expected: Option<&str>, value: &String| expected.is_none_or(|expected| expected == value);
         state.is_none_or(|(.., predicate)| predicate(task.state))
             && passes(framework, &task.framework_id)
             && passes(agent, &task.agent_id)
             && passes(role, &task.role)
-            && search_text.is_none_or(|wanted| contains_ignoring_case(&[&task.id, &task.name], wanted))
+            && search_text.is_none_or(|expected| contains_ignoring_case(&[&task.id, &task.name], expected))
     };
     let rows = model.tasks.iter().filter(|task| matches_filter(task)).collect();
     let statistics = model.tasks.statistics();
@@ -247,13 +247,14 @@ fn history_charts(view: &View<'_>, task: &Task) -> Vec<Section> {
     };
     let charts = usage::charts(usage.of(task), (task.resources.cpus, task.resources.mem), view.now);
     let titles = [("lately-cpus", "cpus in use"), ("lately-memory", "Memory in use")];
-    let shown = titles.into_iter().zip(charts);
-    let shown = shown.filter_map(|((id, title), chart)| Some(Section::new(id, title, Body::Chart(chart?)).wide("c6")));
-    shown.collect()
+    let sections = titles.into_iter().zip(charts);
+    let sections =
+        sections.filter_map(|((id, title), chart)| Some(Section::new(id, title, Body::Chart(chart?)).wide("c6")));
+    sections.collect()
 }
 
 fn heading(view: &View<'_>, task: &Task) -> Heading {
-    let (shape, label) = state_labels::task(task.state);
+    let (icon, label) = state_labels::task(task.state);
     let (display_name, reason) = (name(&task.id), state_labels::reason(task));
     let at = task
         .update_time()
@@ -292,7 +293,7 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
     };
     Heading {
         breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), breadcrumbs],
-        shape: Some(shape),
+        shape: Some(icon),
         title,
         line: String::new(),
         actions,
@@ -321,13 +322,13 @@ fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
     if task.resources.gpus > 0 {
         stats.push(Stat::new("GPUs", text::amount(task.resources.gpus), ""));
     }
-    if let [port, more @ ..] = &task.ports[..] {
-        let more = if more.is_empty() {
+    if let [port, extra @ ..] = &task.ports[..] {
+        let extra = if extra.is_empty() {
             String::new()
         } else {
-            format!("and {} more", more.len())
+            format!("and {} more", extra.len())
         };
-        stats.push(Stat::new("Port", port.to_string(), more));
+        stats.push(Stat::new("Port", port.to_string(), extra));
     }
     let running_since = task
         .statuses
@@ -358,7 +359,7 @@ fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
 }
 
 fn status_line(view: &View<'_>, status: &Status) -> Line {
-    let (shape, label) = state_labels::task(status.state);
+    let (icon, label) = state_labels::task(status.state);
     let mut text = label.to_owned();
     let details = [
         state_labels::exit(status),
@@ -376,7 +377,7 @@ fn status_line(view: &View<'_>, status: &Status) -> Line {
         .map_or_else(Default::default, |at| (clock(at, view.now), timestamp(at)));
     Line {
         at,
-        shape: Some(shape).filter(|shape| *shape != Icon::Good),
+        shape: Some(icon).filter(|icon| *icon != Icon::Good),
         subject: None,
         text,
     }

@@ -145,21 +145,21 @@ impl Driver {
             return Ok(id);
         }
         let members = self.master.members().values();
-        let mut found: Vec<u64> = members
+        let mut matching: Vec<u64> = members
             .filter(|member| member.address == name)
             .map(|member| member.id)
             .collect();
-        if found.len() > 1 {
+        if matching.len() > 1 {
             let status = self.member.status();
-            found.retain(|id| prefer(&status, *id));
+            matching.retain(|id| prefer(&status, *id));
         }
-        match found.as_slice() {
+        match matching.as_slice() {
             [id] => Ok(*id),
             [] => {
-                let known: Vec<&str> = self.master.members().values().map(|m| m.address.as_str()).collect();
-                let known = known.join(", ");
+                let addresses: Vec<&str> = self.master.members().values().map(|m| m.address.as_str()).collect();
+                let addresses = addresses.join(", ");
                 Err(MastersError::Invalid(format!(
-                    "unknown master {name:?}; the masters are {known}"
+                    "unknown master {name:?}; the masters are {addresses}"
                 )))
             }
             _ => Err(MastersError::Invalid(format!(

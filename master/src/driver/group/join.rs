@@ -29,7 +29,7 @@ impl Driver {
         if !self.master.is_leader() {
             let leader = self.leader_address.borrow().clone();
             return Some(leader.map_or_else(
-                || refusal("there is no leader at the moment; try again".to_owned()),
+                || rejection("there is no leader at the moment; try again".to_owned()),
                 |address| JoinAnswer {
                     body: Some(join_answer::Body::Leader(address)),
                 },
@@ -61,7 +61,7 @@ impl Driver {
         } else {
             return None;
         };
-        Some(refusal(problem))
+        Some(rejection(problem))
     }
 
     pub(super) fn advance_join(
@@ -93,7 +93,7 @@ impl Driver {
                         Some(WaitingFor::Attempt(reason.to_string()))
                     }
                     Err(reason) => {
-                        let _ = reply.send(refusal(reason.to_string()));
+                        let _ = reply.send(rejection(reason.to_string()));
                         return None;
                     }
                 }
@@ -127,7 +127,7 @@ pub(super) fn member_of(introduction: Introduction) -> Member {
     }
 }
 
-pub(super) fn refusal(reason: String) -> JoinAnswer {
+pub(super) fn rejection(reason: String) -> JoinAnswer {
     JoinAnswer {
         body: Some(join_answer::Body::Refusal(reason)),
     }

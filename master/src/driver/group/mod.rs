@@ -297,7 +297,7 @@ impl Goal {
     fn fail(self, error: MastersError) {
         match self {
             Goal::Join { reply, .. } => {
-                let _ = reply.send(join::refusal(error.to_string()));
+                let _ = reply.send(join::rejection(error.to_string()));
             }
             Goal::Add { reply, .. }
             | Goal::Remove { reply, .. }

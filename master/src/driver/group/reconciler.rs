@@ -74,14 +74,14 @@ impl Driver {
             changes.push(Body::RaiseLevel(RaiseLevel { level }));
         }
         if level > LEVEL_MIN {
-            let me = Member {
+            let local = Member {
                 id: self.me.member,
                 address: self.me.address.clone(),
                 level: self.me.level,
                 version: self.me.version.clone(),
             };
             let records = self.master.members();
-            let outdated = std::iter::once(&me)
+            let outdated = std::iter::once(&local)
                 .chain(self.group.reconciler.announced.values())
                 .filter(|member| records.get(&member.id) != Some(member))
                 .map(|member| Body::PutMember(PutMember { member: member.clone() }));
@@ -132,8 +132,8 @@ impl Driver {
         self.peers.set(addresses);
         self.peers
             .set_removed(self.master.removed_members().iter().copied().collect());
-        let known = |id: &u64| self.master.members().contains_key(id);
-        self.group.reconciler.announced.retain(|id, _| known(id));
+        let is_member = |id: &u64| self.master.members().contains_key(id);
+        self.group.reconciler.announced.retain(|id, _| is_member(id));
         self.publish_leader();
     }
 }

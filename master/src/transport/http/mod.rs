@@ -29,16 +29,16 @@ struct Api {
     handle: Handle,
     /// This master's advertised address.
     address: Arc<str>,
-    bounds: QueueLimits,
+    limits: QueueLimits,
     subscriptions: Subscriptions,
 }
 
 /// Returns the routes of the scheduler API.
-pub(super) fn router(handle: Handle, address: String, bounds: QueueLimits) -> Router {
+pub(super) fn router(handle: Handle, address: String, limits: QueueLimits) -> Router {
     let api = Api {
         handle,
         address: address.into(),
-        bounds: subscriptions::bounds(bounds),
+        limits: subscriptions::limits(limits),
         subscriptions: Subscriptions::default(),
     };
     let routes = PATHS

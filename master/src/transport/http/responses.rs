@@ -10,8 +10,8 @@ use proffer_proto::v1::scheduler::call::Type;
 use super::Api;
 
 /// Returns an error response as plain text, which most clients display.
-pub(super) fn refused(refusal: Refusal) -> Response {
-    (refusal.status, refusal.text).into_response()
+pub(super) fn refused(rejection: Refusal) -> Response {
+    (rejection.status, rejection.text).into_response()
 }
 
 pub(super) fn refuse(status: StatusCode, text: impl Into<String>) -> Response {

@@ -92,7 +92,7 @@ impl Api {
         let stream = self.handle.new_stream();
         let text = uuid::Uuid::new_v4().to_string();
         let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), text.clone());
-        let (outbox, reader) = outbox(self.bounds, move || {
+        let (outbox, reader) = outbox(self.limits, move || {
             subscriptions.remove(&own);
             handle.end(ClosedStream::Scheduler(stream));
         });

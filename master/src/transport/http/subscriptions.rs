@@ -17,7 +17,7 @@ use crate::stream_queue::{Outbox, QueueLimits, SendError, Sent};
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(8);
 
 /// Returns the queue limits of one scheduler.
-pub(super) fn bounds(general: QueueLimits) -> QueueLimits {
+pub(super) fn limits(general: QueueLimits) -> QueueLimits {
     QueueLimits {
         bytes: general.bytes.min(WAITING_BYTES_MAX),
         ..general

@@ -16,7 +16,7 @@ use crate::view::{is_streamed, reader_permit};
 
 pub(super) async fn answer(context: Context, request: Request) -> Response {
     let answer = respond(&context, request).await;
-    answer.unwrap_or_else(|refusal| error_responses::refused(&refusal))
+    answer.unwrap_or_else(|rejection| error_responses::refused(&rejection))
 }
 
 async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {

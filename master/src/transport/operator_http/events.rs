@@ -137,8 +137,8 @@ fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes
     if length <= INLINE_BYTES_MAX {
         return once(ready(Ok(recordio::write(length, |out| state.write(out))))).boxed();
     }
-    let pieces = Arc::new(state).read().map_err(|refusal| refusal.text);
-    once(ready(Ok(recordio::head(length)))).chain(pieces).boxed()
+    let chunks = Arc::new(state).read().map_err(|rejection| rejection.text);
+    once(ready(Ok(recordio::head(length)))).chain(chunks).boxed()
 }
 
 async fn record(encoding: Encoding, event: EncodedEvent) -> Result<Bytes, String> {
@@ -146,7 +146,7 @@ async fn record(encoding: Encoding, event: EncodedEvent) -> Result<Bytes, String
         return Ok(framed(encoding, &event));
     }
     let written = reader_permit().await.run(move || framed(encoding, &event));
-    written.await.map_err(|refusal| refusal.text)
+    written.await.map_err(|rejection| rejection.text)
 }
 
 fn framed(encoding: Encoding, EncodedEvent(event): &EncodedEvent) -> Bytes {

@@ -73,12 +73,12 @@ impl Context {
 
 /// Returns all routes. Each is also served under `/master`, as Mesos tools expect.
 pub(super) fn router(context: Context, forwarding: forward::Forwarding) -> Router {
-    let join = |router: Router<Context>, route: Route| router.route(route.path, route.handler);
-    let forwarded = routes::forwarded().into_iter().fold(Router::new(), join);
+    let add_route = |router: Router<Context>, route: Route| router.route(route.path, route.handler);
+    let forwarded = routes::forwarded().into_iter().fold(Router::new(), add_route);
     let forwarded = forwarded.route_layer(from_fn_with_state(forwarding, forward::to_leader));
-    let own = routes::local().into_iter().fold(Router::new(), join);
+    let local = routes::local().into_iter().fold(Router::new(), add_route);
     let routes = forwarded
-        .merge(own)
+        .merge(local)
         .method_not_allowed_fallback(error_responses::wrong_method);
     let routes = routes.with_state(context);
     Router::new().merge(routes.clone()).nest("/master", routes)

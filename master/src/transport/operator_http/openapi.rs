@@ -59,32 +59,32 @@ fn description() -> Value {
 }
 
 fn operation(route: &Route) -> Value {
-    let answered = |status: &str, answer: Value| {
-        let refusal = json!({ "$ref": "#/components/responses/Refusal" });
-        json!({ status: answer, "default": refusal })
+    let with_default = |status: &str, response: Value| {
+        let rejection = json!({ "$ref": "#/components/responses/Refusal" });
+        json!({ status: response, "default": rejection })
     };
-    let of_type = |media_type: &str, schema: Value| json!({ "description": "The response", "content": { media_type: { "schema": schema } } });
+    let typed_response = |media_type: &str, schema: Value| json!({ "description": "The response", "content": { media_type: { "schema": schema } } });
     match route.kind {
         Kind::Calls => json!({ "post": calls(route.summary, "mesos.v1.master.Call", "mesos.v1.master.Response") }),
         Kind::Page(parameters) => {
             let parameter = |(name, description): &routes::Parameter| json!({ "name": name, "in": "query", "description": description, "schema": { "type": "string" } });
             let parameters: Vec<Value> = parameters.iter().map(parameter).collect();
-            let responses = answered("200", of_type("application/json", json!({ "type": "object" })));
+            let responses = with_default("200", typed_response("application/json", json!({ "type": "object" })));
             json!({ "get": { "summary": route.summary, "parameters": parameters, "responses": responses } })
         }
         Kind::Text => {
-            let responses = answered("200", of_type("text/plain", json!({ "type": "string" })));
+            let responses = with_default("200", typed_response("text/plain", json!({ "type": "string" })));
             json!({ "get": { "summary": route.summary, "responses": responses } })
         }
         Kind::Redirect => {
-            let responses = answered("307", json!({ "description": "`Location` has the address" }));
+            let responses = with_default("307", json!({ "description": "`Location` has the address" }));
             json!({ "get": { "summary": route.summary, "responses": responses } })
         }
     }
 }
 
 /// Describes an endpoint whose calls and responses are JSON or protobuf.
-fn calls(summary: &str, call: &str, answer: &str) -> Value {
+fn calls(summary: &str, call: &str, response: &str) -> Value {
     let content = |message: &str| {
         json!({
             "application/json": { "schema": json::schema_of(message) },
@@ -95,7 +95,7 @@ fn calls(summary: &str, call: &str, answer: &str) -> Value {
         "summary": summary,
         "requestBody": { "required": true, "content": content(call) },
         "responses": {
-            "200": { "description": "The response; empty for calls that make a change", "content": content(answer) },
+            "200": { "description": "The response; empty for calls that make a change", "content": content(response) },
             "202": { "description": "Accepted; the agent applies the operation later" },
             "default": { "$ref": "#/components/responses/Refusal" },
         },

@@ -30,7 +30,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
                 get_metrics: Some(GetMetrics { metrics }),
                 ..response_of_type(response::Type::GetMetrics)
             },
-            Err(refusal) => return Some(Err(refusal)),
+            Err(rejection) => return Some(Err(rejection)),
         },
         Type::GetLoggingLevel => Response {
             get_logging_level: Some(GetLoggingLevel {

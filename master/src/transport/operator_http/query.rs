@@ -26,7 +26,7 @@ pub(super) struct IdFilter(pub(super) Option<String>);
 
 impl IdFilter {
     pub(super) fn accepts(&self, id: &str) -> bool {
-        self.0.as_ref().is_none_or(|wanted| wanted == id)
+        self.0.as_ref().is_none_or(|expected| expected == id)
     }
 }
 
@@ -41,8 +41,8 @@ pub(super) type PageResult = Result<Response, ErrorResponse>;
 pub(super) struct ErrorResponse(Refusal);
 
 impl From<Refusal> for ErrorResponse {
-    fn from(refusal: Refusal) -> Self {
-        Self(refusal)
+    fn from(rejection: Refusal) -> Self {
+        Self(rejection)
     }
 }
 

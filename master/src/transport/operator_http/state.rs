@@ -18,15 +18,15 @@ use crate::transport::MasterDescription;
 use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
 pub(super) async fn page(context: Context) -> PageResult {
-    let mut about = context.about.clone();
+    let mut description = context.about.clone();
     let has_flags = context.permit(Type::GetFlags).is_ok();
     if !has_flags {
-        about.settings = [].into();
+        description.settings = [].into();
     }
     let page = move |view: &View| {
         let info = view.master_info().cloned().unwrap_or_default();
         let planner = JsonPlanner::default();
-        planner.write(&Page::of(&planner, &about, &info, view))
+        planner.write(&Page::of(&planner, &description, &info, view))
     };
     Ok(context.page(("/state", has_flags), page).await?)
 }
@@ -58,13 +58,18 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    fn of(planner: &'a JsonPlanner, about: &'a MasterDescription, master: &'a MasterInfo, view: &'a View) -> Self {
+    fn of(
+        planner: &'a JsonPlanner,
+        description: &'a MasterDescription,
+        master: &'a MasterInfo,
+        view: &'a View,
+    ) -> Self {
         let (activated_slaves, deactivated_slaves, unreachable_slaves) = agents::counts(view);
         let registered = agent_encoder(|agent: &Agent, out| json::append(&AgentJson(agent), out));
         let flag = |flag: &'a Flag| (flag.name.as_str(), flag.value());
         Page {
-            version: about.plain_version(),
-            start_time: about.started,
+            version: description.plain_version(),
+            start_time: description.started,
             elected_time: Some(view.elected().as_secs_f64()),
             id: &master.id,
             pid: master.pid(),
@@ -72,7 +77,7 @@ impl<'a> Page<'a> {
             capabilities: master
                 .capabilities
                 .iter()
-                .map(|known| known.r#type().as_str_name())
+                .map(|capability| capability.r#type().as_str_name())
                 .collect(),
             activated_slaves,
             deactivated_slaves,
@@ -85,8 +90,8 @@ impl<'a> Page<'a> {
                 "port": master.port,
                 "hostname": master.hostname(),
             }),
-            cluster: &about.cluster,
-            flags: about.settings.iter().map(flag).collect(),
+            cluster: &description.cluster,
+            flags: description.settings.iter().map(flag).collect(),
             slaves: planner.list(view.entries(List::Agents), &registered),
             recovered_slaves: planner.list(view.entries(List::RecoveredAgents), &agents::recovered()),
             frameworks: Frameworks::of(planner, view, &IdFilter(None)),

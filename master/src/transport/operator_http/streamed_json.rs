@@ -15,7 +15,7 @@ impl Context {
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Response, Refusal> {
         let request = ReadRequest::Page(format!("{path} {parameters:?}"));
-        let answer = self.readers.answer(request, self.visibility(), plan).await?;
-        Ok(responses::long(Encoding::Json, answer))
+        let response = self.readers.response(request, self.visibility(), plan).await?;
+        Ok(responses::long(Encoding::Json, response))
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     };
     let model = match site.model().await {
         Ok(model) => model,
-        Err(refusal) => return (refusal.status, refusal.text).into_response(),
+        Err(rejection) => return (rejection.status, rejection.text).into_response(),
     };
     if site.viewer().may_change(&model, &action).is_err() {
         // The confirmation page names the missing permission.

@@ -233,13 +233,13 @@ pub(super) async fn load(site: &Site, model: &Model, framework: &str, id: &str, 
 
 /// Streams a whole file as an attachment, so that browsers never render it.
 pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &str, path: &str) -> Response {
-    let refused = |status: StatusCode, text: String| (status, text).into_response();
+    let error_response = |status: StatusCode, text: String| (status, text).into_response();
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
-        Err(problem) => return refused(StatusCode::NOT_FOUND, problem),
+        Err(problem) => return error_response(StatusCode::NOT_FOUND, problem),
     };
     let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
-        return refused(
+        return error_response(
             StatusCode::SERVICE_UNAVAILABLE,
             "Too many files are open at the moment; try again.".to_owned(),
         );
@@ -247,12 +247,12 @@ pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &s
     let stream = match sandbox.request("download", path, "").await.open().await {
         Ok(stream) if stream.status.is_success() => stream,
         Ok(stream) => {
-            return refused(
+            return error_response(
                 stream.status,
                 "The agent has no such file in this task's sandbox.".to_owned(),
             );
         }
-        Err(error) => return refused(StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")),
+        Err(error) => return error_response(StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")),
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", text::encoded(name, ""));
@@ -267,11 +267,11 @@ pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &s
             HeaderValue::from_str(&disposition).unwrap_or(HeaderValue::from_static("attachment")),
         ),
     ];
-    let pieces = unfold((stream, permit), |(mut stream, permit)| async {
-        let piece = stream.next().await.transpose()?;
-        Some((piece, (stream, permit)))
+    let chunks = unfold((stream, permit), |(mut stream, permit)| async {
+        let chunk = stream.next().await.transpose()?;
+        Some((chunk, (stream, permit)))
     });
-    (headers, Body::from_stream(pieces)).into_response()
+    (headers, Body::from_stream(chunks)).into_response()
 }
 
 /// A followed file, as a source of server-sent events.
@@ -336,8 +336,8 @@ impl FileFollower {
             tokio::select! {
                 biased;
                 () = sleep_until(end) => break,
-                piece = self.stream.next(), if !self.has_ended => match piece {
-                    Ok(Some(piece)) => self.take(&piece),
+                chunk = self.stream.next(), if !self.has_ended => match chunk {
+                    Ok(Some(chunk)) => self.take(&chunk),
                     Ok(None) => self.has_ended = true,
                     Err(_) => return None,
                 },
@@ -357,9 +357,9 @@ impl FileFollower {
         Some(out.into())
     }
 
-    fn take(&mut self, piece: &[u8]) {
-        self.offset += piece.len() as u64;
-        self.bytes.extend_from_slice(piece);
+    fn take(&mut self, chunk: &[u8]) {
+        self.offset += chunk.len() as u64;
+        self.bytes.extend_from_slice(chunk);
         let surplus = self.bytes.len().saturating_sub(PIECE_BYTES);
         self.skipped += surplus as u64;
         self.bytes.drain(..surplus);

@@ -77,9 +77,14 @@ pub(in crate::transport) fn redirect_to_login(uri: &Uri, headers: &HeaderMap) ->
 }
 
 /// Returns the login form, with the reason, to a caller who may not see any page.
-pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) -> Response {
-    let page = headers::secured(render_form(headers, "", &refusal.text));
-    (refusal.status, Extension(RejectionReason(refusal.text.clone())), page).into_response()
+pub(in crate::transport) fn forbidden(headers: &HeaderMap, rejection: &Refusal) -> Response {
+    let page = headers::secured(render_form(headers, "", &rejection.text));
+    (
+        rejection.status,
+        Extension(RejectionReason(rejection.text.clone())),
+        page,
+    )
+        .into_response()
 }
 
 async fn page(State(login): State<Login>, request: Request) -> Response {
@@ -116,9 +121,9 @@ fn login_failed(headers: &HeaderMap, back: &str, reason: &str) -> Response {
     response
 }
 
-fn render_form(headers: &HeaderMap, back: &str, refusal: &str) -> Response {
+fn render_form(headers: &HeaderMap, back: &str, rejection: &str) -> Response {
     let cookies = headers.get(header::COOKIE).and_then(|cookies| cookies.to_str().ok());
-    let html = site::login(cookies.map_or(Theme::System, Theme::from_cookie), back, refusal);
+    let html = site::login(cookies.map_or(Theme::System, Theme::from_cookie), back, rejection);
     headers::compressed(headers, "text/html; charset=utf-8", html.as_bytes())
 }
 
@@ -131,7 +136,7 @@ async fn log_in(State(login): State<Login>, request: Request) -> Response {
     let back = form.get("back").filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     match login.log_in_with_token(form.get("token").unwrap_or_default(), SystemTime::now()) {
         Ok(cookie) => cookie.set_and_redirect(back, &head.extensions),
-        Err(refusal) => login_failed(&head.headers, back, &refusal),
+        Err(rejection) => login_failed(&head.headers, back, &rejection),
     }
 }
 
@@ -182,7 +187,7 @@ impl Login {
             .parse()
             .map_err(|_| credentials::CredentialError::Unknown.to_string())?;
         let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
-        let owner = owner.map_err(|refusal| refusal.to_string())?;
+        let owner = owner.map_err(|rejection| rejection.to_string())?;
         let user = LoginUser { owner, token: token.id };
         Ok(self.begin(user, now).ok_or("Task tokens cannot log in.")?)
     }

@@ -51,10 +51,10 @@ type SharedEntry = Arc<Mutex<CacheEntry>>;
 
 impl ModelCache {
     async fn of(&self, visibility: Visibility) -> SharedEntry {
-        let mut all = self.0.lock().await;
-        all.retain(|_, (used, _)| used.elapsed() < IDLE_MAX);
+        let mut entries = self.0.lock().await;
+        entries.retain(|_, (used, _)| used.elapsed() < IDLE_MAX);
         let now = Instant::now();
-        let (used, read) = all.entry(visibility).or_insert_with(|| (now, Arc::default()));
+        let (used, read) = entries.entry(visibility).or_insert_with(|| (now, Arc::default()));
         *used = now;
         read.clone()
     }
@@ -88,8 +88,8 @@ impl TaskSource for ViewTasks {
 
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {
         let active = self.0.frameworks().flat_map(|framework| framework.tasks());
-        let ended = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
-        active.map(|task| task.message()).chain(ended).map(Cow::Owned)
+        let completed = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
+        active.map(|task| task.message()).chain(completed).map(Cow::Owned)
     }
 }
 
@@ -213,7 +213,7 @@ impl Site {
             ask: Some(ask),
             ..of(Type::Ask)
         };
-        let response = self.answer(call).await.map_err(|refusal| refusal.text)?;
+        let response = self.answer(call).await.map_err(|rejection| rejection.text)?;
         let response = response.ask.unwrap_or_default();
         let body = json_of(&response).filter(|_| (200..300).contains(&response.status));
         body.ok_or_else(|| error_of(&response))
@@ -237,7 +237,7 @@ impl Site {
             _ => Value::Null,
         };
         let call = action.dry_run_call(model, form, &versions)?;
-        let response = self.answer(call).await.map_err(|refusal| refusal.text);
+        let response = self.answer(call).await.map_err(|rejection| rejection.text);
         Some(response.and_then(|response| describe_dry_run(&response)))
     }
 
@@ -258,7 +258,7 @@ impl Site {
             explain: Some(explain),
             ..of(Type::Explain)
         };
-        let response = self.answer(call).await.map_err(|refusal| refusal.text)?;
+        let response = self.answer(call).await.map_err(|rejection| rejection.text)?;
         Ok(response.explain.unwrap_or_default())
     }
 }

@@ -80,12 +80,12 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
         "Number of voting masters that have been silent for two seconds; leader only",
     )
     .is(group.masters.iter().filter(is_unreachable).count());
-    let mut behind = page.gauge(
+    let mut lag = page.gauge(
         "proffer_master_member_behind_entries",
         "Number of log entries by which a master lags, by its address; leader only",
     );
     for master in &group.masters {
-        behind.by([("member", &master.address)], master.behind_entries());
+        lag.by([("member", &master.address)], master.behind_entries());
     }
 }
 
@@ -207,9 +207,9 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
 }
 
 fn tasks(page: &mut Page, cluster: &Cluster) {
-    let mut open = page.gauge("proffer_master_tasks", "Number of non-terminal tasks, by state");
+    let mut active = page.gauge("proffer_master_tasks", "Number of non-terminal tasks, by state");
     for state in ACTIVE_STATES {
-        open.by(
+        active.by(
             [("state", &label(state))],
             cluster.tasks.get(&state).copied().unwrap_or_default(),
         );
@@ -224,12 +224,12 @@ fn tasks(page: &mut Page, cluster: &Cluster) {
         "Number of tasks that this leader has launched",
     )
     .is(cluster.tasks_launched);
-    let mut ended = page.counter(
+    let mut terminated = page.counter(
         "proffer_master_tasks_ended_total",
         "Number of tasks that have terminated under this leader, by final state",
     );
     for state in TERMINAL_STATES {
-        ended.by(
+        terminated.by(
             [("state", &label(state))],
             cluster.tasks_ended.get(&state).copied().unwrap_or_default(),
         );

@@ -45,10 +45,11 @@ pub(super) fn metrics(
         ("frameworks_inactive", disconnected as f64),
         ("frameworks_disconnected", disconnected as f64),
     ]);
-    let own = metrics
+    let prefixed = metrics
         .into_iter()
         .map(|(name, value)| (format!("master/{name}"), value));
-    own.chain(tasks(cluster))
+    prefixed
+        .chain(tasks(cluster))
         .chain(resources(cluster))
         .chain(extensions(cluster, visibility, throttled))
         .collect()
@@ -77,14 +78,14 @@ fn extensions(cluster: &Cluster, visibility: &Visibility, throttled: &[&Framewor
         .filter(|(role, metrics_of_role)| metrics_of_role.waiting > 0 && visibility.knows(role));
     let waiting = waiting.map(|(role, metrics_of_role)| (metric::waiting(role), metrics_of_role.waiting as f64));
     let throttled = throttled.iter().map(|id| (metric::throttled(&id.value), 1.0));
-    let silent = cluster.silent.iter();
-    let silent = silent.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
+    let unresponsive = cluster.silent.iter();
+    let unresponsive = unresponsive.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
     let state = [
         (metric::TIME.to_owned(), cluster.at.0 as f64),
         (metric::STATE_BYTES.to_owned(), cluster.state_bytes as f64),
         (metric::STATE_BYTES_MAX.to_owned(), cluster.state_bytes_max as f64),
     ];
-    waiting.chain(throttled).chain(silent).chain(state).collect()
+    waiting.chain(throttled).chain(unresponsive).chain(state).collect()
 }
 
 fn resources(cluster: &Cluster) -> Vec<Named> {
