@@ -98,7 +98,7 @@ impl Api {
             return Ok(Credentials { token, container: None });
         };
         let hierarchy = self.containerizer.hierarchy();
-        if requires_authentication && caller.is_outside(hierarchy, &self.networks) {
+        if requires_authentication && !caller.may_be_in_container(hierarchy, &self.networks) {
             return Err(CallError::OutsideContainer);
         }
         let container = caller.container(hierarchy, &self.networks);
@@ -216,13 +216,7 @@ fn bearer_token(headers: &HeaderMap) -> String {
     }
 }
 
-async fn handle_http(State(api): State<Api>, request: Request) -> Response {
-    match respond(api, request).await {
-        Ok(response) | Err(response) => response,
-    }
-}
-
-async fn respond(api: Api, request: Request) -> Result<Response, Response> {
+async fn handle_http(State(api): State<Api>, request: Request) -> Result<Response, Response> {
     let to_response = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
     let (head, body) = request.into_parts();
     let encoding = Encoding::from_content_type(&head.headers).map_err(to_response)?;

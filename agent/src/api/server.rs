@@ -42,6 +42,9 @@ use crate::event::Event;
 use crate::launch::launcher::Launcher;
 use crate::monitor::usage::UsageSampler;
 
+/// The response of an endpoint, or the error response that ends it early.
+type Reply = Result<Response, Response>;
+
 /// The state shared by the operator API's handlers.
 #[derive(Clone)]
 pub(crate) struct Api {
@@ -120,7 +123,7 @@ async fn guard(
             }
         }
         Err(status) if is_grpc(request.headers()) => status.into_http(),
-        Err(status) => error_response(&status),
+        Err(status) => error_response(status),
     }
 }
 
@@ -142,7 +145,7 @@ fn rejection_response(rejection: Refusal) -> Response {
     (rejection.status, rejection.text).into_response()
 }
 
-fn error_response(status: &Status) -> Response {
+fn error_response(status: Status) -> Response {
     (http_status(status.code()), status.message().to_owned()).into_response()
 }
 

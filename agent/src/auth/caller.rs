@@ -78,11 +78,6 @@ impl Caller {
         self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.may_be_in_container(hierarchy, networks)
     }
 
-    /// Returns true if it is certainly outside the agent's containers.
-    pub(crate) fn is_outside(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> bool {
-        *self.locate(hierarchy, networks) == CallerOrigin::Outside
-    }
-
     /// Returns the caller's container, if that is certain.
     pub(crate) fn container(&self, hierarchy: Option<&Hierarchy>, networks: &Networks) -> Option<ContainerId> {
         match self.locate(hierarchy, networks) {
@@ -155,14 +150,9 @@ fn cgroup_of(text: &str) -> Option<String> {
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
-fn unmapped(address: SocketAddr) -> SocketAddr {
-    match address {
-        SocketAddr::V6(ipv6) => match ipv6.ip().to_ipv4_mapped() {
-            Some(ipv4) => SocketAddr::new(ipv4.into(), ipv6.port()),
-            None => address,
-        },
-        ipv4 => ipv4,
-    }
+fn unmapped(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::storage::disk::du;
 /// The default ports, below Linux's ephemeral range.
 const PORTS: (u64, u64) = (31_000, 31_999);
 
-/// The timeout for measuring a work directory that has no `disk-of-used_by_others` file yet.
+/// The timeout for measuring a work directory that has no `disk-of-others` file yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Adds any of cpus, mem, disk and ports that is missing. Returns true if disk was.

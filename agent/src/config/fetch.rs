@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use proffer_images::transport::Proxies;
+use proffer_images::transport::{self, Proxies};
 
 use super::{Error, at_least};
 use crate::storage::fetcher;
 
 /// The first retry delay of a download.
-pub(super) const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The flags of the fetcher.
 #[derive(Debug, Clone, clap::Args)]
@@ -61,11 +61,9 @@ pub struct FetchArgs {
 pub struct Fetch {
     pub cache_bytes: u64,
     pub bytes_max: u64,
-    pub stall: Duration,
-    pub ca_file: Option<PathBuf>,
     pub parallel: u64,
-    /// The proxies from the environment.
-    pub proxies: Proxies,
+    /// Shared with image pulls. The proxies come from the environment.
+    pub connection: transport::Settings,
 }
 
 fn proxies() -> Result<Proxies, Error> {
@@ -88,19 +86,24 @@ impl Fetch {
         Ok(Fetch {
             cache_bytes: args.fetch_cache_bytes,
             bytes_max: at_least("fetch-bytes-max", args.fetch_bytes_max, 1)?,
-            stall: args.fetch_stall_timeout.max(Duration::from_millis(1)),
-            ca_file: args.fetch_ca_file,
             parallel: args.fetch_parallel.min(1024),
-            proxies: proxies()?,
+            connection: transport::Settings {
+                ca_file: args.fetch_ca_file,
+                added_ca_file: None,
+                stall: args.fetch_stall_timeout.max(Duration::from_millis(1)),
+                pause: FIRST_RETRY_DELAY,
+                proxies: proxies()?,
+            },
         })
     }
 
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
-        let ca_file = self.ca_file.as_ref().map(|path| path.display().to_string());
+        let transport::Settings { ca_file, stall, .. } = &self.connection;
+        let ca_file = ca_file.as_ref().map(|path| path.display().to_string());
         vec![
             ("fetch-cache-bytes", self.cache_bytes.to_string()),
             ("fetch-bytes-max", self.bytes_max.to_string()),
-            ("fetch-stall-timeout", self.stall.as_secs_f64().to_string()),
+            ("fetch-stall-timeout", stall.as_secs_f64().to_string()),
             ("fetch-ca-file", ca_file.unwrap_or_default()),
             ("fetch-parallel", self.parallel.to_string()),
         ]
@@ -111,10 +114,7 @@ impl Fetch {
             directory,
             cache_bytes: self.cache_bytes,
             bytes_max: self.bytes_max,
-            stall: self.stall,
-            pause: FIRST_RETRY_DELAY,
-            ca_file: self.ca_file.clone(),
-            proxies: self.proxies.clone(),
+            connection: self.connection.clone(),
             parallel: usize::try_from(self.parallel).unwrap_or(1),
         }
     }

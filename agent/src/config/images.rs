@@ -3,10 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_images::transport;
 use proffer_images::{Ids, Settings};
 
-use super::fetch::FIRST_RETRY_DELAY;
 use super::{Error, at_least};
 
 /// The flags for pulling and storing images.
@@ -205,13 +203,7 @@ impl Images {
             local: args.image_dir.clone(),
             registries: args.registries.clone(),
             docker_config: args.docker_config.clone(),
-            transport: transport::Settings {
-                ca_file: fetch.ca_file.clone(),
-                added_ca_file: None,
-                stall: fetch.stall,
-                pause: FIRST_RETRY_DELAY,
-                proxies: fetch.proxies.clone(),
-            },
+            transport: fetch.connection.clone(),
             boot_id: boot_id.to_owned(),
         }
     }

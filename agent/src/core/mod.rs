@@ -498,15 +498,7 @@ impl Core {
     fn set_timer(&mut self, name: &TaskName) {
         let Some(task) = self.tasks.get_mut(name) else { return };
         let next = task.next_deadline(matches!(self.session, Session::Registered(_)));
-        if next != task.timer {
-            if let Some(old) = task.timer.take() {
-                self.timers.remove(&(old, Owner::Task(name.clone())));
-            }
-            if let Some(new) = next {
-                self.timers.insert((new, Owner::Task(name.clone())));
-            }
-            task.timer = next;
-        }
+        reschedule(&mut self.timers, &mut task.timer, next, || Owner::Task(name.clone()));
     }
 
     /// Removes a terminal task.
@@ -540,6 +532,21 @@ impl fmt::Debug for Core {
             .field("id", &self.id)
             .field("tasks", &self.tasks.len())
             .finish_non_exhaustive()
+    }
+}
+
+/// Moves the one timer of an owner from `current` to `next`.
+fn reschedule(
+    timers: &mut BTreeSet<(Timestamp, Owner)>,
+    current: &mut Option<Timestamp>,
+    next: Option<Timestamp>,
+    owner: impl Fn() -> Owner,
+) {
+    if next != *current {
+        if let Some(old) = std::mem::replace(current, next) {
+            timers.remove(&(old, owner()));
+        }
+        timers.extend(next.map(|at| (at, owner())));
     }
 }
 

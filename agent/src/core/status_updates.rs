@@ -17,7 +17,7 @@ const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The contents of a status update, before IDs and the timestamp are added.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct StatusDraft {
     pub(super) state: v1::TaskState,
     pub(super) source: v1::task_status::Source,
@@ -37,12 +37,7 @@ impl StatusDraft {
         Self {
             state,
             source,
-            reason: None,
-            message: None,
-            data: None,
-            limitation: None,
-            exit_status: None,
-            labels: Vec::new(),
+            ..Self::default()
         }
     }
 

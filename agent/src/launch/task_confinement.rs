@@ -2,9 +2,8 @@
 
 use proffer_proto::v1;
 use proffer_proto::v1::linux_info::IpcMode;
-use proffer_proto::v1::r_limit_info::r_limit::Type;
-use rustix::process::Resource;
 
+use crate::container::isolators::RLIMITS;
 use crate::core::LaunchFailure;
 use crate::launch::failure::{invalid, unauthorized};
 use crate::spec::{CAPABILITY_ENUM_BASE, Confinement, Policy, ResourceLimit};
@@ -97,26 +96,10 @@ fn capability_mask(field: &str, info: &v1::CapabilityInfo) -> Result<u64, String
 
 fn resource_limit(limit: &v1::r_limit_info::RLimit) -> Result<ResourceLimit, String> {
     let kind = limit.r#type();
-    let resource = match kind {
-        Type::Unknown => return Err("container.rlimit_info: `type` must be one of RLMT_AS to RLMT_STACK".into()),
-        Type::RlmtAs => Resource::As,
-        Type::RlmtCore => Resource::Core,
-        Type::RlmtCpu => Resource::Cpu,
-        Type::RlmtData => Resource::Data,
-        Type::RlmtFsize => Resource::Fsize,
-        Type::RlmtLocks => Resource::Locks,
-        Type::RlmtMemlock => Resource::Memlock,
-        Type::RlmtMsgqueue => Resource::Msgqueue,
-        Type::RlmtNice => Resource::Nice,
-        Type::RlmtNofile => Resource::Nofile,
-        Type::RlmtNproc => Resource::Nproc,
-        Type::RlmtRss => Resource::Rss,
-        Type::RlmtRtprio => Resource::Rtprio,
-        Type::RlmtRttime => Resource::Rttime,
-        Type::RlmtSigpending => Resource::Sigpending,
-        Type::RlmtStack => Resource::Stack,
+    let Some((_, resource)) = RLIMITS.iter().find(|(name, _)| *name == kind.as_str_name()) else {
+        return Err("container.rlimit_info: `type` must be one of RLMT_AS to RLMT_STACK".into());
     };
-    let resource = resource as u32;
+    let resource = *resource as u32;
     match (limit.soft, limit.hard) {
         (Some(soft), Some(hard)) if soft <= hard => Ok(ResourceLimit { resource, soft, hard }),
         (None, None) => Ok(ResourceLimit {
@@ -134,6 +117,8 @@ fn resource_limit(limit: &v1::r_limit_info::RLimit) -> Result<ResourceLimit, Str
 #[cfg(test)]
 mod tests {
     use proffer_proto::v1::capability_info::Capability;
+    use proffer_proto::v1::r_limit_info::r_limit::Type;
+    use rustix::process::Resource;
 
     use super::*;
     use crate::core::FailureKind;
@@ -218,7 +203,7 @@ mod tests {
             limit.set_type(Type::RlmtNofile);
             limit
         };
-        let from_task = |rlimits: Vec<_>| {
+        let parse = |rlimits: Vec<_>| {
             let container = v1::ContainerInfo {
                 rlimit_info: Some(v1::RLimitInfo { rlimits }),
                 ..Default::default()
@@ -230,12 +215,12 @@ mod tests {
             soft,
             hard,
         };
-        assert_eq!(from_task(vec![limit(Some(1), Some(2))]).unwrap(), [expected(1, 2)]);
-        assert_eq!(from_task(vec![limit(None, None)]).unwrap(), [expected(u64::MAX, u64::MAX)]);
+        assert_eq!(parse(vec![limit(Some(1), Some(2))]).unwrap(), [expected(1, 2)]);
+        assert_eq!(parse(vec![limit(None, None)]).unwrap(), [expected(u64::MAX, u64::MAX)]);
         for bad in [limit(Some(3), Some(2)), limit(Some(1), None), limit(None, Some(1))] {
-            assert!(from_task(vec![bad]).unwrap_err().1.contains("RLMT_NOFILE"));
+            assert!(parse(vec![bad]).unwrap_err().1.contains("RLMT_NOFILE"));
         }
-        assert!(from_task(vec![limit(None, None), limit(None, None)]).is_err());
-        assert!(from_task(vec![v1::r_limit_info::RLimit::default()]).is_err());
+        assert!(parse(vec![limit(None, None), limit(None, None)]).is_err());
+        assert!(parse(vec![v1::r_limit_info::RLimit::default()]).is_err());
     }
 }

@@ -74,7 +74,7 @@ fn correct_task(
     }
 }
 
-fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(super) fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     directories.map(|entry| entry.path())
@@ -111,7 +111,8 @@ fn is_agent_data(directory: &Path) -> bool {
         return false;
     };
     let layout = Layout::new(parent);
-    let has_known_name = directory == layout.sandboxes() || layout.private_directories().iter().any(|private| private == directory);
+    let has_known_name =
+        directory == layout.sandboxes() || layout.private_directories().iter().any(|private| private == directory);
     if has_known_name && layout.journal().exists() && layout.sandboxes().exists() {
         return true;
     }

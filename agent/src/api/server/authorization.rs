@@ -63,34 +63,32 @@ enum CallTarget {
 impl CallerPermissions {
     /// Authenticates a request by its credential and its origin.
     pub(super) fn authenticate(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
-        let (hierarchy, networks) = (api.launcher.containerizer.hierarchy(), &api.launcher.networks);
-        let requires_authentication = api.access.requires_authentication();
-        if requires_authentication && !caller.is_encrypted() && !caller.is_on_this_host(hierarchy, networks) {
+        let (cgroups, networks) = (api.launcher.containerizer.hierarchy(), &api.launcher.networks);
+        let auth_required = api.access.requires_authentication();
+        if auth_required && !caller.is_encrypted() && !caller.is_on_this_host(cgroups, networks) {
             return Err(Status::permission_denied(TLS_REQUIRED));
         }
         let authorization = headers.get(header::AUTHORIZATION);
         let credential = authorization.and_then(|authorization| authorization.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
-            Some(scoped_token) if is_scoped_token(scoped_token) => {
-                let scoped_token = api.access.verify_token(scoped_token);
-                let scoped_token = scoped_token.map_err(|error| Status::unauthenticated(error.to_string()))?;
-                return Ok(CallerPermissions::ScopedToken(Arc::new(scoped_token)));
+            Some(token) if is_scoped_token(token) => {
+                let token = api.access.verify_token(token);
+                let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
+                return Ok(CallerPermissions::ScopedToken(Arc::new(token)));
             }
             Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
-            Some(_) if requires_authentication => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
+            Some(_) if auth_required => return Err(Status::unauthenticated(MASTER_CREDENTIAL)),
             _ => {}
         }
         let has_token = api.secret.check(authorization.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
-            true if requires_authentication && !caller.is_on_this_host(hierarchy, networks) => {
+            true if auth_required && !caller.is_on_this_host(cgroups, networks) => {
                 Err(Status::unauthenticated(REMOTE_AGENT_TOKEN))
             }
             true => Ok(CallerPermissions::Owner),
-            false if requires_authentication => Err(Status::unauthenticated(TOKEN_REQUIRED)),
-            false if caller.may_be_in_container(hierarchy, networks) => {
-                Err(Status::unauthenticated(CALLER_IN_CONTAINER))
-            }
+            false if auth_required => Err(Status::unauthenticated(TOKEN_REQUIRED)),
+            false if caller.may_be_in_container(cgroups, networks) => Err(Status::unauthenticated(CALLER_IN_CONTAINER)),
             false => Ok(CallerPermissions::Anonymous(authorization.cloned())),
         }
     }
@@ -104,7 +102,7 @@ impl CallerPermissions {
     /// Returns the principal, whose revocation aborts the request.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
-            CallerPermissions::ScopedToken(scoped_token) => Some(&scoped_token.caller),
+            CallerPermissions::ScopedToken(token) => Some(&token.caller),
             CallerPermissions::Anonymous(_) | CallerPermissions::Owner | CallerPermissions::MetricsOnly => None,
         }
     }
@@ -129,12 +127,12 @@ impl CallerPermissions {
     }
 
     fn check(&self, right: Option<Right>, target: &CallTarget) -> Result<(), Status> {
-        let scoped_token = match self {
+        let token = match self {
             CallerPermissions::Anonymous(_) | CallerPermissions::Owner => return Ok(()),
             CallerPermissions::MetricsOnly => return Err(Status::permission_denied(METRICS_ONLY)),
-            CallerPermissions::ScopedToken(scoped_token) => scoped_token,
+            CallerPermissions::ScopedToken(token) => token,
         };
-        let granted = Right::try_from(i32::from(scoped_token.right)).unwrap_or(Right::Unknown);
+        let granted = Right::try_from(i32::from(token.right)).unwrap_or(Right::Unknown);
         if let Some(right) = right.filter(|right| *right != granted) {
             let name = |right: Right| right.as_str_name().to_ascii_lowercase();
             let text = format!(
@@ -144,26 +142,25 @@ impl CallerPermissions {
             );
             return Err(Status::permission_denied(text));
         }
-        match covers(scoped_token, target) || right.is_none() {
+        match covers(token, target) || right.is_none() {
             true => Ok(()),
             false => Err(Status::permission_denied(format!(
                 "this token is only for {}",
-                match &*scoped_token.executor {
-                    "" => format!("framework {}", scoped_token.framework),
-                    executor => format!("{executor} of framework {}", scoped_token.framework),
+                match &*token.executor {
+                    "" => format!("framework {}", token.framework),
+                    executor => format!("{executor} of framework {}", token.framework),
                 }
             ))),
         }
     }
 }
 
-fn covers(scoped_token: &ScopedToken, target: &CallTarget) -> bool {
+fn covers(token: &ScopedToken, target: &CallTarget) -> bool {
     match target {
-        CallTarget::Agent => scoped_token.framework.is_empty(),
+        CallTarget::Agent => token.framework.is_empty(),
         CallTarget::Executor { framework, executor } => {
-            scoped_token.framework.is_empty()
-                || scoped_token.framework == *framework
-                    && (scoped_token.executor.is_empty() || scoped_token.executor == *executor)
+            token.framework.is_empty()
+                || token.framework == *framework && (token.executor.is_empty() || token.executor == *executor)
         }
     }
 }
@@ -247,10 +244,10 @@ impl Api {
 impl CallerPermissions {
     fn check_right(&self, right: Option<Right>) -> Result<(), Status> {
         match self {
-            CallerPermissions::ScopedToken(scoped_token) => {
+            CallerPermissions::ScopedToken(token) => {
                 let token_scope = CallTarget::Executor {
-                    framework: scoped_token.framework.clone(),
-                    executor: scoped_token.executor.clone(),
+                    framework: token.framework.clone(),
+                    executor: token.executor.clone(),
                 };
                 self.check(right, &token_scope)
             }
@@ -260,13 +257,13 @@ impl CallerPermissions {
 
     /// Removes the containers that the token does not cover.
     pub(super) fn filter(&self, mut list: GetContainers) -> GetContainers {
-        if let CallerPermissions::ScopedToken(scoped_token) = self {
+        if let CallerPermissions::ScopedToken(token) = self {
             list.containers.retain(|container| {
                 let target = CallTarget::Executor {
                     framework: container.framework_id.clone().unwrap_or_default().value,
                     executor: container.executor_id.clone().unwrap_or_default().value,
                 };
-                covers(scoped_token, &target)
+                covers(token, &target)
             });
         }
         list

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response as HttpResponse};
 use proffer_http::Encoding;
 use proffer_proto::api::agent_operator_server::AgentOperator;
@@ -54,36 +54,23 @@ impl AgentOperator for Api {
 }
 
 /// Handles one call per HTTP request.
-pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> HttpResponse {
+pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> Result<HttpResponse, HttpResponse> {
     let (head, body) = request.into_parts();
-    let permissions = match CallerPermissions::from_extensions(&head.extensions) {
-        Ok(permissions) => permissions,
-        Err(status) => return error_response(&status),
-    };
-    if streams::is_streaming_request(&head.headers) {
-        return streams::handle_http_input(&api, &permissions, &head.headers, body).await;
+    let (api, headers) = (&api, &head.headers);
+    let permissions = &CallerPermissions::from_extensions(&head.extensions).map_err(error_response)?;
+    if streams::is_streaming_request(headers) {
+        return Ok(streams::handle_http_input(api, permissions, headers, body).await);
     }
-    match respond(&api, &permissions, &head.headers, body).await {
-        Ok(response) | Err(response) => response,
-    }
-}
-
-async fn respond(
-    api: &Api,
-    permissions: &CallerPermissions,
-    headers: &HeaderMap,
-    body: axum::body::Body,
-) -> Result<HttpResponse, HttpResponse> {
     let request_encoding = Encoding::from_content_type(headers).map_err(rejection_response)?;
     let body = proffer_http::body::read(body, BODY_BYTES_MAX)
         .await
         .map_err(rejection_response)?;
     let call: Call = request_encoding.decode(body.clone()).map_err(rejection_response)?;
     if request_encoding == Encoding::Json && call.r#type() == Type::Unknown && is_provider_call(&body) {
-        return Err(error_response(&Status::unimplemented(NO_PROVIDERS)));
+        return Err(error_response(Status::unimplemented(NO_PROVIDERS)));
     }
     let authorized = api.authorize(permissions, &call).await;
-    authorized.map_err(|status| error_response(&status))?;
+    authorized.map_err(error_response)?;
     if streams::has_streaming_response(&call) {
         return Ok(streams::handle_http_output(api, headers, call).await);
     }
@@ -92,10 +79,7 @@ async fn respond(
         true => Encoding::from_accept(headers).map_err(rejection_response)?,
         false => request_encoding,
     };
-    let response = api
-        .dispatch(call, permissions)
-        .await
-        .map_err(|status| error_response(&status))?;
+    let response = api.dispatch(call, permissions).await.map_err(error_response)?;
     let kind = [(header::CONTENT_TYPE, response_encoding.media_type())];
     Ok((kind, response_encoding.encode(&response)).into_response())
 }

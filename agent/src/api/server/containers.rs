@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use proffer_proto::v1;
 use proffer_proto::v1::agent::response::{GetContainers, get_containers};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::{Api, blocking, error_response};
+use super::{Api, Reply, blocking, error_response};
 use crate::api::statistics;
 use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
 use crate::spec::ContainerId;
@@ -24,32 +24,26 @@ pub(super) struct QueryParameters {
 }
 
 /// Serves `/containers` in the format of Mesos.
-pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    let requested = parameters.container_id;
-    let is_requested =
-        |summary: &ContainerSummary| requested.as_deref().is_none_or(|id| summary.container.as_str() == id);
-    let to_json = |(summary, statistics): &(ContainerSummary, v1::ResourceStatistics)| {
-        let mut entry = summary.entry(statistics);
-        entry["container_id"] = json!(summary.container.as_str());
-        entry["status"] = as_json(&summary.status());
-        entry
-    };
-    match api.containers().await {
-        Ok(containers) => {
-            let requested = containers.iter().filter(|(summary, _)| is_requested(summary));
-            Json(requested.map(to_json).collect::<Vec<_>>()).into_response()
+pub(super) async fn page(State(api): State<Api>, Query(query): Query<QueryParameters>) -> Reply {
+    let containers = api.containers().await.map_err(error_response)?;
+    let mut entries = Vec::new();
+    for (summary, statistics) in &containers {
+        let id = summary.container.as_str();
+        if query.container_id.as_deref().is_none_or(|requested| requested == id) {
+            let mut entry = summary.entry(statistics);
+            entry["container_id"] = json!(id);
+            entry["status"] = as_json(&summary.status());
+            entries.push(entry);
         }
-        Err(status) => error_response(&status),
     }
+    Ok(Json(entries).into_response())
 }
 
 /// Serves `/monitor/statistics`, which omits the container status.
-pub(super) async fn statistics_page(State(api): State<Api>) -> Response {
-    let to_json = |(summary, statistics): &(ContainerSummary, v1::ResourceStatistics)| summary.entry(statistics);
-    match api.containers().await {
-        Ok(containers) => Json(containers.iter().map(to_json).collect::<Vec<_>>()).into_response(),
-        Err(status) => error_response(&status),
-    }
+pub(super) async fn statistics_page(State(api): State<Api>) -> Reply {
+    let containers = api.containers().await.map_err(error_response)?;
+    let entries = containers.iter().map(|(summary, statistics)| summary.entry(statistics));
+    Ok(Json(entries.collect::<Vec<_>>()).into_response())
 }
 
 /// Converts a v1 message to JSON.

@@ -20,7 +20,7 @@ use proffer_shim::record::Acknowledgement;
 use serde_json::json;
 use tonic::Status;
 
-use super::{Api, blocking, error_response};
+use super::{Api, Reply, blocking, error_response};
 use crate::core::Core;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
@@ -61,14 +61,12 @@ impl QueryParameters {
     }
 }
 
-pub(super) async fn browse(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    match with_sandbox(&api, parameters.path, files::list).await {
-        Ok(files) => Json(files.iter().map(entry_json).collect::<Vec<_>>()).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn browse(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+    let files = with_sandbox(&api, parameters.path, files::list).await?;
+    Ok(Json(files.iter().map(entry_json).collect::<Vec<_>>()).into_response())
 }
 
-pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let size_only = parameters.offset.is_some_and(|offset| offset < 0);
     let (offset, length) = (parameters.offset().unwrap_or(0), parameters.length());
     let read = move |layout: &Layout, path: &str| match size_only {
@@ -78,25 +76,15 @@ pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryP
         }
         false => Ok((offset, files::read(layout, path, offset, length)?.data)),
     };
-    match with_sandbox(&api, parameters.path, read).await {
-        Ok((offset, data)) => Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response(),
-        Err(response) => response,
-    }
+    let (offset, data) = with_sandbox(&api, parameters.path, read).await?;
+    Ok(Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response())
 }
 
 /// Serves the mapping from virtual paths to sandbox directories.
-pub(super) async fn debug(State(api): State<Api>) -> Response {
-    match api.inspect(sandboxes).await {
-        Ok(found) => {
-            let directory = |(path, sandbox): (String, Result<PathBuf, InvalidId>)| Some((path, sandbox.ok()?));
-            let layout = &api.launcher.layout;
-            let found = found
-                .into_iter()
-                .map(|sandbox| (sandbox.virtual_path(), sandbox.directory(layout)));
-            Json(found.filter_map(directory).collect::<BTreeMap<_, _>>()).into_response()
-        }
-        Err(status) => error_response(&status),
-    }
+pub(super) async fn debug(State(api): State<Api>) -> Reply {
+    let sandboxes = api.inspect(sandboxes).await.map_err(error_response)?;
+    let entry = |sandbox: &Sandbox| Some((sandbox.virtual_path(), sandbox.directory(&api.launcher.layout).ok()?));
+    Ok(Json(sandboxes.iter().filter_map(entry).collect::<BTreeMap<_, _>>()).into_response())
 }
 
 /// The sandbox of an executor or a command task.
@@ -108,12 +96,16 @@ pub(super) struct Sandbox {
 }
 
 impl Sandbox {
+    pub(super) fn new(framework: &str, executor: &str, container: &ContainerId) -> Self {
+        Self {
+            framework: framework.to_owned(),
+            executor: executor.to_owned(),
+            container: container.clone(),
+        }
+    }
+
     pub(super) fn virtual_path(&self) -> String {
-        let Sandbox {
-            framework,
-            executor,
-            container,
-        } = self;
+        let (framework, executor, container) = (&self.framework, &self.executor, &self.container);
         format!("/frameworks/{framework}/executors/{executor}/runs/{container}")
     }
 
@@ -125,20 +117,14 @@ impl Sandbox {
 /// Lists the sandboxes of all tasks and executors that the core knows.
 fn sandboxes(core: &Core) -> Vec<Sandbox> {
     let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
-    let commands = commands.map(|(name, task)| Sandbox {
-        framework: name.framework.clone(),
-        executor: name.task.clone(),
-        container: task.container.clone(),
-    });
-    let executors = core.executors().map(|(name, executor)| Sandbox {
-        framework: name.framework.clone(),
-        executor: name.executor.clone(),
-        container: executor.container.clone(),
-    });
+    let commands = commands.map(|(name, task)| Sandbox::new(&name.framework, &name.task, &task.container));
+    let executors = core
+        .executors()
+        .map(|(name, executor)| Sandbox::new(&name.framework, &name.executor, &executor.container));
     commands.chain(executors).collect()
 }
 
-pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let name = parameters.path.rsplit('/').next().unwrap_or_default();
     let safe_name: String = name
         .chars()
@@ -149,18 +135,12 @@ pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<Qu
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    match FileStream::open(api, parameters, false).await {
-        Ok(file_stream) => (headers, file_stream.body()).into_response(),
-        Err(response) => response,
-    }
+    Ok((headers, FileStream::open(api, parameters, false).await?.body()).into_response())
 }
 
-pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
-    match FileStream::open(api, parameters, true).await {
-        Ok(file_stream) => (headers, file_stream.body()).into_response(),
-        Err(response) => response,
-    }
+    Ok((headers, FileStream::open(api, parameters, true).await?.body()).into_response())
 }
 
 /// Records that the reader of an attached task has received `stdout` or `stderr` up to the offset, and renews its
@@ -178,7 +158,7 @@ pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query
     let containerizer = &api.launcher.containerizer;
     match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => error_response(&Status::internal(with_causes(&error))),
+        Err(error) => error_response(Status::internal(with_causes(&error))),
     }
 }
 
@@ -331,7 +311,7 @@ async fn with_sandbox<T: Send + 'static>(
     let result = blocking(move || launcher.with_sandbox_mounted(&path, |layout| work(layout, &path)))
         .await
         .and_then(|result| result.map_err(status));
-    result.map_err(|status| error_response(&status))
+    result.map_err(error_response)
 }
 
 pub(super) fn status(error: files::Error) -> Status {

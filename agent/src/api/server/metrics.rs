@@ -4,31 +4,22 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState;
 use proffer_units::unix_time;
 use tonic::Status;
 
-use super::{Api, blocking, error_response};
+use super::{Api, Reply, blocking, error_response};
+use crate::core::Core;
 use crate::core::executors::Phase;
-use crate::core::{Core, ResourceShare};
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc;
 
-pub(super) async fn snapshot(State(api): State<Api>) -> Response {
-    match api.metrics().await {
-        Ok(metrics) => {
-            let metrics = metrics.into_iter();
-            Json(
-                metrics
-                    .map(|metric| (metric.name, metric.value))
-                    .collect::<BTreeMap<_, _>>(),
-            )
-            .into_response()
-        }
-        Err(status) => error_response(&status),
-    }
+pub(super) async fn snapshot(State(api): State<Api>) -> Reply {
+    let metrics = api.metrics().await.map_err(error_response)?.into_iter();
+    let values: BTreeMap<_, _> = metrics.map(|metric| (metric.name, metric.value)).collect();
+    Ok(Json(values).into_response())
 }
 
 /// The resources that have metrics.
@@ -59,10 +50,7 @@ impl CoreMetrics {
         let mut allocated = Vec::new();
         for (_, task) in core.tasks().filter(|(_, task)| task.is_alive()) {
             *tasks.entry(task.latest).or_default() += 1;
-            allocated.push(ResourceShare {
-                resources: task.info.resources.clone(),
-                ..ResourceShare::default()
-            });
+            allocated.push(&task.info.resources);
             if task.executor.is_none() {
                 let phase_index = match task.phase {
                     crate::core::Phase::Running { .. } => 1,
@@ -73,10 +61,7 @@ impl CoreMetrics {
             }
         }
         for (_, executor) in core.executors() {
-            allocated.push(ResourceShare {
-                resources: executor.info.resources.clone(),
-                ..ResourceShare::default()
-            });
+            allocated.push(&executor.info.resources);
             let phase_index = match executor.phase {
                 Phase::Pod => 1,
                 Phase::Terminating(_) => 2,
@@ -87,7 +72,7 @@ impl CoreMetrics {
         }
         let total = core.agent_info().resources;
         let amounts = RESOURCES.map(|name| {
-            let allocated = allocated.iter().map(|part| amount(&part.resources, name)).sum();
+            let allocated = allocated.iter().map(|resources| amount(resources, name)).sum();
             (name, (amount(&total, name), allocated))
         });
         Self {

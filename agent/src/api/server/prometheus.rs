@@ -2,27 +2,23 @@
 
 use axum::extract::State;
 use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use proffer_http::metrics::{CONTENT_TYPE, Page, process};
 use proffer_proto::v1::TaskState;
 use tonic::Status;
 
 use super::metrics::CoreMetrics;
-use super::{Api, blocking, error_response};
+use super::{Api, Reply, blocking, error_response};
 use crate::launch::launcher::LaunchMetrics;
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc::{self, DiskSpace};
 
-pub(super) async fn page(State(api): State<Api>) -> Response {
-    match api.metrics_snapshot().await {
-        Ok(snapshot) => {
-            let mut page = Page::default();
-            snapshot.write(&mut page, &api.launcher.launches);
-            process::write(&mut page);
-            ([(header::CONTENT_TYPE, CONTENT_TYPE)], String::from(page)).into_response()
-        }
-        Err(status) => error_response(&status),
-    }
+pub(super) async fn page(State(api): State<Api>) -> Reply {
+    let snapshot = api.metrics_snapshot().await.map_err(error_response)?;
+    let mut page = Page::default();
+    snapshot.write(&mut page, &api.launcher.launches);
+    process::write(&mut page);
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], String::from(page)).into_response())
 }
 
 #[derive(Default)]

@@ -17,22 +17,18 @@ use super::authorization::CallerPermissions;
 use super::containers::as_json;
 use super::files::Sandbox;
 use super::health::numeric_version;
-use super::{Api, error_response};
+use super::{Api, Reply, error_response};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::monitor::usage::allocation_role;
 
-pub(super) async fn page(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Response {
-    match api.inspect(StateSnapshot::collect).await {
-        Ok(snapshot) => {
-            let mut value = snapshot.to_json(&api);
-            // This endpoint needs only `list`, but the flags need `operate`.
-            if matches!(permissions, CallerPermissions::ScopedToken(_)) {
-                value["flags"] = json!({});
-            }
-            Json(value).into_response()
-        }
-        Err(status) => error_response(&status),
+pub(super) async fn page(State(api): State<Api>, Extension(permissions): Extension<CallerPermissions>) -> Reply {
+    let snapshot = api.inspect(StateSnapshot::collect).await.map_err(error_response)?;
+    let mut value = snapshot.to_json(&api);
+    // This endpoint needs only `list`, but the flags need `operate`.
+    if matches!(permissions, CallerPermissions::ScopedToken(_)) {
+        value["flags"] = json!({});
     }
+    Ok(Json(value).into_response())
 }
 
 pub(super) async fn flags_page(State(api): State<Api>) -> Response {
@@ -67,11 +63,7 @@ struct Executor {
 impl StateSnapshot {
     fn collect(core: &Core) -> Self {
         let custom_executors = core.executors().map(|(name, executor)| {
-            let sandbox = Sandbox {
-                framework: name.framework.clone(),
-                executor: name.executor.clone(),
-                container: executor.container.clone(),
-            };
+            let sandbox = Sandbox::new(&name.framework, &name.executor, &executor.container);
             let info = &executor.info;
             let mut value = Executor::new(sandbox, info.name().to_owned());
             #[allow(deprecated, reason = "tools of Mesos read it")]
@@ -89,11 +81,7 @@ impl StateSnapshot {
         });
         let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
         let commands = commands.map(|(name, task)| {
-            let sandbox = Sandbox {
-                framework: name.framework.clone(),
-                executor: name.task.clone(),
-                container: task.container.clone(),
-            };
+            let sandbox = Sandbox::new(&name.framework, &name.task, &task.container);
             let mut value = Executor::new(sandbox, format!("Command Executor (Task: {})", name.task));
             value.source.clone_from(&name.task);
             value.add(name, task);
@@ -107,12 +95,8 @@ impl StateSnapshot {
     }
 
     fn to_json(&self, api: &Api) -> Value {
-        let StateSnapshot {
-            agent,
-            frameworks,
-            executors,
-        } = self;
-        let allocated = executors.iter().flat_map(Executor::resources);
+        let agent = &self.agent;
+        let allocated = self.executors.iter().flat_map(Executor::resources);
         let allocated: Vec<v1::Resource> = allocated.cloned().collect();
         let (unreserved, reserved) = split_by_role(&agent.resources);
         let (unreserved_allocated, reserved_allocated) = split_by_role(&allocated);
@@ -142,7 +126,7 @@ impl StateSnapshot {
             "reserved_resources_allocated": sum_by_role(&reserved_allocated),
             "attributes": attributes(&agent.attributes),
             "flags": flags(api),
-            "frameworks": frameworks.iter().map(|framework| self.framework(framework)).collect::<Vec<_>>(),
+            "frameworks": self.frameworks.iter().map(|framework| self.framework(framework)).collect::<Vec<_>>(),
             "completed_frameworks": [],
         })
     }

@@ -57,7 +57,7 @@ pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Cal
     };
     let outbound = match api.stream(call).await {
         Ok(outbound) => outbound,
-        Err(status) => return error_response(&status),
+        Err(status) => return error_response(status),
     };
     let frames = ReceiverStream::new(outbound)
         .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
@@ -94,7 +94,7 @@ pub(super) async fn handle_http_input(
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
     };
     if let Err(status) = api.authorize(permissions, &input_call()).await {
-        return error_response(&status);
+        return error_response(status);
     }
     let calls = records(body.into_data_stream()).map(move |record| {
         let call = encoding.decode::<Call>(record?);
@@ -102,7 +102,7 @@ pub(super) async fn handle_http_input(
     });
     match api.open_input(permissions, Box::pin(calls)).await {
         Ok(()) => StatusCode::OK.into_response(),
-        Err(status) => error_response(&status),
+        Err(status) => error_response(status),
     }
 }
 

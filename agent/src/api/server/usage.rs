@@ -2,11 +2,11 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use serde_json::{Value, json};
 
 use super::containers::ContainerSummary;
-use super::{Api, error_response};
+use super::{Api, Reply, error_response};
 
 /// Selects the task whose whole history is returned. Otherwise each container has only its latest point.
 #[derive(Debug, Default, serde::Deserialize)]
@@ -24,11 +24,8 @@ impl QueryParameters {
     }
 }
 
-pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
-    let running = match api.running().await {
-        Ok(running) => running,
-        Err(status) => return error_response(&status),
-    };
+pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+    let running = api.running().await.map_err(error_response)?;
     let history = api.usage_sampler.history();
     let selected = running.iter().filter(|summary| parameters.matches(summary));
     let containers = selected.filter_map(|summary| {
@@ -45,5 +42,6 @@ pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryP
         }))
     });
     let containers: Vec<Value> = containers.collect();
-    Json(json!({ "together": history.total, "pressure": history.pressure, "containers": containers })).into_response()
+    let body = json!({ "together": history.total, "pressure": history.pressure, "containers": containers });
+    Ok(Json(body).into_response())
 }

@@ -9,8 +9,8 @@ use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
 use super::Session;
-use super::channel::Channel;
 use super::task_input::TaskInput;
+use crate::container::channel::Channel;
 use crate::launch::task_spec::window;
 use crate::spec::WindowSize;
 

@@ -9,7 +9,6 @@
 //! pipe.
 
 pub(crate) mod agent_token;
-mod channel;
 mod follow;
 mod input;
 mod output;
@@ -25,11 +24,11 @@ use proffer_proto::v1::agent::{ProcessIo, call};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 
+use crate::container::channel::Channel;
 use crate::container::containerizer::{ExecProcess, Streams};
 use crate::core::ResourceShare;
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
-use channel::Channel;
 
 pub(crate) use follow::follow;
 pub(crate) use input::Input;

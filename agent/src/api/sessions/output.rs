@@ -5,8 +5,8 @@ use std::time::Duration;
 use proffer_proto::v1::agent::process_io::data;
 use tokio::sync::mpsc;
 
-use super::channel::Channel;
 use super::{Sender, Session, wire};
+use crate::container::channel::Channel;
 
 /// The size limit of a message.
 const CHUNK_BYTES: usize = 16 << 10;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::channel::Channel;
 use super::input::{Input, Reader};
+use crate::container::channel::Channel;
 use crate::container::containerizer::{Console, Containerizer};
 use crate::spec::{ContainerId, WindowSize};
 

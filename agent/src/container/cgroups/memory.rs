@@ -168,7 +168,7 @@ impl Controller for Memory {
     }
 }
 
-/// Parses `memory.parse_stat` of either version.
+/// Parses `memory.stat` of either version.
 fn parse_stat(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let field = match key {

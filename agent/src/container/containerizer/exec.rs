@@ -68,7 +68,7 @@ impl ExecProcess {
     /// Signals the program's process group. `SIGKILL` reaches all descendants. Succeeds if the program has exited.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         if signal == Signal::KILL.as_raw() {
-            terminate(&self.supervisor);
+            let _ = container::signal(&self.supervisor, Signal::TERM);
             return Ok(());
         }
         let Some(main) = self.main.as_ref().filter(|_| self.exit_receiver.borrow().is_none()) else {
@@ -95,7 +95,7 @@ impl ExecProcess {
 impl Drop for ExecProcess {
     fn drop(&mut self) {
         if self.exit_receiver.borrow().is_none() {
-            terminate(&self.supervisor);
+            let _ = container::signal(&self.supervisor, Signal::TERM);
         }
     }
 }
@@ -385,9 +385,4 @@ pub(super) fn resize(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {
         ws_ypixel: 0,
     };
     Ok(rustix::termios::tcsetwinsize(terminal, size)?)
-}
-
-fn terminate(supervisor: &OwnedFd) {
-    // Fails harmlessly if it has exited.
-    let _ = rustix::process::pidfd_send_signal(supervisor, Signal::TERM);
 }

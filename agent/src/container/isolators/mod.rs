@@ -29,7 +29,7 @@ use crate::container::cgroups::{self, Cgroups, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
-pub(crate) use rlimits::raise_open_files;
+pub(crate) use rlimits::{RLIMITS, raise_open_files};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

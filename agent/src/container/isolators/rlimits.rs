@@ -17,7 +17,8 @@ const SYS_RESOURCE: u64 = 1 << 24;
 /// The system-wide ceiling of the open file limit.
 const OPEN_FILES_MAX: &str = "/proc/sys/fs/nr_open";
 
-const RESOURCES: [(&str, Resource); 16] = [
+/// The resource limits, by their names in the v1 API.
+pub(crate) const RLIMITS: [(&str, Resource); 16] = [
     ("RLMT_AS", Resource::As),
     ("RLMT_CORE", Resource::Core),
     ("RLMT_CPU", Resource::Cpu),
@@ -53,10 +54,7 @@ impl RlimitsIsolator {
     }
 
     fn check(&self, limit: &ResourceLimit) -> Result<(), String> {
-        let Some((name, resource)) = RESOURCES
-            .iter()
-            .find(|(_, resource)| *resource as u32 == limit.resource)
-        else {
+        let Some((name, resource)) = RLIMITS.iter().find(|(_, resource)| *resource as u32 == limit.resource) else {
             return Err(format!("{} is not a known resource limit", limit.resource));
         };
         if limit.soft > limit.hard {

@@ -184,35 +184,19 @@ pub(super) fn to_status(check: &v1::CheckInfo, outcome: ProbeOutcome) -> v1::Che
         r#type: check.r#type,
         ..Default::default()
     };
+    let (mut command, mut http, mut tcp, mut grpc) = <(Command, Http, Tcp, Grpc)>::default();
+    match outcome {
+        ProbeOutcome::ExitCode(code) => command.exit_code = Some(code),
+        ProbeOutcome::HttpStatus(code) => http.status_code = Some(code.into()),
+        ProbeOutcome::Connected(succeeded) => tcp.succeeded = Some(succeeded),
+        ProbeOutcome::Serving(serving) => grpc.serving = Some(serving),
+        ProbeOutcome::Nothing => {}
+    }
     match check.r#type() {
-        check_info::Type::Command => {
-            let exit_code = match outcome {
-                ProbeOutcome::ExitCode(code) => Some(code),
-                _ => None,
-            };
-            status.command = Some(Command { exit_code });
-        }
-        check_info::Type::Http => {
-            let status_code = match outcome {
-                ProbeOutcome::HttpStatus(code) => Some(code.into()),
-                _ => None,
-            };
-            status.http = Some(Http { status_code });
-        }
-        check_info::Type::Tcp => {
-            let succeeded = match outcome {
-                ProbeOutcome::Connected(succeeded) => Some(succeeded),
-                _ => None,
-            };
-            status.tcp = Some(Tcp { succeeded });
-        }
-        check_info::Type::Grpc => {
-            let serving = match outcome {
-                ProbeOutcome::Serving(serving) => Some(serving),
-                _ => None,
-            };
-            status.grpc = Some(Grpc { serving });
-        }
+        check_info::Type::Command => status.command = Some(command),
+        check_info::Type::Http => status.http = Some(http),
+        check_info::Type::Tcp => status.tcp = Some(tcp),
+        check_info::Type::Grpc => status.grpc = Some(grpc),
         check_info::Type::Unknown => {}
     }
     status

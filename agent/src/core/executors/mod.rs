@@ -215,16 +215,8 @@ impl Core {
             return;
         };
         let next = executor.next_deadline();
-        if next == executor.timer {
-            return;
-        }
-        if let Some(old) = executor.timer.take() {
-            self.timers.remove(&(old, Owner::Executor(name.clone())));
-        }
-        if let Some(new) = next {
-            self.timers.insert((new, Owner::Executor(name.clone())));
-        }
-        executor.timer = next;
+        let owner = || Owner::Executor(name.clone());
+        super::reschedule(&mut self.timers, &mut executor.timer, next, owner);
     }
 
     /// Returns the custom executor that runs in a container, with its synthetic task and the resources of the

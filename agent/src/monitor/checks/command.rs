@@ -1,12 +1,11 @@
 //! The command probe, which runs in the task's container. Its processes are killed when the check ends.
 
-use std::fs::File;
 use std::os::fd::OwnedFd;
 
 use proffer_proto::v1;
-use tokio::io::unix::AsyncFd;
 
 use super::{Output, Result};
+use crate::container::channel::Channel;
 use crate::container::containerizer::Streams;
 use crate::container::shell;
 use crate::core::checks::{CheckRequest, ProbeOutcome};
@@ -38,23 +37,11 @@ pub(super) async fn probe(
 }
 
 async fn read(stream: Option<OwnedFd>, output: &Output) {
-    let Some(stream) = stream else { return };
-    if rustix::io::ioctl_fionbio(&stream, true).is_err() {
-        return;
-    }
-    #[allow(
-        deprecated,
-        reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
-    )]
-    let Ok(stream) = AsyncFd::new(File::from(stream)) else {
+    let Some(Ok(channel)) = stream.map(Channel::new) else {
         return;
     };
     let mut buffer = [0; 4096];
-    while let Ok(mut ready) = stream.readable().await {
-        match ready.try_io(|stream| Ok(rustix::io::read(stream.get_ref(), &mut buffer)?)) {
-            Ok(Ok(length @ 1..)) => output.push(&buffer[..length]),
-            Ok(_eof) => return,
-            Err(_would_block) => {}
-        }
+    while let Ok(length @ 1..) = channel.read(&mut buffer).await {
+        output.push(&buffer[..length]);
     }
 }

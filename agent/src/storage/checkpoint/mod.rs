@@ -228,7 +228,7 @@ impl Shared {
             match appended {
                 Err(error) if error.is_full() => {
                     if attempts % FULL_LOG_INTERVAL == 0 {
-                        let error = describe_error(&error);
+                        let error = proffer_errors::with_causes(&error);
                         tracing::error!(
                             error,
                             "the disk is full: no task is started and no update is sent until there is space"
@@ -256,11 +256,6 @@ impl Shared {
         }
         Ok(())
     }
-}
-
-fn describe_error(error: &journal::Error) -> String {
-    let cause = std::error::Error::source(error);
-    cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
 /// Sets ext4's `TOPDIR` flag, which spreads the frameworks' directories over the disk. Allocating an inode is slow near

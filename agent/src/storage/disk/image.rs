@@ -16,9 +16,8 @@ mod template;
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -26,10 +25,11 @@ use proffer_images::checksum;
 
 use self::pool::ImagePool;
 use self::sizing::ImageSize;
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, create_plain, open_directory, unmount, with_parents};
+use super::{
+    BackEnd, Limit, Unusable, create_plain, ext4, is_mounted, is_writable, open_directory, unmount, with_parents,
+};
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
-const BLOCK_BYTES: u64 = 4096;
 const SUFFIX: &str = ".ext4";
 /// The suffix for the image of a pod's shared directory.
 const SHARED_SUFFIX: &str = ".shared";
@@ -113,11 +113,6 @@ impl SandboxImages {
         }
         Ok(())
     }
-
-    fn forget_read_mount(&self, sandbox: &Path) {
-        let mut read_mounts = self.read_mounts.lock();
-        read_mounts.retain(|path| path != sandbox);
-    }
 }
 
 impl BackEnd for SandboxImages {
@@ -126,22 +121,7 @@ impl BackEnd for SandboxImages {
     }
 
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
-        for directory in [&self.directory, self.pool.directory()] {
-            std::fs::DirBuilder::new()
-                .mode(0o700)
-                .recursive(true)
-                .create(directory)
-                .map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
-        }
-        let output = super::program("mkfs.ext4")
-            .arg("-V")
-            .output()
-            .map_err(|error| format!("disk images need mkfs.ext4 (package e2fsprogs): {error}"))?;
-        if !output.status.success() {
-            return Err(format!("mkfs.ext4 -V: {}", output.status));
-        }
-        let loop_control = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loop_control.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
+        ext4::probe(&[&self.directory, self.pool.directory()], &["mkfs.ext4"])?;
         self.remove_orphans(sandboxes)
             .map_err(|error| format!("failed to clean up {}: {error}", self.directory.display()))?;
         Ok("an ext4 image for each sandbox with a limit, enforced by the kernel".into())
@@ -184,11 +164,7 @@ impl BackEnd for SandboxImages {
     }
 
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
-        if !is_mounted(sandbox)? {
-            return Ok(None);
-        }
-        let status = rustix::fs::statvfs(sandbox)?;
-        Ok(Some((status.f_blocks - status.f_bfree) * status.f_frsize))
+        ext4::used(sandbox)
     }
 
     fn container_exited(&self, sandbox: &Path) {
@@ -223,20 +199,11 @@ impl BackEnd for SandboxImages {
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        self.forget_read_mount(sandbox);
+        self.read_mounts.lock().retain(|path| path != sandbox);
         unmount(sandbox)?;
         std::fs::remove_dir(sandbox)?;
         let image = self.image(sandbox);
-        // Other containers may still hold a copy of the mount, and with it the file. Punching a hole frees the space
-        // now.
-        let emptied = OpenOptions::new().write(true).open(&image).and_then(|file| {
-            let (length, flags) = (file.metadata()?.len(), rustix::fs::FallocateFlags::PUNCH_HOLE);
-            let flags = flags | rustix::fs::FallocateFlags::KEEP_SIZE;
-            Ok(rustix::fs::fallocate(&file, flags, 0, length)?)
-        });
-        if let Err(error) = emptied {
-            tracing::debug!(image = %image.display(), %error, "failed to free the space of a removed sandbox early");
-        }
+        ext4::free_space(&image);
         std::fs::remove_file(&image)
     }
 }

@@ -8,6 +8,7 @@
 
 mod btrfs;
 pub(crate) mod du;
+mod ext4;
 mod image;
 mod project_quota;
 pub(crate) mod remove;
@@ -18,7 +19,6 @@ use std::fmt;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::UnmountFlags;
@@ -228,7 +228,7 @@ impl Disk {
     /// # Errors
     /// The resize failed, and the limit is unchanged.
     pub fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
-        self.back_end_of(sandbox)
+        self.owner_of(sandbox)
             .map_or(Ok(()), |back_end| back_end.resize(sandbox, bytes))
     }
 
@@ -243,7 +243,10 @@ impl Disk {
 
     /// Creates a directory atomically, so that a crash cannot leave it without its limit.
     fn create_atomically(&self, directory: &Path, bytes: u64) -> io::Result<()> {
-        if self.chosen.is_some_and(|index| self.back_ends[index].creates_in_place()) {
+        if self
+            .chosen
+            .is_some_and(|index| self.back_ends[index].creates_in_place())
+        {
             return self.create(directory, Some(Limit::fixed(bytes)));
         }
         let temporary = directory.with_extension("making");
@@ -256,12 +259,13 @@ impl Disk {
 
     /// Returns a sandbox's usage, if that is known without a scan.
     pub fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
-        self.back_end_of(sandbox).map_or(Ok(None), |back_end| back_end.used(sandbox))
+        self.owner_of(sandbox)
+            .map_or(Ok(None), |back_end| back_end.used(sandbox))
     }
 
     /// Notifies the back end that the sandbox's container has exited.
     pub fn container_exited(&self, sandbox: &Path) {
-        if let Some(back_end) = self.back_end_of(sandbox) {
+        if let Some(back_end) = self.owner_of(sandbox) {
             back_end.container_exited(sandbox);
         }
     }
@@ -271,24 +275,25 @@ impl Disk {
     /// # Errors
     /// The disk is full.
     pub fn reserve(&self, volume: &Path) -> io::Result<()> {
-        self.back_end_of(volume).map_or(Ok(()), |back_end| back_end.reserve(volume))
+        self.owner_of(volume)
+            .map_or(Ok(()), |back_end| back_end.reserve(volume))
     }
 
     /// Unmounts a directory until the next [`Self::ensure`].
     pub fn release_mounts(&self, directory: &Path) -> io::Result<()> {
-        self.back_end_of(directory)
+        self.owner_of(directory)
             .map_or(Ok(()), |back_end| back_end.release_mounts(directory))
     }
 
     /// Makes a sandbox's files readable, by mounting its image if necessary.
     pub fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
-        self.back_end_of(sandbox)
+        self.owner_of(sandbox)
             .map_or(Ok(()), |back_end| back_end.mount_for_reading(sandbox))
     }
 
     /// Removes a sandbox and its contents.
     pub fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        match self.back_end_of(sandbox) {
+        match self.owner_of(sandbox) {
             Some(back_end) => back_end.remove(sandbox),
             None => remove::remove(sandbox),
         }
@@ -296,10 +301,10 @@ impl Disk {
 
     /// Returns true if a back end enforces the directory's limit. Otherwise it must be scanned.
     pub(crate) fn is_limited(&self, directory: &Path) -> bool {
-        self.back_end_of(directory).is_some()
+        self.owner_of(directory).is_some()
     }
 
-    fn back_end_of(&self, sandbox: &Path) -> Option<&dyn BackEnd> {
+    fn owner_of(&self, sandbox: &Path) -> Option<&dyn BackEnd> {
         let found = self.back_ends.iter().find(|back_end| back_end.owns(sandbox));
         found.map(AsRef::as_ref)
     }
@@ -320,15 +325,6 @@ fn with_parents(sandbox: &Path, create: impl Fn() -> io::Result<()>) -> io::Resu
 fn create_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
-}
-
-/// Returns a command from e2fsprogs, which is not always in a service's `PATH`.
-fn program(name: &str) -> Command {
-    let mut command = Command::new(name);
-    command
-        .env("PATH", "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin:/bin")
-        .stdin(Stdio::null());
-    command
 }
 
 fn open_directory(path: &Path) -> io::Result<std::os::fd::OwnedFd> {

@@ -17,20 +17,15 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate};
+use rustix::fs::{CWD, FallocateFlags, Mode, OFlags, fallocate};
 use rustix::mount::{MoveMountFlags, move_mount};
 
+use super::ext4::{self, BLOCK_BYTES, run, tool};
 use super::image::loop_mount::{self, MountDurability};
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, create_plain, program, shared_mount, unmount};
+use super::{BackEnd, Limit, Unusable, create_plain, is_mounted, is_writable, shared_mount, unmount};
 
-const BLOCK_BYTES: u64 = 4096;
-/// The usual bytes-per-inode ratio.
-const BYTES_PER_INODE: u64 = 16 << 10;
-const INODES_MIN: u64 = 1024;
-const INODE_BYTES: u64 = 256;
 /// The smallest journal that ext4 allows.
 const JOURNAL_BYTES: u64 = 4 << 20;
 /// An image shrinks only if that frees at least this much. Some slack remains, because resize2fs(8) may drop the last
@@ -83,14 +78,7 @@ impl BackEnd for VolumeImages {
     }
 
     fn probe(&self, _: &Path) -> Result<String, Unusable> {
-        let created = DirBuilder::new().mode(0o700).recursive(true).create(&self.directory);
-        created.map_err(|error| format!("failed to create {}: {error}", self.directory.display()))?;
-        for name in ["mkfs.ext4", "e2fsck"] {
-            run(program(name).arg("-V"), name, &[0])
-                .map_err(|error| format!("disk images need {name} (package e2fsprogs): {error}"))?;
-        }
-        let loop_control = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loop_control.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
+        ext4::probe(&[&self.directory], &["mkfs.ext4", "e2fsck"])?;
         Ok("an ext4 image for each volume, enforced by the kernel".into())
     }
 
@@ -176,11 +164,7 @@ impl BackEnd for VolumeImages {
     }
 
     fn used(&self, volume: &Path) -> io::Result<Option<u64>> {
-        if !is_mounted(volume)? {
-            return Ok(None);
-        }
-        let status = rustix::fs::statvfs(volume)?;
-        Ok(Some((status.f_blocks - status.f_bfree) * status.f_frsize))
+        ext4::used(volume)
     }
 
     fn remove(&self, volume: &Path) -> io::Result<()> {
@@ -189,15 +173,7 @@ impl BackEnd for VolumeImages {
             _ => {}
         }
         let image = self.image(volume);
-        // Other containers may still hold a copy of the mount, and with it the file. Punching a hole frees the space
-        // now.
-        let emptied = OpenOptions::new().write(true).open(&image).and_then(|file| {
-            let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            Ok(fallocate(&file, flags, 0, file.metadata()?.len())?)
-        });
-        if let Err(error) = emptied {
-            tracing::debug!(image = %image.display(), %error, "failed to free the space of a removed volume early");
-        }
+        ext4::free_space(&image);
         shared_mount::release(&self.volumes);
         self.remove_image(&image)
     }
@@ -219,7 +195,9 @@ fn create_image(image: &Path, bytes: u64) -> io::Result<()> {
     let create = || {
         let file = options.open(&temporary)?;
         extend_file(&file, length(bytes))?;
-        format_image(&temporary, inodes(bytes))?;
+        let journal = format!("size={}", JOURNAL_BYTES >> 20);
+        let features = ["-O", "has_journal,^resize_inode", "-J", &journal];
+        ext4::format(&temporary, ext4::inodes(bytes), &features)?;
         std::fs::write(overhead_file(image), measure_overhead(&file)?.to_string())?;
         file.sync_all()?;
         std::fs::rename(&temporary, image)
@@ -247,11 +225,7 @@ fn reserve(image: &File, length: u64) -> io::Result<()> {
 /// Empties a new file system and returns its overhead.
 fn measure_overhead(image: &File) -> io::Result<u64> {
     let (mount, _) = loop_mount::detached(image, MountDurability::Durable)?;
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let root = rustix::fs::openat(&mount, c".", flags, Mode::empty())?;
-    let _ = rustix::fs::unlinkat(&root, c"lost+found", AtFlags::REMOVEDIR);
-    rustix::fs::fchmod(&root, Mode::from_raw_mode(0o700))?;
-    let status = rustix::fs::fstatvfs(&root)?;
+    let status = rustix::fs::fstatvfs(ext4::prepare_root(&mount)?)?;
     Ok((status.f_blocks - status.f_bfree) * status.f_frsize)
 }
 
@@ -259,15 +233,10 @@ fn measure_overhead(image: &File) -> io::Result<u64> {
 /// the caller.
 fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
     let (mount, number) = mount_detached(image)?;
-    let root = rustix::fs::openat(
-        &mount,
-        c".",
-        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?;
-    let status = rustix::fs::fstatvfs(&root)?;
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let status = rustix::fs::fstatvfs(rustix::fs::openat(&mount, c".", flags, Mode::empty())?)?;
     let total = (status.f_blocks * status.f_frsize).saturating_sub(overhead(image));
-    drop(root);
+
     if bytes > 0 {
         reserve_surplus(number, total.checked_sub(rounded(bytes)).ok_or_else(too_small)?)?;
     }
@@ -324,8 +293,8 @@ fn grow(image: &Path, bytes: u64) -> io::Result<()> {
         return Err(error);
     }
     // Exit code 1 means that errors were repaired.
-    run(program("e2fsck").args(["-f", "-p"]).arg(image), "e2fsck", &[0, 1])?;
-    run(program("resize2fs").arg("-f").arg(image), "resize2fs", &[0])?;
+    run(tool("e2fsck").args(["-f", "-p"]).arg(image), &[0, 1])?;
+    run(tool("resize2fs").arg("-f").arg(image), &[0])?;
     file.sync_all()
 }
 
@@ -333,9 +302,9 @@ fn grow(image: &Path, bytes: u64) -> io::Result<()> {
 fn shrink(image: &Path, reduction: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(image)?;
     let length = (file.metadata()?.len().saturating_sub(reduction)).next_multiple_of(BLOCK_BYTES);
-    run(program("e2fsck").args(["-f", "-p"]).arg(image), "e2fsck", &[0, 1])?;
+    run(tool("e2fsck").args(["-f", "-p"]).arg(image), &[0, 1])?;
     let blocks = (length / BLOCK_BYTES).to_string();
-    run(program("resize2fs").arg(image).arg(blocks), "resize2fs", &[0])?;
+    run(tool("resize2fs").arg(image).arg(blocks), &[0])?;
     file.set_len(length)?;
     file.sync_all()
 }
@@ -345,7 +314,7 @@ fn repair_if_needed(image: &Path) -> io::Result<()> {
     if device_of(image)?.is_some() {
         return Ok(());
     }
-    if let Err(error) = run(program("e2fsck").arg("-p").arg(image), "e2fsck", &[0, 1]) {
+    if let Err(error) = run(tool("e2fsck").arg("-p").arg(image), &[0, 1]) {
         tracing::error!(image = %image.display(), %error, "the file system of a volume is damaged");
     }
     Ok(())
@@ -400,14 +369,9 @@ fn rounded(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES)
 }
 
-fn inodes(bytes: u64) -> u64 {
-    (bytes / BYTES_PER_INODE).max(INODES_MIN)
-}
-
-/// Returns the image size for a limit, including inode tables, block bitmaps, superblock copies and the journal.
+/// Returns the image size for a limit, including the journal.
 fn length(bytes: u64) -> u64 {
-    let metadata_bytes = inodes(bytes) * INODE_BYTES + bytes / 1024 + (4 << 20) + JOURNAL_BYTES;
-    rounded(bytes + metadata_bytes)
+    ext4::image_bytes(bytes, ext4::inodes(bytes)) + JOURNAL_BYTES
 }
 
 /// Returns the file that stores the overhead of the empty file system.
@@ -418,25 +382,4 @@ fn overhead_file(image: &Path) -> PathBuf {
 /// Returns the temporary name of an incomplete image.
 fn temporary_path(image: &Path) -> PathBuf {
     image.with_extension("making")
-}
-
-fn run(command: &mut Command, name: &str, successes: &[i32]) -> io::Result<()> {
-    let output = command.output()?;
-    if output.status.code().is_some_and(|code| successes.contains(&code)) {
-        return Ok(());
-    }
-    let text = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("{name}: {}: {}", output.status, text.trim())))
-}
-
-fn format_image(image: &Path, inodes: u64) -> io::Result<()> {
-    let journal = format!("size={}", JOURNAL_BYTES >> 20);
-    let mut command = program("mkfs.ext4");
-    command
-        .args(["-q", "-F", "-b", "4096", "-m", "0"])
-        .args(["-I", &INODE_BYTES.to_string(), "-N", &inodes.to_string()])
-        .args(["-O", "has_journal,^resize_inode", "-J", &journal])
-        .args(["-E", "lazy_itable_init=1,nodiscard,root_owner=0:0"])
-        .arg(image);
-    run(&mut command, "mkfs.ext4", &[0])
 }

@@ -99,16 +99,13 @@ impl Cache {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            match name.strip_suffix(METADATA_SUFFIX) {
-                Some(key) => match load_entry(&directory.join(key), &path) {
-                    Some(entry) => drop(state.entries.insert(key.to_owned(), entry)),
-                    None => drop(fs::remove_file(&path)),
-                },
-                None if name.starts_with(PART_PREFIX) || !metadata_path(&path).exists() => drop(fs::remove_file(&path)),
-                None => {}
+            if let Some(key) = name.strip_suffix(METADATA_SUFFIX)
+                && let Some(entry) = load_entry(&directory.join(key), &path)
+            {
+                state.entries.insert(key.to_owned(), entry);
             }
         }
-        // Removes files whose metadata was invalid.
+        // Removes partial downloads, and files whose metadata is missing or invalid.
         for entry in fs::read_dir(directory)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if !state
@@ -151,14 +148,14 @@ impl Cache {
         {
             return Ok(entry.touch());
         }
-        let cached_version = state.entries.get(&key).map(|entry| Arc::clone(&entry.content));
+        let cached = state.entries.get(&key).map(|entry| Arc::clone(&entry.content));
         let download = Arc::new(SharedDownload::default());
         state.in_flight.insert(key.clone(), Arc::clone(&download));
         state.last_part_number += 1;
         let part = self.directory.join(format!("{PART_PREFIX}{}", state.last_part_number));
         drop(state);
 
-        let result = self.fill(uri, &key, &part, cached_version.as_ref(), fill);
+        let result = self.fill(uri, &key, &part, cached.as_ref(), fill);
         if result.is_err() {
             let _ = fs::remove_file(&part);
         }
@@ -172,17 +169,9 @@ impl Cache {
     /// Removes a damaged or stale entry.
     pub(super) fn discard(&self, content: &Content) {
         let mut state = self.state.lock();
-        let key = state
-            .entries
-            .iter()
-            .find(|(_, entry)| entry.content.path == content.path)
-            .map(|(key, _)| key.clone());
-        if let Some(key) = key.filter(|key| {
-            state
-                .entries
-                .get(key)
-                .is_some_and(|entry| entry.content.info == content.info)
-        }) {
+        let is_same = |entry: &CacheEntry| entry.content.path == content.path && entry.content.info == content.info;
+        let found = state.entries.iter().find(|(_, entry)| is_same(entry));
+        if let Some(key) = found.map(|(key, _)| key.clone()) {
             self.remove(&mut state, &key);
         }
     }
@@ -218,7 +207,7 @@ impl Cache {
         uri: &str,
         key: &str,
         part: &Path,
-        cached_version: Option<&Arc<Content>>,
+        cached: Option<&Arc<Content>>,
         fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let failed =
@@ -229,14 +218,14 @@ impl Cache {
             .mode(0o600)
             .open(part)
             .map_err(failed)?;
-        let downloaded = fill(&mut file, cached_version.map(|cached_version| &cached_version.info.version))?;
+        let downloaded = fill(&mut file, cached.map(|content| &content.info.version))?;
         let Some(downloaded) = downloaded else {
             let _ = fs::remove_file(part);
             let mut state = self.state.lock();
             return match state.entries.get_mut(key) {
                 Some(entry) => Ok(entry.touch()),
                 // Evicted in the meantime, but this call still holds it.
-                None => cached_version
+                None => cached
                     .cloned()
                     .ok_or_else(|| "the server responded with 304 Not Modified, but nothing is cached".into()),
             };
@@ -439,8 +428,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
         drop(cache.get("a", None, &|| true, give("old")).unwrap());
-        let same = cache.get("a", None, &|| true, |_, cached_version| {
-            assert_eq!(cached_version.unwrap().etag.as_deref(), Some("\"1\""));
+        let same = cache.get("a", None, &|| true, |_, cached| {
+            assert_eq!(cached.unwrap().etag.as_deref(), Some("\"1\""));
             Ok(None)
         });
         assert_eq!(read(&same.unwrap()), "old");
@@ -457,9 +446,9 @@ mod tests {
             for _ in 0..8 {
                 scope.spawn(|| {
                     waiting.wait();
-                    let content = cache.get("a", Some("s"), &|| true, |file, cached_version| {
+                    let content = cache.get("a", Some("s"), &|| true, |file, cached| {
                         downloads.fetch_add(1, Ordering::Relaxed);
-                        give("content")(file, cached_version)
+                        give("content")(file, cached)
                     });
                     assert_eq!(read(&content.unwrap()), "content");
                 });

@@ -69,7 +69,12 @@ pub(super) async fn download(
     loop {
         let bytes_before = part.bytes;
         let headers = request_headers(&part, download_request.cached_version);
-        let request = downloader.request(&Method::GET, download_request.url, &headers, download_request.allow_http_redirects);
+        let request = downloader.request(
+            &Method::GET,
+            download_request.url,
+            &headers,
+            download_request.allow_http_redirects,
+        );
         let outcome = match request.await {
             Ok(response) => receive(response, &mut part, download_request.bytes_max, progress).await,
             Err(error) => Err(error),
@@ -109,10 +114,13 @@ fn request_headers(part: &PartialDownload<'_>, cached_version: Option<&Version>)
             set(header::IF_RANGE, Some(validator));
         }
         _ => {
-            set(header::IF_NONE_MATCH, cached_version.and_then(|cached_version| cached_version.etag.as_deref()));
+            set(
+                header::IF_NONE_MATCH,
+                cached_version.and_then(|cached| cached.etag.as_deref()),
+            );
             set(
                 header::IF_MODIFIED_SINCE,
-                cached_version.and_then(|cached_version| cached_version.last_modified.as_deref()),
+                cached_version.and_then(|cached| cached.last_modified.as_deref()),
             );
         }
     }

@@ -17,10 +17,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 use proffer_images::checksum::{self, Checksum};
-use proffer_images::transport::{self, Proxies};
+use proffer_images::transport;
 use proffer_proto::v1::command_info::Uri;
 use proffer_units::format_bytes;
 use tokio::runtime::Handle;
@@ -28,7 +27,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::artifact::Source;
 use self::cache::{Cache, Content};
-use self::download::{Downloaded, DownloadRequest, Version};
+use self::download::{DownloadRequest, Downloaded, Version};
 use self::unpack::Budget;
 use crate::spec::User;
 use crate::storage::confined_path::Destination;
@@ -43,13 +42,7 @@ pub(crate) struct Settings {
     pub(crate) cache_bytes: u64,
     /// The limit on a task's artifacts, after extraction.
     pub(crate) bytes_max: u64,
-    /// The timeout for a server that sends nothing.
-    pub(crate) stall: Duration,
-    /// The first retry delay. It quadruples with each retry.
-    pub(crate) pause: Duration,
-    /// The CA certificates to trust instead of the host's.
-    pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) proxies: Proxies,
+    pub(crate) connection: transport::Settings,
     /// The maximum number of tasks that fetch at once.
     pub(crate) parallel: usize,
 }
@@ -57,7 +50,6 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     settings: Settings,
-    connection: transport::Settings,
     cache: Cache,
     permits: Arc<Semaphore>,
     counters: Counters,
@@ -118,13 +110,6 @@ struct TaskFetch<'a> {
 impl Fetcher {
     pub(crate) fn open(settings: Settings) -> io::Result<Self> {
         Ok(Fetcher {
-            connection: transport::Settings {
-                ca_file: settings.ca_file.clone(),
-                added_ca_file: None,
-                proxies: settings.proxies.clone(),
-                stall: settings.stall,
-                pause: settings.pause,
-            },
             cache: Cache::open(&settings.directory, settings.cache_bytes)?,
             permits: Arc::new(Semaphore::new(settings.parallel)),
             counters: Counters::default(),
@@ -197,10 +182,10 @@ impl TaskFetch<'_> {
     fn fetch_artifact(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
         self.progress.log("fetching");
         match &artifact.source {
-            Source::Remote(url) if artifact.cache => self.fetch_through_cache(artifact, url, budget),
+            Source::Remote(url) if artifact.cache => self.fetch_cached(artifact, url, budget),
             source => {
                 let (mut file, staged) = self.stage(artifact)?;
-                let checksum_found = match source {
+                let actual = match source {
                     Source::Local(path) => self.copy_local(path, &mut file, budget)?,
                     Source::Remote(url) => {
                         let downloaded = self.download(artifact, url, &mut file, budget.remaining_bytes(), None)?;
@@ -210,7 +195,7 @@ impl TaskFetch<'_> {
                         downloaded.checksum
                     }
                 };
-                check(artifact, checksum_found)?;
+                check(artifact, actual)?;
                 self.install(artifact, &mut file, &staged, budget)
             }
         }
@@ -262,7 +247,7 @@ impl TaskFetch<'_> {
     }
 
     /// Fetches through the cache.
-    fn fetch_through_cache(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
+    fn fetch_cached(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
         let mut last_problem = String::new();
         for _ in 0..2 {
             let content = self.cached(artifact, url, budget.remaining_bytes())?;
@@ -286,9 +271,9 @@ impl TaskFetch<'_> {
         let checksum = artifact.checksum.map(|checksum| checksum.to_string());
         fetcher
             .cache
-            .get(&artifact.uri, checksum.as_deref(), &is_wanted, |file, cached_version| {
-                let downloaded = self.download(artifact, url, file, bytes_max, cached_version);
-                let downloaded = match (downloaded, cached_version) {
+            .get(&artifact.uri, checksum.as_deref(), &is_wanted, |file, cached| {
+                let downloaded = self.download(artifact, url, file, bytes_max, cached);
+                let downloaded = match (downloaded, cached) {
                     (Err(problem), Some(_)) if is_wanted() => {
                         self.progress.log(&format!("{problem}; using the cached copy"));
                         None
@@ -315,8 +300,9 @@ impl TaskFetch<'_> {
         };
         let damaged = || Ok(Err("the cached copy is damaged".to_owned()));
         if let Some(format) = artifact.unpack {
-            let checksum_found = checksum::copy(&mut cached_file, &mut io::sink(), |_| budget.charge_bytes(0)).map_err(error_text)?;
-            if checksum_found.to_string() != content.info.checksum {
+            let actual =
+                checksum::copy(&mut cached_file, &mut io::sink(), |_| budget.charge_bytes(0)).map_err(error_text)?;
+            if actual.to_string() != content.info.checksum {
                 return damaged();
             }
             let unpacked = unpack::unpack(&mut cached_file, format, &artifact.name, &self.destination, budget);
@@ -353,7 +339,7 @@ impl TaskFetch<'_> {
         let (fetcher, progress, cancelled) = (self.fetcher, &mut self.progress, &mut self.cancelled);
         let downloaded = self.runtime.block_on(async {
             tokio::select! {
-                downloaded = download::download(&fetcher.connection, request, progress) => downloaded,
+                downloaded = download::download(&fetcher.settings.connection, request, progress) => downloaded,
                 // A dropped sender also cancels.
                 _ = cancelled.wait_for(|cancelled| *cancelled) => Err("the download was cancelled".into()),
             }
@@ -368,7 +354,9 @@ impl TaskFetch<'_> {
 
 fn check(artifact: &Artifact, found: Checksum) -> Result<(), String> {
     match artifact.checksum {
-        Some(expected) if expected != found => Err(format!("the file has the checksum {found}, but {expected} was expected")),
+        Some(expected) if expected != found => Err(format!(
+            "the file has the checksum {found}, but {expected} was expected"
+        )),
         _ => Ok(()),
     }
 }

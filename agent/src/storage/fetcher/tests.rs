@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use super::*;
 
@@ -122,10 +123,13 @@ impl Place {
             directory: directory.path().join("fetched"),
             cache_bytes: 1 << 20,
             bytes_max: 1 << 20,
-            stall: Duration::from_secs(60),
-            pause: Duration::from_millis(1),
-            ca_file: None,
-            proxies: Proxies::default(),
+            connection: transport::Settings {
+                stall: Duration::from_secs(60),
+                pause: Duration::from_millis(1),
+                ca_file: None,
+                added_ca_file: None,
+                proxies: transport::Proxies::default(),
+            },
             parallel: 4,
         };
         change(&mut settings);
@@ -328,7 +332,7 @@ fn there_is_an_end_to_patience_redirects_and_sizes() {
             _ => reply("503 Service Unavailable", b""),
         }
     });
-    let place = Place::with(|settings| settings.stall = Duration::from_millis(50));
+    let place = Place::with(|settings| settings.connection.stall = Duration::from_millis(50));
     place.fetch("s", &uri(&server.url("here"))).unwrap();
     assert_eq!(place.read("s/here"), "found");
     for (path, says) in [
@@ -564,7 +568,7 @@ fn https_is_trusted_only_with_a_certificate_that_is() {
         },
     );
     let url = server.url("x").replace("http:", "https:");
-    let place = Place::with(|settings| settings.ca_file = Some(certificate.clone()));
+    let place = Place::with(|settings| settings.connection.ca_file = Some(certificate.clone()));
     place.fetch("s", &uri(&url)).unwrap();
     assert_eq!(place.read("s/x"), "over TLS");
     let stranger = Place::new();

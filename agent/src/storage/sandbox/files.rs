@@ -62,14 +62,10 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
     let (sandbox, relative) = resolve(layout, path)?;
     let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
     if rotated_log::NAMES.contains(&relative) {
-        return output(relative, offset, length, |name| open_in(&sandbox, name, path));
+        return rotated_log::read(relative, offset, length, |name| open_in(&sandbox, name, path));
     }
     let file = open_in(&sandbox, Path::new(relative), path)?;
-    let unreadable = |reason: io::Error| Error::Unreadable {
-        path: path.to_owned(),
-        reason: reason.to_string(),
-    };
-    let metadata = file.metadata().map_err(unreadable)?;
+    let metadata = file.metadata().map_err(|error| unreadable(path, error))?;
     let size = metadata.len();
     let length = length.min(size.saturating_sub(offset));
     let mut data = vec![0; usize::try_from(length).unwrap_or(0)];
@@ -79,7 +75,7 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
             Ok(0) => break,
             Ok(count) => filled += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(unreadable(error)),
+            Err(error) => return Err(unreadable(path, error)),
         }
     }
     data.truncate(filled);
@@ -90,27 +86,16 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
     })
 }
 
-fn output(
-    name: &str,
-    offset: u64,
-    length: u64,
-    open: impl Fn(&Path) -> Result<File, Error>,
-) -> Result<FileChunk, Error> {
-    let rotated_log::Read { size, kept_from, data } = rotated_log::read(name, offset, length, open)?;
-    Ok(FileChunk { size, kept_from, data })
-}
-
 /// Lists a directory of a sandbox.
 pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Error> {
     let (sandbox, relative) = resolve(layout, path)?;
     let directory = open_any(&sandbox, Path::new(relative), OFlags::RDONLY | OFlags::DIRECTORY, path)?;
-    let unreadable = |errno: rustix::io::Errno| Error::Unreadable {
-        path: path.to_owned(),
-        reason: errno.to_string(),
-    };
     let mut files = Vec::new();
-    for entry in rustix::fs::Dir::read_from(&directory).map_err(unreadable)?.take(LIST_MAX) {
-        let entry = entry.map_err(unreadable)?;
+    for entry in rustix::fs::Dir::read_from(&directory)
+        .map_err(|error| unreadable(path, error))?
+        .take(LIST_MAX)
+    {
+        let entry = entry.map_err(|error| unreadable(path, error))?;
         let name = entry.file_name();
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
@@ -139,7 +124,7 @@ pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Err
 
 /// Reads what a task wrote to `stdout` or `stderr`.
 pub(crate) fn read_task_output(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<FileChunk, Error> {
-    output(name, offset, length.min(READ_BYTES_MAX), |relative| {
+    rotated_log::read(name, offset, length.min(READ_BYTES_MAX), |relative| {
         open_in(sandbox, relative, name)
     })
 }
@@ -160,30 +145,27 @@ pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Erro
 /// Mounts the sandbox that contains the path, if necessary.
 pub(crate) fn mount_for_reading(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
     let (sandbox, _) = resolve(layout, path)?;
-    disk.mount_for_reading(&sandbox).map_err(|error| Error::Unreadable {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })
+    disk.mount_for_reading(&sandbox)
+        .map_err(|error| unreadable(path, error))
 }
 
 /// Opens a regular file in a sandbox, following only symlinks that stay inside.
 fn open_in(sandbox: &Path, relative: &Path, path: &str) -> Result<File, Error> {
-    let unreadable = |reason: String| Error::Unreadable {
-        path: path.to_owned(),
-        reason,
-    };
     let file = open_any(sandbox, relative, OFlags::RDONLY | OFlags::NONBLOCK, path)?;
-    let metadata = file.metadata().map_err(|error| unreadable(error.to_string()))?;
+    let metadata = file.metadata().map_err(|error| unreadable(path, error))?;
     if metadata.is_dir() {
-        return Err(unreadable("it is a directory".into()));
+        return Err(unreadable(path, "it is a directory"));
     }
     if !metadata.is_file() {
-        return Err(unreadable("it is not a regular file".into()));
+        return Err(unreadable(path, "it is not a regular file"));
     }
     // A hard link to a file that the task's user could link but not read.
     let owner = std::fs::metadata(sandbox).map_or(0, |sandbox| sandbox.uid());
     if metadata.nlink() > 1 && metadata.uid() != owner && metadata.mode() & 0o004 == 0 {
-        return Err(unreadable("it is a hard link to a file that the task does not own".into()));
+        return Err(unreadable(
+            path,
+            "it is a hard link to a file that the task does not own",
+        ));
     }
     Ok(file)
 }
@@ -194,14 +176,8 @@ fn open_any(sandbox: &Path, relative: &Path, flags: OFlags, path: &str) -> Resul
         .and_then(|root| confined_path::resolve(&root, relative, flags, Mode::empty()));
     opened.map(File::from).map_err(|errno| match errno {
         Errno::NOENT => Error::NotFound(path.to_owned()),
-        Errno::XDEV => Error::Unreadable {
-            path: path.to_owned(),
-            reason: "it leads out of the sandbox".into(),
-        },
-        errno => Error::Unreadable {
-            path: path.to_owned(),
-            reason: errno.to_string(),
-        },
+        Errno::XDEV => unreadable(path, "it leads out of the sandbox"),
+        errno => unreadable(path, errno),
     })
 }
 
@@ -258,6 +234,11 @@ fn latest(task: &Path) -> Option<PathBuf> {
     let runs = std::fs::read_dir(task).ok()?.filter_map(Result::ok);
     let newest = runs.max_by_key(|run| run.metadata().and_then(|metadata| metadata.modified()).ok());
     newest.map(|run| run.path())
+}
+
+fn unreadable(path: &str, reason: impl ToString) -> Error {
+    let (path, reason) = (path.to_owned(), reason.to_string());
+    Error::Unreadable { path, reason }
 }
 
 #[cfg(test)]

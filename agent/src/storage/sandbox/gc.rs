@@ -8,6 +8,7 @@ use super::is_pod;
 use crate::faults;
 use crate::storage::checkpoint::layout::{Layout, SHARED, TASKS};
 use crate::storage::disk::Disk;
+use crate::storage::file_modes::subdirectories;
 
 /// Touches the sandbox of an exited container, so that its age starts now.
 pub(crate) fn mark_finished(sandbox: &Path) {
@@ -66,13 +67,19 @@ pub(crate) fn remove_old(
     delay: Duration,
     is_enough: &dyn Fn() -> bool,
 ) -> u64 {
-    let frameworks = entries(&layout.sandboxes());
-    let tasks: Vec<PathBuf> = frameworks.iter().flat_map(|framework| entries(framework)).collect();
+    let frameworks = subdirectories(&layout.sandboxes()).collect::<Vec<_>>();
+    let tasks: Vec<PathBuf> = frameworks
+        .iter()
+        .flat_map(|framework| subdirectories(framework))
+        .collect();
     let is_live = |run: &PathBuf| {
         let name = run.file_name().unwrap_or_default();
         live.contains(name.to_string_lossy().as_ref())
     };
-    let finished = tasks.iter().flat_map(|task| entries(task)).filter(|run| !is_live(run));
+    let finished = tasks
+        .iter()
+        .flat_map(|task| subdirectories(task))
+        .filter(|run| !is_live(run));
     let aged = finished.filter_map(|run| Some((age(&run).filter(|age| *age >= delay)?, run)));
     let mut old: Vec<(Duration, PathBuf)> = aged.collect();
     old.sort_unstable();
@@ -94,7 +101,7 @@ pub(crate) fn remove_old(
 /// Removes a sandbox. In a pod, the tasks' sandboxes go first, because each may have its own quota.
 fn remove(disk: &Disk, run: &Path) -> std::io::Result<()> {
     if is_pod(run) {
-        for task in entries(&run.join(TASKS)) {
+        for task in subdirectories(&run.join(TASKS)) {
             disk.remove(&task)?;
         }
         match disk.remove(&run.join(SHARED)) {
@@ -114,17 +121,6 @@ fn remove_empty(directory: &Path, delay: Duration) {
 
 fn age(path: &Path) -> Option<Duration> {
     std::fs::symlink_metadata(path).ok()?.modified().ok()?.elapsed().ok()
-}
-
-fn entries(directory: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .filter_map(Result::ok);
-    entries
-        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-        .map(|entry| entry.path())
-        .collect()
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use std::path::Path;
 
 use proffer_shim::plan::LOG_START_ATTRIBUTE;
 
+use super::files::FileChunk;
+
 /// The rotated streams.
 pub(super) const NAMES: [&str; 2] = ["stdout", "stderr"];
 /// The maximum number of files to open.
@@ -16,16 +18,6 @@ const FILES_MAX: u32 = 1000;
 
 /// The maximum number of rescans after concurrent rotations.
 const SCANS_MAX: u32 = 32;
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Read {
-    /// The end offset of the stream.
-    pub(super) size: u64,
-    /// The first retained offset, if it is after the requested one.
-    pub(super) kept_from: Option<u64>,
-    /// The bytes. Removed output reads as zeros.
-    pub(super) data: Vec<u8>,
-}
 
 struct LogFile {
     file: File,
@@ -47,7 +39,7 @@ pub(super) fn read<E>(
     offset: u64,
     length: u64,
     open: impl Fn(&Path) -> Result<File, E>,
-) -> Result<Read, E> {
+) -> Result<FileChunk, E> {
     let oldest_offset = if length == 0 { u64::MAX } else { offset };
     let parts = open_files(name, oldest_offset, &open)?;
     let size = parts[0].end();
@@ -56,7 +48,7 @@ pub(super) fn read<E>(
     let requested = length.min(size.saturating_sub(offset));
     if requested > 0 && offset < next.start {
         let hole = requested.min(next.start - offset);
-        return Ok(Read {
+        return Ok(FileChunk {
             size,
             kept_from: Some(next.start),
             data: vec![0; usize::try_from(hole).unwrap_or(0)],
@@ -70,7 +62,7 @@ pub(super) fn read<E>(
             read_at(&part.file, at - part.start, take, &mut data);
         }
     }
-    Ok(Read {
+    Ok(FileChunk {
         size,
         kept_from: None,
         data,
@@ -117,8 +109,8 @@ fn open_files<E>(name: &str, oldest_offset: u64, open: &impl Fn(&Path) -> Result
             }
         }
         scans += 1;
-        let is_stable =
-            parts.len() == 1 && covers_offset(&parts) || open_numbered(0).ok().and_then(|file| log_file(file).identity) == identity;
+        let is_stable = parts.len() == 1 && covers_offset(&parts)
+            || open_numbered(0).ok().and_then(|file| log_file(file).identity) == identity;
         match open_error {
             _ if !is_stable && scans < SCANS_MAX => {}
             Some(error) if parts.is_empty() => return Err(error),

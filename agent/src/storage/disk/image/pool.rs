@@ -165,7 +165,7 @@ impl Shared {
         match template {
             Some(template) => template.write(&file)?,
             None => {
-                size.create(&file, &image.0)?;
+                size.format(&file, &image.0)?;
                 if let Some(template) = Template::read(&file)? {
                     self.cache_template(size, template);
                 }

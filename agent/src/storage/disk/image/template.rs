@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
-use super::BLOCK_BYTES;
+use crate::storage::disk::ext4::BLOCK_BYTES;
 
 /// The size limit of a template, which suffices for a file system of 8 TiB.
 const BYTES_MAX: usize = 8 << 20;

@@ -8,7 +8,7 @@ use tokio::io::unix::AsyncFd;
 
 /// One end of a stream.
 #[derive(Debug)]
-pub(super) struct Channel(AsyncFd<OwnedFd>);
+pub(crate) struct Channel(AsyncFd<OwnedFd>);
 
 impl Channel {
     /// Must be called on the runtime.
@@ -16,13 +16,13 @@ impl Channel {
         deprecated,
         reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
     )]
-    pub(super) fn new(descriptor: OwnedFd) -> io::Result<Self> {
+    pub(crate) fn new(descriptor: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&descriptor, true)?;
         Ok(Channel(AsyncFd::new(descriptor)?))
     }
 
     /// Reads some bytes, or returns 0 at EOF. A terminal signals EOF by `EIO`.
-    pub(super) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let mut ready = self.0.readable().await?;
             match ready.try_io(|descriptor| Ok(rustix::io::read(descriptor.get_ref(), &mut *buffer)?)) {
@@ -34,7 +34,7 @@ impl Channel {
         }
     }
 
-    pub(super) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let mut ready = self.0.writable().await?;
             match ready.try_io(|descriptor| Ok(rustix::io::write(descriptor.get_ref(), bytes)?)) {
