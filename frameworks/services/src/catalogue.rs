@@ -239,10 +239,7 @@ impl Catalogue {
                 .slots
                 .iter()
                 .map(|(index, slot)| {
-                    let id = InstanceId {
-                        service: id.clone(),
-                        index: *index,
-                    };
+                    let id = InstanceId::new(id, *index);
                     instance_status(&id, service, slot, plan.volume_sets().of(&id))
                 })
                 .collect();

@@ -230,6 +230,12 @@ impl Plan {
         &self.services
     }
 
+    /// The slot of an instance, if its main task is `main`.
+    pub fn slot_of(&self, instance: &InstanceId, main: &str) -> Option<&Slot> {
+        let slot = self.services.get(&instance.service)?.slots.get(&instance.index)?;
+        (slot.task.as_ref()?.task_id == main).then_some(slot)
+    }
+
     /// The agents that are being drained.
     pub fn draining(&self) -> &BTreeSet<String> {
         &self.draining
@@ -266,12 +272,9 @@ impl Plan {
 
     /// The instances that may be launched now.
     pub fn wanted(&self, now: Millis) -> impl Iterator<Item = InstanceId> + '_ {
-        self.services.iter().flat_map(move |(id, service)| {
-            service.missing(now).map(|index| InstanceId {
-                service: id.clone(),
-                index,
-            })
-        })
+        self.services
+            .iter()
+            .flat_map(move |(id, service)| service.missing(now).map(|index| InstanceId::new(id, index)))
     }
 
     /// The time of the next timer.
@@ -433,11 +436,7 @@ impl Plan {
                 false => self.kill_orphan(&task_id, effects),
             };
         };
-        let service = self.services.get(&instance.service);
-        let slot = service.and_then(|service| service.slots.get(&instance.index));
-        let task = slot
-            .and_then(|slot| slot.task.as_ref())
-            .filter(|task| task.task_id == main);
+        let task = self.slot_of(&instance, main).and_then(|slot| slot.task.as_ref());
         if task.is_some_and(|task| task_id == main || task.sidecar(&task_id).is_some()) {
             return self.apply_update(now, &instance, update, effects);
         }

@@ -89,7 +89,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
 
 fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     let (ready, update) = (service.ready, &service.update);
-    let is_under_replicated = ready < wanted;
+    let is_degraded = ready < wanted;
     let summary = |condition, state, text: String| HealthSummary {
         condition,
         state,
@@ -97,7 +97,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         finding: None,
         reason: None,
     };
-    let failing_summary = |state, text: String, reason: &str| HealthSummary {
+    let failed = |state, text: String, reason: &str| HealthSummary {
         finding: Some("service-failing"),
         reason: Some(reason.to_owned()),
         ..summary(Condition::Bad, state, text)
@@ -121,15 +121,15 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         }
         None => format!("Agent {} is unresponsive.", instance.host),
     });
-    if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_under_replicated) {
-        return failing_summary("unresponsive", format!("{id} has no responsive instance."), reason);
+    if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_degraded) {
+        return failed("unresponsive", format!("{id} has no responsive instance."), reason);
     }
     if let Some(reason) = &update.reverts {
-        return failing_summary("rolled back", format!("An update of {id} was rolled back."), reason);
+        return failed("rolled back", format!("An update of {id} was rolled back."), reason);
     }
     if update.state == UpdateState::Paused {
         let reason = update.reason.as_deref().unwrap_or_default();
-        return failing_summary("paused", format!("The update of {id} is paused."), reason);
+        return failed("paused", format!("The update of {id} is paused."), reason);
     }
     let failing: Vec<&Instance> = service
         .instances
@@ -141,7 +141,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
             1 => format!("An instance of {id} is in a crash loop."),
             count => format!("{count} instances of {id} are in a crash loop."),
         };
-        return failing_summary("crash loop", text, first.last_end.as_deref().unwrap_or_default());
+        return failed("crash loop", text, first.last_end.as_deref().unwrap_or_default());
     }
     let restarting = service
         .instances
@@ -157,11 +157,11 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         };
     }
     let text = match wanted {
-        1 if is_under_replicated => format!("{id} has no ready instance."),
+        1 if is_degraded => format!("{id} has no ready instance."),
         _ => format!("{id} has {ready} of {wanted} instances."),
     };
     let is_rolling = update.state == UpdateState::Rolling;
-    let health = match (is_under_replicated, is_rolling) {
+    let health = match (is_degraded, is_rolling) {
         (_, true) if ready == 0 && update.outdated == 0 => summary(Condition::Changing, "starting", text),
         (_, true) => summary(Condition::Changing, "updating", text),
         (true, false) => summary(Condition::Troubled, "degraded", text),
@@ -169,8 +169,8 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         (false, false) => summary(Condition::Good, "healthy", text),
     };
     HealthSummary {
-        finding: is_under_replicated.then_some("service-short"),
-        reason: silent.filter(|_| is_under_replicated),
+        finding: is_degraded.then_some("service-short"),
+        reason: silent.filter(|_| is_degraded),
         ..health
     }
 }

@@ -19,6 +19,11 @@ pub struct InstanceId {
 }
 
 impl InstanceId {
+    pub fn new(service: &str, index: u32) -> Self {
+        let service = service.to_owned();
+        Self { service, index }
+    }
+
     /// Parses a task id such as `web.2.1f3a`.
     pub fn from_task_id(task_id: &str) -> Option<Self> {
         let mut parts = task_id.split('.');
@@ -26,10 +31,7 @@ impl InstanceId {
         if service.is_empty() || unique.is_empty() || parts.next().is_some() {
             return None;
         }
-        Some(Self {
-            service: service.to_owned(),
-            index: index.parse().ok()?,
-        })
+        Some(Self::new(service, index.parse().ok()?))
     }
 
     /// Parses a main task id such as `web.2.1f3a` or a sidecar's such as `web.2.1f3a.tail`. Also returns the main task

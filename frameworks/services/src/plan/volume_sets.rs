@@ -82,14 +82,7 @@ impl VolumeSets {
 
     /// The volume sets of a service, by index.
     pub fn of_service<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a VolumeSet> {
-        let first = InstanceId {
-            service: service.to_owned(),
-            index: 0,
-        };
-        let last = InstanceId {
-            index: u32::MAX,
-            ..first.clone()
-        };
+        let (first, last) = (InstanceId::new(service, 0), InstanceId::new(service, u32::MAX));
         self.active.range(first..=last).map(|(_, volume_set)| volume_set)
     }
 

@@ -24,9 +24,7 @@ impl CheckOutputs {
         let Some((instance, main)) = InstanceId::from_group_task_id(&status.task_id.value) else {
             return;
         };
-        let service = plan.services().get(&instance.service);
-        let task = service.and_then(|service| service.slots.get(&instance.index)?.task.as_ref());
-        if task.is_some_and(|task| task.task_id == main) {
+        if plan.slot_of(&instance, main).is_some() {
             let text = String::from_utf8_lossy(&data[..data.len().min(BYTES_MAX)]).into_owned();
             self.0.entry(instance.service).or_default().insert(instance.index, text);
         }

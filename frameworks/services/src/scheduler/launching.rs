@@ -48,10 +48,10 @@ pub(super) struct OfferDecisions {
 impl OfferDecisions {
     /// Drops placements beyond the call size limit of each agent, but never the first.
     fn truncate_to_call_limit(mut self) -> Self {
-        let mut used_bytes: HashMap<String, usize> = HashMap::new();
+        let mut by_agent: HashMap<String, usize> = HashMap::new();
         let before = self.placed.len();
         self.placed.retain(|placed| {
-            let used_bytes = used_bytes.entry(placed.placement.agent_id.value.clone()).or_default();
+            let used_bytes = by_agent.entry(placed.placement.agent_id.value.clone()).or_default();
             *used_bytes += placed.bytes;
             *used_bytes <= LAUNCH_BYTES_MAX || *used_bytes == placed.bytes
         });
@@ -68,50 +68,45 @@ impl Services {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
             by_role.entry(role.unwrap_or(self.roles.own())).or_default().push(offer);
         }
-        let mut result = OfferDecisions::default();
+        let mut decisions = OfferDecisions::default();
         let is_one_role = by_role.len() == 1;
         for (role, of_role) in by_role {
             match is_one_role {
-                true => self.place_for_role(role, offers, &mut result),
-                false => self.place_for_role(role, &of_role.into_iter().cloned().collect::<Vec<_>>(), &mut result),
+                true => self.place_for_role(role, offers, &mut decisions),
+                false => self.place_for_role(role, &of_role.into_iter().cloned().collect::<Vec<_>>(), &mut decisions),
             }
         }
-        result.truncate_to_call_limit()
+        decisions.truncate_to_call_limit()
     }
 
-    fn place_for_role(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions) {
-        let stateful = self
-            .missing_in_role(role)
-            .any(|(service, _)| service.spec.is_stateful());
+    fn place_for_role(&self, role: &str, offers: &[Offer], decisions: &mut OfferDecisions) {
+        let stateful = self.missing_in(role, true).next().is_some();
         let avoided = offers.iter().any(|offer| !self.is_preferred(offer));
         if !stateful && !avoided && self.plan.volume_sets().obsolete().next().is_none() {
-            return self.place_stateless(role, offers, result, false);
+            return self.place_stateless(role, offers, decisions, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers {
             agents.entry(&offer.agent_id.value).or_default().push(offer);
         }
-        self.destroy_obsolete_volumes(role, &mut agents, result);
-        self.place_stateful(role, &mut agents, result);
+        self.destroy_obsolete_volumes(role, &mut agents, decisions);
+        self.place_stateful(role, &mut agents, decisions);
         let remaining = agents.into_values().flatten().cloned();
         let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
-        self.place_stateless(role, &preferred, result, false);
-        self.place_stateless(role, &avoided, result, true);
+        self.place_stateless(role, &preferred, decisions, false);
+        self.place_stateless(role, &avoided, decisions, true);
     }
 
     /// Places instances without persistent volumes. With `last_resort`, the offers are from draining or recently
     /// unresponsive agents, and are used only for unplaced instances that are needed to reach the desired count.
-    fn place_stateless(&self, role: &str, offers: &[Offer], result: &mut OfferDecisions, last_resort: bool) {
+    fn place_stateless(&self, role: &str, offers: &[Offer], decisions: &mut OfferDecisions, last_resort: bool) {
         if offers.is_empty() {
             return;
         }
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
-        for (service, mut indices) in self
-            .missing_in_role(role)
-            .filter(|(service, _)| !service.spec.is_stateful())
-        {
+        for (service, mut indices) in self.missing_in(role, false) {
             if last_resort {
-                let placed = result.placed.iter().map(|placed| &placed.launch.instance);
+                let placed = decisions.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed
                     .filter(|instance| instance.service == service.spec.id)
                     .map(|instance| instance.index)
@@ -121,14 +116,14 @@ impl Services {
                 indices.truncate((service.wanted() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
-            let decisions = round.decide(
+            let placements = round.decide(
                 &service.spec,
                 &shape,
                 indices,
                 instance_agents(service),
                 self.has_instance_on(role),
             );
-            result.placed.extend(build_instances(service, decisions));
+            decisions.placed.extend(build_instances(service, placements));
         }
     }
 
@@ -136,12 +131,8 @@ impl Services {
     pub(super) fn record_failed_ports(&mut self, update: &TaskUpdate) {
         let instance = InstanceId::from_group_task_id(&update.task_id).filter(|_| update.state == ObservedState::Ended);
         let Some((instance, main)) = instance else { return };
-        let service = self.plan.services().get(&instance.service);
-        let slot = service.and_then(|service| service.slots.get(&instance.index));
-        let launch = slot
-            .filter(|slot| !slot.is_terminating())
-            .and_then(|slot| slot.task.as_ref());
-        if let Some(launch) = launch.filter(|launch| launch.task_id == main)
+        let slot = self.plan.slot_of(&instance, main).filter(|slot| !slot.is_terminating());
+        if let Some(launch) = slot.and_then(|slot| slot.task.as_ref())
             && let Some(agent_id) = launch.agent_id()
         {
             self.failed_ports.record(self.clock.now(), agent_id, &launch.ports);
@@ -174,7 +165,7 @@ impl Services {
         &self,
         role: &str,
         agents: &mut BTreeMap<&str, Vec<&Offer>>,
-        result: &mut OfferDecisions,
+        decisions: &mut OfferDecisions,
     ) {
         let obsolete = self.plan.volume_sets().obsolete();
         for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
@@ -188,26 +179,20 @@ impl Services {
                 last,
                 &format!("{DESTROY_PREFIX}{}.{unique}", volume_set.id),
             ));
-            result.destroyed.push((volume_affinity::ids(offers), operations));
+            decisions.destroyed.push((volume_affinity::ids(offers), operations));
             agents.remove(volume_set.machine.agent_id.as_str());
         }
     }
 
     /// Places instances with persistent volumes: on the agent of their volumes, or on the best agent if they have none
     /// yet.
-    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, result: &mut OfferDecisions) {
-        for (service, indices) in self
-            .missing_in_role(role)
-            .filter(|(service, _)| service.spec.is_stateful())
-        {
+    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, decisions: &mut OfferDecisions) {
+        for (service, indices) in self.missing_in(role, true) {
             let spec = &service.spec;
             let shape = task::shape(spec);
             let mut new_instances = Vec::new();
             for index in indices {
-                let instance = InstanceId {
-                    service: spec.id.clone(),
-                    index,
-                };
+                let instance = InstanceId::new(&spec.id, index);
                 let Some(volume_set) = self.plan.volume_sets().of(&instance) else {
                     new_instances.push(instance);
                     continue;
@@ -219,13 +204,13 @@ impl Services {
                 match with_volumes {
                     Some(volumes) => {
                         agents.remove(volume_set.machine.agent_id.as_str());
-                        result.placed.extend(launch_with_volumes(service, index, volumes));
+                        decisions.placed.extend(launch_with_volumes(service, index, volumes));
                     }
                     None if volume_set.exists => {}
                     None => new_instances.push(instance),
                 }
             }
-            self.place_without_volumes(service, new_instances, agents, result);
+            self.place_without_volumes(service, new_instances, agents, decisions);
         }
     }
 
@@ -235,13 +220,13 @@ impl Services {
         service: &Service,
         new_instances: Vec<InstanceId>,
         agents: &mut BTreeMap<&str, Vec<&Offer>>,
-        result: &mut OfferDecisions,
+        decisions: &mut OfferDecisions,
     ) {
         let (spec, role) = (&service.spec, self.role_of(service));
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
-        let shape_with_volumes = volume_affinity::shape_with(&shape, volumes_mib);
-        let mut placed_agents: Vec<AgentMetadata> = instance_agents(service).cloned().collect();
+        let total_shape = volume_affinity::shape_with(&shape, volumes_mib);
+        let mut in_use: Vec<AgentMetadata> = instance_agents(service).cloned().collect();
         for instance in new_instances {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
             let (preferred, avoided): (Vec<&Offer>, Vec<&Offer>) =
@@ -250,9 +235,9 @@ impl Services {
                 let offers = volume_affinity::without_reserved_disk(&offers);
                 let decided = PlacementRound::new(&offers).decide(
                     spec,
-                    &shape_with_volumes,
+                    &total_shape,
                     [instance.index],
-                    &placed_agents,
+                    &in_use,
                     self.has_instance_on(role),
                 );
                 decided.into_iter().next()
@@ -266,40 +251,34 @@ impl Services {
                 .and_then(|offers| volume_affinity::place_with_volumes(offers, spec, &shape, &instance, None, role));
             agents.remove(agent);
             if let Some(volumes) = with_volumes {
-                result
+                decisions
                     .placed
                     .extend(launch_with_volumes(service, instance.index, volumes));
             }
-            placed_agents.push(decision.agent);
+            in_use.push(decision.agent);
         }
     }
 
     /// Accepts offers with the decided operations.
-    pub(super) fn accept(&mut self, context: &mut Context<Message>, result: OfferDecisions) {
+    pub(super) fn accept(&mut self, context: &mut Context<Message>, decisions: OfferDecisions) {
         let no_filter = || {
             Some(Filters {
                 refuse_seconds: Some(0.0),
             })
         };
-        for (offers, operations) in result.destroyed {
+        for (offers, operations) in decisions.destroyed {
             tracing::info!(agent_offers = offers.len(), "destroying persistent volumes");
             context.accept(offers, operations, no_filter());
         }
-        for PlacedInstance {
-            placement,
-            task,
-            launch,
-            volumes,
-            ..
-        } in result.placed
-        {
+        for placed in decisions.placed {
+            let (placement, task) = (placed.placement, placed.task);
             tracing::info!(
-                task_id = launch.task_id,
-                agent_id = placement.agent_id.value,
-                ports = ?placement.ports,
-                "instance launched"
-            );
-            match volumes {
+                            task_id = placed.launch.task_id,
+            agent_id = placement.agent_id.value,
+                            ports = ?placement.ports,
+                            "instance launched"
+                        );
+            match placed.volumes {
                 None => task.launch(context, placement),
                 Some((_, mut operations)) => {
                     operations.extend(task.at(&placement));
@@ -333,11 +312,12 @@ impl Services {
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
-    /// The missing instances of one role.
-    fn missing_in_role(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
+    /// The missing instances of one role's services that have persistent volumes (`stateful`), or of those that have none.
+    fn missing_in(&self, role: &str, stateful: bool) -> impl Iterator<Item = (&Service, Vec<u32>)> {
         let services = self.plan.services().values();
         let of_role = services.filter(move |service| self.role_of(service) == role);
-        let missing = of_role.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
+        let matching = of_role.filter(move |service| service.spec.is_stateful() == stateful);
+        let missing = matching.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
@@ -388,10 +368,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
     let launches: Vec<_> = decisions
         .into_iter()
         .map(|decision| {
-            let instance = InstanceId {
-                service: spec.id.clone(),
-                index: decision.index,
-            };
+            let instance = InstanceId::new(&spec.id, decision.index);
             let launch = Launch {
                 task_id: task::fresh_id(&instance),
                 instance,
@@ -418,8 +395,8 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
         .into_iter()
         .map(|(index, peer)| (index, peer.machine.hostname.as_str(), peer.ports.as_slice()))
         .collect();
-    // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that `truncate_to_call_limit`
-    // notices that there are more.
+    // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that
+    // `truncate_to_call_limit` notices that there are more.
     let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
     let tasks: Vec<_> = launches
         .iter()

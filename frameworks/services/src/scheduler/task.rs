@@ -6,8 +6,7 @@ use std::time::Duration;
 use proffer_proto::secrets;
 use proffer_proto::v1::{
     CheckInfo, CommandInfo, ContainerInfo, DurationInfo, Environment, HealthCheck, Image, KillPolicy, Label, Labels,
-    NetworkInfo, Secret, TaskInfo, Volume, check_info, command_info, container_info, environment, health_check, image,
-    secret, volume,
+    NetworkInfo, TaskInfo, Volume, check_info, command_info, container_info, environment, health_check, image, volume,
 };
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::{Context, Pod, Task, operations, pod};
@@ -105,50 +104,64 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
 }
 
 fn main_task(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
-    let instance = instance_id(spec, context);
+    let command = match spec.init.is_empty() {
+        true => run_command(&spec.run, context),
+        false => exec_command(spec.words_with_init(|text| fill(text, context))),
+    };
     TaskInfo {
         name: spec.id.clone(),
         task_id: context.task.into(),
-        command: Some(command(spec, context, &instance)),
+        command: Some(CommandInfo {
+            environment: Some(environment(&spec.env, context)),
+            uris: uris(&spec.artifacts),
+            user: spec.user_of(spec.image.as_deref()).map(str::to_owned),
+            ..command
+        }),
         container: container(spec, context).map(Box::new),
-        health_check: spec.health.as_ref().map(|check| Box::new(health_check(check, context))),
-        check: spec
-            .readiness
-            .as_ref()
-            .map(|check| Box::new(readiness_check(check, context))),
+        health_check: spec.health.as_ref().map(|check| health_check(check, context)),
+        check: spec.readiness.as_ref().map(|check| readiness_check(check, context)),
         kill_policy: Some(kill_policy(spec.kill_grace_seconds)),
-        labels: Some(labels(spec, &instance, None)),
+        labels: Some(labels(spec, context.instance, None)),
         ..TaskInfo::default()
     }
 }
 
 fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context: &InstanceContext<'_>) -> TaskInfo {
-    let instance = instance_id(spec, context);
-    let common = CommandInfo {
-        environment: Some(environment(&sidecar.env, context, &instance)),
-        uris: uris(&sidecar.artifacts),
-        user: spec.user_of(sidecar.image.as_deref()).map(str::to_owned),
-        ..CommandInfo::default()
-    };
     TaskInfo {
         name: sidecar.name.clone(),
         task_id: task_id.into(),
-        command: Some(with_run(&sidecar.run, context, common)),
+        command: Some(CommandInfo {
+            environment: Some(environment(&sidecar.env, context)),
+            uris: uris(&sidecar.artifacts),
+            user: spec.user_of(sidecar.image.as_deref()).map(str::to_owned),
+            ..run_command(&sidecar.run, context)
+        }),
         container: container_with(sidecar.image.as_deref(), vec![pod::shared(SHARED, SHARED)]).map(Box::new),
-        health_check: sidecar
-            .health
-            .as_ref()
-            .map(|check| Box::new(health_check(check, context))),
+        health_check: sidecar.health.as_ref().map(|check| health_check(check, context)),
         kill_policy: Some(kill_policy(spec.kill_grace_seconds)),
-        labels: Some(labels(spec, &instance, Some(&sidecar.name))),
+        labels: Some(labels(spec, context.instance, Some(&sidecar.name))),
         ..TaskInfo::default()
     }
 }
 
-fn instance_id(spec: &ServiceSpec, context: &InstanceContext<'_>) -> InstanceId {
-    InstanceId {
-        service: spec.id.clone(),
-        index: context.instance,
+fn run_command(run: &Run, context: &InstanceContext<'_>) -> CommandInfo {
+    let exec = |words: &[String]| exec_command(words.iter().map(|word| fill(word, context)).collect());
+    match run {
+        Run::Command(line) => shell_command(line, context),
+        Run::Argv(argv) => exec(argv),
+        Run::Arguments(arguments) => CommandInfo {
+            value: None,
+            ..exec(arguments)
+        },
+    }
+}
+
+fn exec_command(argv: Vec<String>) -> CommandInfo {
+    CommandInfo {
+        shell: Some(false),
+        value: argv.first().cloned(),
+        arguments: argv,
+        ..CommandInfo::default()
     }
 }
 
@@ -169,55 +182,8 @@ pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
     }
 }
 
-fn command(spec: &ServiceSpec, context: &InstanceContext<'_>, instance: &InstanceId) -> CommandInfo {
-    let common = CommandInfo {
-        environment: Some(environment(&spec.env, context, instance)),
-        uris: uris(&spec.artifacts),
-        user: spec.user_of(spec.image.as_deref()).map(str::to_owned),
-        ..CommandInfo::default()
-    };
-    if spec.init.is_empty() {
-        return with_run(&spec.run, context, common);
-    }
-    let words = spec.words_with_init(|text| fill(text, context));
-    CommandInfo {
-        shell: Some(false),
-        value: words.first().cloned(),
-        arguments: words,
-        ..common
-    }
-}
-
-fn with_run(run: &Run, context: &InstanceContext<'_>, common: CommandInfo) -> CommandInfo {
-    match run {
-        Run::Command(line) => CommandInfo {
-            shell: Some(true),
-            value: Some(fill(line, context)),
-            ..common
-        },
-        Run::Argv(argv) => {
-            let arguments: Vec<_> = argv.iter().map(|argument| fill(argument, context)).collect();
-            CommandInfo {
-                shell: Some(false),
-                value: arguments.first().cloned(),
-                arguments,
-                ..common
-            }
-        }
-        Run::Arguments(arguments) => CommandInfo {
-            shell: Some(false),
-            arguments: arguments.iter().map(|argument| fill(argument, context)).collect(),
-            ..common
-        },
-    }
-}
-
 /// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
-fn environment(
-    specified: &BTreeMap<String, String>,
-    context: &InstanceContext<'_>,
-    instance: &InstanceId,
-) -> Environment {
+fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'_>) -> Environment {
     let secrets = specified.iter().filter_map(|(name, value)| {
         Some(environment::Variable {
             name: name.clone(),
@@ -229,9 +195,9 @@ fn environment(
     let specified = specified.iter().filter(|(_, value)| secret_of(value).is_none());
     let specified = specified.map(|(name, value)| (name.clone(), fill(value, context)));
     let standard = [
-        ("SERVICE", instance.service.clone()),
-        ("INSTANCE", instance.to_string()),
-        ("INSTANCE_INDEX", instance.index.to_string()),
+        ("SERVICE", context.service.to_owned()),
+        ("INSTANCE", format!("{}.{}", context.service, context.instance)),
+        ("INSTANCE_INDEX", context.instance.to_string()),
     ];
     let standard = standard.into_iter().map(|(name, value)| (name.to_owned(), value));
     let variables = specified.chain(standard).map(|(name, value)| environment::Variable {
@@ -289,13 +255,7 @@ fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<Contai
         mode: volume::Mode::Ro.into(),
         source: Some(volume::Source {
             r#type: Some(volume::source::Type::Secret.into()),
-            secret: Some(Secret {
-                r#type: Some(secret::Type::Value.into()),
-                value: Some(secret::Value {
-                    data: fill(&file.content, context).into_bytes(),
-                }),
-                ..Default::default()
-            }),
+            secret: Some(secrets::of(fill(&file.content, context).as_bytes())),
             ..Default::default()
         }),
         ..Default::default()
@@ -337,114 +297,85 @@ fn container_with(image: Option<&str>, volumes: Vec<Volume>) -> Option<Container
     })
 }
 
-fn labels(spec: &ServiceSpec, instance: &InstanceId, sidecar: Option<&str>) -> Labels {
+fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&str>) -> Labels {
     let label = |key: &str, value: &str| Label {
         key: key.to_owned(),
         value: Some(value.to_owned()),
     };
-    let mut labels = vec![
-        label("service", &spec.id),
-        label("instance", &instance.index.to_string()),
-    ];
+    let mut labels = vec![label("service", &spec.id), label("instance", &index.to_string())];
     labels.extend(sidecar.map(|name| label("sidecar", name)));
     labels.extend(spec.labels.iter().map(|(key, value)| label(key, value)));
     Labels { labels }
 }
 
-fn health_check(check: &spec::HealthCheck, context: &InstanceContext<'_>) -> HealthCheck {
-    HealthCheck {
+fn health_check(check: &spec::HealthCheck, context: &InstanceContext<'_>) -> Box<HealthCheck> {
+    let mut info = HealthCheck {
         delay_seconds: Some(check.delay_seconds),
         interval_seconds: Some(check.interval_seconds),
         timeout_seconds: Some(check.timeout_seconds),
         grace_period_seconds: Some(check.grace_seconds),
         consecutive_failures: Some(check.failures),
-        ..health_probe(&check.probe, context)
-    }
+        ..HealthCheck::default()
+    };
+    let port = probed_port(&check.probe, context);
+    let kind = match &check.probe {
+        Probe::Command(line) => {
+            info.command = Some(shell_command(line, context));
+            health_check::Type::Command
+        }
+        Probe::Http { path, .. } => {
+            let http = info.http.get_or_insert_default();
+            (http.port, http.path) = (port, Some(path.clone()));
+            health_check::Type::Http
+        }
+        Probe::Tcp { .. } => {
+            info.tcp.get_or_insert_default().port = port;
+            health_check::Type::Tcp
+        }
+        Probe::Grpc { service, .. } => {
+            let grpc = info.grpc.get_or_insert_default();
+            (grpc.port, grpc.service) = (port, Some(service.clone()));
+            health_check::Type::Grpc
+        }
+    };
+    info.r#type = Some(kind.into());
+    Box::new(info)
 }
 
-fn readiness_check(check: &spec::ReadinessCheck, context: &InstanceContext<'_>) -> CheckInfo {
-    CheckInfo {
+fn readiness_check(check: &spec::ReadinessCheck, context: &InstanceContext<'_>) -> Box<CheckInfo> {
+    let mut info = CheckInfo {
         delay_seconds: Some(check.delay_seconds),
         interval_seconds: Some(check.interval_seconds),
         timeout_seconds: Some(check.timeout_seconds),
-        ..readiness_probe(&check.probe, context)
-    }
+        ..CheckInfo::default()
+    };
+    let port = probed_port(&check.probe, context);
+    let kind = match &check.probe {
+        Probe::Command(line) => {
+            let command = shell_command(line, context);
+            info.command = Some(check_info::Command { command });
+            check_info::Type::Command
+        }
+        Probe::Http { path, .. } => {
+            let path = Some(path.clone());
+            info.http = Some(check_info::Http { port, path });
+            check_info::Type::Http
+        }
+        Probe::Tcp { .. } => {
+            info.tcp = Some(check_info::Tcp { port });
+            check_info::Type::Tcp
+        }
+        Probe::Grpc { service, .. } => {
+            let service = Some(service.clone());
+            info.grpc = Some(check_info::Grpc { port, service });
+            check_info::Type::Grpc
+        }
+    };
+    info.r#type = Some(kind.into());
+    Box::new(info)
 }
 
-fn health_probe(probe: &Probe, context: &InstanceContext<'_>) -> HealthCheck {
-    let r#type = |kind: health_check::Type| Some(kind.into());
-    match probe {
-        Probe::Command(line) => HealthCheck {
-            r#type: r#type(health_check::Type::Command),
-            command: Some(check_command(line, context)),
-            ..Default::default()
-        },
-        Probe::Http { port, path } => HealthCheck {
-            r#type: r#type(health_check::Type::Http),
-            http: Some(health_check::HttpCheckInfo {
-                port: port_number(context, port),
-                path: Some(path.clone()),
-                ..Default::default()
-            }),
-            ..Default::default()
-        },
-        Probe::Tcp { port } => HealthCheck {
-            r#type: r#type(health_check::Type::Tcp),
-            tcp: Some(health_check::TcpCheckInfo {
-                port: port_number(context, port),
-                ..Default::default()
-            }),
-            ..Default::default()
-        },
-        Probe::Grpc { port, service } => HealthCheck {
-            r#type: r#type(health_check::Type::Grpc),
-            grpc: Some(health_check::GrpcCheckInfo {
-                port: port_number(context, port),
-                service: Some(service.clone()),
-                ..Default::default()
-            }),
-            ..Default::default()
-        },
-    }
-}
-
-fn readiness_probe(probe: &Probe, context: &InstanceContext<'_>) -> CheckInfo {
-    let r#type = |kind: check_info::Type| Some(kind.into());
-    match probe {
-        Probe::Command(line) => CheckInfo {
-            r#type: r#type(check_info::Type::Command),
-            command: Some(check_info::Command {
-                command: check_command(line, context),
-            }),
-            ..Default::default()
-        },
-        Probe::Http { port, path } => CheckInfo {
-            r#type: r#type(check_info::Type::Http),
-            http: Some(check_info::Http {
-                port: port_number(context, port),
-                path: Some(path.clone()),
-            }),
-            ..Default::default()
-        },
-        Probe::Tcp { port } => CheckInfo {
-            r#type: r#type(check_info::Type::Tcp),
-            tcp: Some(check_info::Tcp {
-                port: port_number(context, port),
-            }),
-            ..Default::default()
-        },
-        Probe::Grpc { port, service } => CheckInfo {
-            r#type: r#type(check_info::Type::Grpc),
-            grpc: Some(check_info::Grpc {
-                port: port_number(context, port),
-                service: Some(service.clone()),
-            }),
-            ..Default::default()
-        },
-    }
-}
-
-fn check_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
+fn shell_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
     CommandInfo {
         shell: Some(true),
         value: Some(fill(line, context)),
@@ -453,7 +384,10 @@ fn check_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
 }
 
 /// A valid specification names only ports that it has.
-fn port_number(context: &InstanceContext<'_>, name: &str) -> u32 {
-    let port = context.ports.iter().find(|port| port.name == name);
+fn probed_port(probe: &Probe, context: &InstanceContext<'_>) -> u32 {
+    let port = context
+        .ports
+        .iter()
+        .find(|port| probe.port() == Some(port.name.as_str()));
     port.map_or(0, |port| port.port.into())
 }

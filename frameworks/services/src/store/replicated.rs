@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use futures_util::future::try_join_all;
 use proffer_sdk::Masters;
 use proffer_sdk::leadership::{self, Fence};
-use proffer_sdk::state::{Outcome, State, StateError};
+use proffer_sdk::state::{Entry, Outcome, State, StateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -118,21 +118,21 @@ impl Replicated {
         let restarts = state.list(RESTARTS).await.map_err(state_error("list", RESTARTS))?;
         let restarts = restarts.iter().filter_map(|entry| {
             let service = entry.key.strip_prefix(RESTARTS)?.to_owned();
-            Some(parse(&entry.key, &entry.value).map(|restarts| (service, restarts)))
+            Some(parse(entry).map(|restarts| (service, restarts)))
         });
         let restarts = restarts.collect::<Result<BTreeMap<String, u64>, StoreError>>()?;
         let written = services.iter().map(|entry| (entry.key.clone(), entry.version));
         let written = written.collect();
         let mut past: BTreeMap<String, Version> = BTreeMap::new();
         for entry in state.list(PAST).await.map_err(state_error("list", PAST))? {
-            past.insert(entry.key.clone(), parse(&entry.key, &entry.value)?);
+            past.insert(entry.key.clone(), parse(&entry)?);
         }
         let mut overflow = HashMap::new();
         let services = services.iter().map(|entry| {
             let StoredService {
                 mut versions,
                 overflow: overflow_version,
-            } = parse(&entry.key, &entry.value)?;
+            } = parse(entry)?;
             let id = versions.current.spec.id.clone();
             if let Some(version) = overflow_version {
                 overflow.insert(id.clone(), version);
@@ -146,15 +146,12 @@ impl Replicated {
             // No service refers to it any more.
             state.delete(key).await.map_err(state_error("delete", key))?;
         }
-        let launches = tasks.iter().map(|entry| parse(&entry.key, &entry.value));
+        let launches = tasks.iter().map(parse);
         let id_version = id.as_ref().map_or(0, |entry| entry.version);
         let recovered = Recovered {
             framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
             restarts,
-            volume_sets: volume_sets
-                .iter()
-                .map(|entry| parse(&entry.key, &entry.value))
-                .collect::<Result<_, _>>()?,
+            volume_sets: volume_sets.iter().map(parse).collect::<Result<_, _>>()?,
             services,
             launches: launches.collect::<Result<Vec<Launch>, _>>()?,
         };
@@ -328,9 +325,9 @@ fn encode(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("stored values are serializable")
 }
 
-fn parse<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, StoreError> {
-    serde_json::from_slice(value).map_err(|error| StoreError::Corrupt {
-        path: PathBuf::from(key),
+fn parse<T: DeserializeOwned>(entry: &Entry) -> Result<T, StoreError> {
+    serde_json::from_slice(&entry.value).map_err(|error| StoreError::Corrupt {
+        path: PathBuf::from(&entry.key),
         reason: error.to_string(),
     })
 }
@@ -357,7 +354,7 @@ mod tests {
         }
         let (value, overflow) = encode_within_limit(versions).unwrap();
         assert!(value.len() <= 1 << 20 && overflow.is_none());
-        let stored = parse::<StoredService>("web", &value).unwrap().versions;
+        let stored = serde_json::from_slice::<StoredService>(&value).unwrap().versions;
         let past: Vec<u64> = stored.history.iter().map(|past| past.version).collect();
         assert_eq!((past, stored.current.version), (vec![1, 4, 5, 6, 7, 8, 9], 10));
     }
