@@ -493,16 +493,16 @@ impl Plan {
             let stray = self.orphans.contains(&update.task_id) || self.orphans.contains(main);
             vacant && service.is_wanted(instance.index) && !stray
         });
-        let known = self.abandoned.remove(main);
+        let abandoned = self.abandoned.remove(main);
         // A sidecar's id alone is not enough to rebuild its instance's launch.
-        let Some(service) = free.filter(|_| known.is_some() || main == update.task_id) else {
-            return match known {
+        let Some(service) = free.filter(|_| abandoned.is_some() || main == update.task_id) else {
+            return match abandoned {
                 Some((launch, _)) => self.kill_orphans(&launch, effects),
                 None => self.kill_orphan(&update.task_id, effects),
             };
         };
         let version = service.instance_version;
-        let (launch, checks) = known.unwrap_or_else(|| {
+        let (launch, checks) = abandoned.unwrap_or_else(|| {
             let launch = Launch {
                 sidecars: LaunchedSidecar::all_of(&service.spec),
                 ..Launch::unknown(main, instance.clone(), version, update.agent_id.clone())

@@ -124,8 +124,8 @@ pub fn place_with_volumes(
     }
     for (volume_spec, volume) in missing {
         let space = take_reserved_disk(&mut placement.resources, volume.size, role)?;
-        let whole = merge(&space)?;
-        let created = operations::volume(whole, &volume.id, &volume_spec.path);
+        let merged = merge(&space)?;
+        let created = operations::volume(merged, &volume.id, &volume_spec.path);
         operations.push(operations::reserve(space));
         operations.push(operations::create(vec![created.clone()]));
         task_volumes.push(with_mount(created, volume_spec));
@@ -205,10 +205,10 @@ fn mebibytes(resource: &Resource) -> f64 {
 
 /// Merges pieces of the same resource.
 fn merge(pieces: &[Resource]) -> Option<Resource> {
-    let mut whole = pieces.first()?.clone();
+    let mut merged = pieces.first()?.clone();
     let value = pieces.iter().map(mebibytes).sum();
-    whole.scalar = Some(proffer_proto::v1::value::Scalar { value });
-    Some(whole)
+    merged.scalar = Some(proffer_proto::v1::value::Scalar { value });
+    Some(merged)
 }
 
 #[cfg(test)]

@@ -37,10 +37,10 @@ const SUSPECT_DURATION: Millis = 30_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentLiveness {
     /// Agents that have lost contact with the masters.
-    pub away: BTreeSet<String>,
-    /// Those of `away` whose instances do not answer probes.
+    pub disconnected: BTreeSet<String>,
+    /// Those of `disconnected` whose instances do not answer probes.
     pub silent: BTreeSet<String>,
-    /// Those of `away` whose instances answer probes.
+    /// Those of `disconnected` whose instances answer probes.
     pub answering: BTreeSet<String>,
     /// True if the masters have contact with any agent.
     pub any: bool,
@@ -105,24 +105,25 @@ impl OutageDetector {
 
     /// Returns true if new instances should prefer other agents.
     pub(super) fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
-        let silent = self.unresponsive.silent.contains_key(agent_id) || self.liveness.away.contains(agent_id);
+        let silent = self.unresponsive.silent.contains_key(agent_id) || self.liveness.disconnected.contains(agent_id);
         let until = self.returned.get(agent_id).map(|since| since + SUSPECT_DURATION);
         silent || until.is_some_and(|until| now < until)
     }
 
     /// Records the result of the latest liveness poll.
     pub(super) fn record_liveness(&mut self, now: Millis, liveness: AgentLiveness) {
-        let reconnected = self.liveness.away.difference(&liveness.away);
+        let reconnected = self.liveness.disconnected.difference(&liveness.disconnected);
         self.returned.retain(|_, since| now < *since + SUSPECT_DURATION);
         self.returned.extend(reconnected.map(|agent| (agent.clone(), now)));
-        self.unreachable.retain(|agent, _| liveness.away.contains(agent));
+        self.unreachable
+            .retain(|agent, _| liveness.disconnected.contains(agent));
         self.liveness = liveness;
     }
 
     /// Records that the masters marked an agent unreachable. Returns true if that is new.
     pub(super) fn mark_unreachable(&mut self, now: Millis, agent_id: &str) -> bool {
         let was_marked = self.unreachable.insert(agent_id.to_owned(), now).is_some();
-        !was_marked && !self.liveness.away.contains(agent_id)
+        !was_marked && !self.liveness.disconnected.contains(agent_id)
     }
 
     /// Records a sign of life from a task on an agent. Returns true if the agent was unreachable.
@@ -130,7 +131,7 @@ impl OutageDetector {
         let was_unreachable = self.unreachable.remove(agent_id).is_some();
         if was_unreachable {
             self.returned.insert(agent_id.to_owned(), now);
-            self.liveness.away.remove(agent_id);
+            self.liveness.disconnected.remove(agent_id);
             self.liveness.silent.remove(agent_id);
         }
         was_unreachable
@@ -156,31 +157,31 @@ impl OutageDetector {
         let is_recent = |since: &Millis| now < since + OUTAGE_WINDOW;
         let lost = self.unreachable.iter();
         let lost = lost.filter(|(agent, since)| with_instances.contains(agent.as_str()) || is_recent(since));
-        let away = self.liveness.away.iter().map(String::as_str);
-        let away: BTreeSet<&str> = away
+        let disconnected = self.liveness.disconnected.iter().map(String::as_str);
+        let disconnected: BTreeSet<&str> = disconnected
             .filter(|agent| with_instances.contains(agent))
             .chain(lost.map(|(agent, _)| agent.as_str()))
             .collect();
-        let agents = away.union(with_instances).count();
+        let agents = disconnected.union(with_instances).count();
         // A single missing agent is an ordinary failure, unless it is the only agent.
-        let is_significant = away.len() > 1 || self.liveness.away.len() == 1 && !self.liveness.any;
-        let is_majority = is_significant && 2 * away.len() > agents;
+        let is_significant = disconnected.len() > 1 || self.liveness.disconnected.len() == 1 && !self.liveness.any;
+        let is_majority = is_significant && 2 * disconnected.len() > agents;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         if is_majority {
             let since_ms = self.outage.as_ref().map_or(now, |outage| outage.since_ms);
             self.outage = Some(Outage {
                 since_ms,
-                silent: count(away.len()),
+                silent: count(disconnected.len()),
                 agents: count(agents),
             });
             self.settles_at = None;
             // Without a liveness poll, `any` being false does not prove that there is no other agent.
-            let no_agent_left = !self.liveness.any && !self.liveness.away.is_empty();
+            let no_agent_left = !self.liveness.any && !self.liveness.disconnected.is_empty();
             self.replaceable_since = (!no_agent_left).then(|| self.replaceable_since.unwrap_or(now));
         } else if let Some(outage) = &mut self.outage {
-            (outage.silent, outage.agents) = (count(away.len()), count(agents));
+            (outage.silent, outage.agents) = (count(disconnected.len()), count(agents));
             let settles_at = *self.settles_at.get_or_insert(now + SETTLE_DURATION);
-            if away.is_empty() || now >= settles_at {
+            if disconnected.is_empty() || now >= settles_at {
                 (self.outage, self.settles_at, self.replaceable_since) = (None, None, None);
             }
         }

@@ -149,7 +149,7 @@ async fn assess_liveness(
         .map(|agent| id(&agent.agent_info))
         .collect();
     missing_since.retain(|agent, _| endpoints.contains_key(agent) && !connected_agents.contains(agent));
-    let mut away = BTreeSet::new();
+    let mut disconnected = BTreeSet::new();
     let mut suspects = Vec::new();
     for (agent, endpoint) in endpoints.iter().filter(|(agent, _)| !connected_agents.contains(*agent)) {
         let since = *missing_since.entry(agent.clone()).or_insert(now);
@@ -158,11 +158,11 @@ async fn assess_liveness(
         } else {
             DISCONNECT_GRACE
         };
-        let is_away = unreachable.contains(agent) || now.duration_since(since) >= grace;
-        if is_away {
-            away.insert(agent.clone());
+        let is_disconnected = unreachable.contains(agent) || now.duration_since(since) >= grace;
+        if is_disconnected {
+            disconnected.insert(agent.clone());
         }
-        if is_away || endpoint.is_some() && !recovered.contains(agent) {
+        if is_disconnected || endpoint.is_some() && !recovered.contains(agent) {
             suspects.push((agent, endpoint.as_ref()));
         }
     }
@@ -178,7 +178,7 @@ async fn assess_liveness(
     AgentLiveness {
         silent: silent.filter(|agent| !answering.contains(agent)).collect(),
         answering,
-        away,
+        disconnected,
         any: !connected_agents.is_empty(),
     }
 }

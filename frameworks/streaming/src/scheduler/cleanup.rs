@@ -123,13 +123,13 @@ impl Streaming {
             .held_offers
             .iter()
             .filter(|offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
-        let place = Matcher::new(offers).place(&worker::shape(spec, role))?;
+        let placement = Matcher::new(offers).place(&worker::shape(spec, role))?;
         let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
-        let mut task = worker::task(spec, &self.config, assignment, &id, &place);
+        let mut task = worker::task(spec, &self.config, assignment, &id, &placement);
         task.name = format!("{}.cleanup", spec.name);
         tracing::info!(job = spec.name, task_id = id, "launching cleanup task");
-        let offers = self.take_offers(&[place]);
+        let offers = self.take_offers(&[placement]);
         context.launch_gang(offers, Gang::new(&*id).role(role).info(task));
         Some(id.as_str().into())
     }

@@ -47,8 +47,8 @@ impl Job {
 
     /// The former name of [`Self::move_to`].
     #[deprecated(note = "renamed to `move_to`")]
-    pub fn found(&mut self, now: Millis, places: Vec<Placement>, effects: &mut Vec<Effect>) {
-        self.move_to(now, places, effects);
+    pub fn found(&mut self, now: Millis, placements: Vec<Placement>, effects: &mut Vec<Effect>) {
+        self.move_to(now, placements, effects);
     }
 
     /// The former name of [`Self::needs_probes`].

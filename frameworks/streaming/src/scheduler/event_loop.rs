@@ -128,10 +128,10 @@ impl Streaming {
                 let agent = Some(worker.agent_id.as_str().into());
                 KnownTask::new(worker.task_id.as_str().into(), agent)
             }));
-            let places = workers.map(|recorded| worker::place(record.spec(), &config.role, recorded));
-            let places = places.collect();
+            let placements = workers.map(|recorded| worker::place(record.spec(), &config.role, recorded));
+            let placements = placements.collect();
             let name = record.name().to_owned();
-            let job = Job::recovered(record, places, clock.now());
+            let job = Job::recovered(record, placements, clock.now());
             jobs.insert(name, job);
         }
         let streaming = Self {

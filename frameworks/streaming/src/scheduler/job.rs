@@ -132,12 +132,12 @@ struct Waiting {
     /// The end of the backoff.
     not_before: Millis,
     /// The placements of the next attempt, if known.
-    places: Option<Vec<Placement>>,
+    placements: Option<Vec<Placement>>,
 }
 
 #[derive(Debug, Default)]
 struct Active {
-    places: Vec<Placement>,
+    placements: Vec<Placement>,
     tasks: Vec<Task>,
     /// The latest probe result for each worker.
     probes: Vec<Option<ProbeResult>>,
@@ -189,7 +189,7 @@ impl Job {
             None => Stage::Waiting(Waiting {
                 since: now,
                 not_before: now,
-                places: None,
+                placements: None,
             }),
             Some(_) => Stage::Ended,
         };
@@ -208,12 +208,12 @@ impl Job {
         }
     }
 
-    /// Recovers a job from a previous scheduler. A live attempt keeps running on `places`.
-    pub fn recovered(record: Record, places: Vec<Placement>, now: Millis) -> Self {
+    /// Recovers a job from a previous scheduler. A live attempt keeps running on `placements`.
+    pub fn recovered(record: Record, placements: Vec<Placement>, now: Millis) -> Self {
         let mut job = Self::new(record, now);
         let is_over = job.record.attempt.as_ref().is_none_or(|attempt| attempt.over);
         if !is_over && !job.has_ended() {
-            job.stage = Stage::Active(Box::new(Active::new(places, now)));
+            job.stage = Stage::Active(Box::new(Active::new(placements, now)));
         }
         job
     }
@@ -237,8 +237,8 @@ impl Job {
     /// The current attempt's latest manifest, if all workers are on one host and so cannot verify that the store is
     /// shared.
     pub fn snapshot_of_one_host(&self) -> Option<&str> {
-        let places = &self.active()?.places;
-        let is_one_host = places.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
+        let placements = &self.active()?.placements;
+        let is_one_host = placements.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
         let directory = format!("/attempt-{}/", self.attempt()?.number);
         let manifest = self.current.manifest.as_deref();
         manifest.filter(|manifest| is_one_host && manifest.contains(&directory))
@@ -262,7 +262,12 @@ impl Job {
     /// Returns true if the job has a worker on the agent.
     pub fn is_on(&self, agent_id: &str) -> bool {
         let active = self.active();
-        active.is_some_and(|active| active.places.iter().any(|place| place.agent_id.value == agent_id))
+        active.is_some_and(|active| {
+            active
+                .placements
+                .iter()
+                .any(|placement| placement.agent_id.value == agent_id)
+        })
     }
 
     /// Its life cycle phase.
@@ -344,14 +349,14 @@ impl Job {
         let Stage::Active(active) = &mut self.stage else { return };
         let ran_ms = active.processing_since.map(|since| now.saturating_sub(since));
         let lost_agents: BTreeSet<String> = active.agents_of(lost).collect();
-        let worker_count = active.places.len();
+        let worker_count = active.placements.len();
         let reshaped = active.shape_changed;
         let next = active.stopping.take().and_then(|stopping| stopping.next);
-        let mut places = next.unwrap_or_else(|| active.places.clone());
-        places.retain(|place| !lost_agents.contains(&place.agent_id.value));
-        places.retain(|place| !self.draining.contains(&place.agent_id.value));
+        let mut placements = next.unwrap_or_else(|| active.placements.clone());
+        placements.retain(|placement| !lost_agents.contains(&placement.agent_id.value));
+        placements.retain(|placement| !self.draining.contains(&placement.agent_id.value));
         // If a placement was lost, all workers are placed again from offers.
-        let reused = (!reshaped && places.len() >= worker_count.min(self.record.workers)).then_some(places);
+        let reused = (!reshaped && placements.len() >= worker_count.min(self.record.workers)).then_some(placements);
         self.kill(effects);
         self.interrupted_at.get_or_insert(now);
         self.record.restarts += 1;
@@ -383,7 +388,7 @@ impl Job {
         true
     }
 
-    fn enter_waiting(&mut self, now: Millis, not_before: Millis, places: Option<Vec<Placement>>) {
+    fn enter_waiting(&mut self, now: Millis, not_before: Millis, placements: Option<Vec<Placement>>) {
         self.status = None;
         if let Some(attempt) = &mut self.record.attempt {
             attempt.over = true;
@@ -391,7 +396,7 @@ impl Job {
         self.stage = Stage::Waiting(Waiting {
             since: now,
             not_before,
-            places,
+            placements,
         });
     }
 
@@ -421,11 +426,11 @@ impl Job {
 }
 
 impl Active {
-    fn new(places: Vec<Placement>, now: Millis) -> Self {
+    fn new(placements: Vec<Placement>, now: Millis) -> Self {
         Self {
-            tasks: vec![Task::Launched; places.len()],
-            probes: vec![None; places.len()],
-            places,
+            tasks: vec![Task::Launched; placements.len()],
+            probes: vec![None; placements.len()],
+            placements,
             launched_at: now,
             last_heard_at: now,
             ..Self::default()
@@ -434,8 +439,8 @@ impl Active {
 
     /// The agents of these workers.
     fn agents_of(&self, workers: &[usize]) -> impl Iterator<Item = String> {
-        let places = workers.iter().filter_map(|index| self.places.get(*index));
-        places.map(|place| place.agent_id.value.clone())
+        let placements = workers.iter().filter_map(|index| self.placements.get(*index));
+        placements.map(|placement| placement.agent_id.value.clone())
     }
 }
 

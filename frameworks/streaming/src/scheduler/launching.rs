@@ -48,9 +48,9 @@ impl Streaming {
             let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
             match need {
                 PlacementNeed::Nothing => {}
-                PlacementNeed::These(places) => {
+                PlacementNeed::These(placements) => {
                     let offers = self.reserved_offers.remove(&name).unwrap_or_default();
-                    self.launch(context, &name, places, offers, HANDOVER_TIMEOUT).await;
+                    self.launch(context, &name, placements, offers, HANDOVER_TIMEOUT).await;
                 }
                 _ if !self.roles.subscribed().contains(&role) => {
                     if let Some(reason) = self.missing_grant_reason(&role) {
@@ -59,27 +59,27 @@ impl Streaming {
                     }
                 }
                 PlacementNeed::Places { least, most } => {
-                    let places = self.find_placements(&name, (least, most), &[]);
-                    if places.len() < least {
+                    let placements = self.find_placements(&name, (least, most), &[]);
+                    if placements.len() < least {
                         waiting.insert(role);
-                        self.record_shortfall(&name, least, &places);
+                        self.record_shortfall(&name, least, &placements);
                         continue;
                     }
-                    let offers = self.take_offers(&places);
+                    let offers = self.take_offers(&placements);
                     used = true;
-                    self.launch(context, &name, places, offers, Duration::ZERO).await;
+                    self.launch(context, &name, placements, offers, Duration::ZERO).await;
                 }
                 PlacementNeed::More { kept, missing } => {
-                    let places = self.find_placements(&name, (missing, missing), &kept);
-                    if places.len() < missing {
+                    let placements = self.find_placements(&name, (missing, missing), &kept);
+                    if placements.len() < missing {
                         waiting.insert(role);
-                        self.record_shortfall(&name, missing, &places);
+                        self.record_shortfall(&name, missing, &placements);
                         continue;
                     }
-                    let offers = self.take_offers(&places);
+                    let offers = self.take_offers(&placements);
                     used = true;
                     self.reserved_offers.insert(name.clone(), offers);
-                    let all = kept.into_iter().chain(places).collect();
+                    let all = kept.into_iter().chain(placements).collect();
                     self.step(context, &name, |job, now, effects| job.move_to(now, all, effects))
                         .await;
                 }
@@ -130,22 +130,22 @@ impl Streaming {
         let held = || {
             self.held_offers
                 .iter()
-                .filter(|offer| !kept.iter().any(|place| contains_port(offer, place)))
+                .filter(|offer| !kept.iter().any(|placement| contains_port(offer, placement)))
         };
         let responsive = || held().filter(move |offer| !self.silent_agents.is_out(now, &offer.agent_id.value));
         let preferred = responsive().filter(|offer| offer.unavailability.is_none());
         let place_with = |mut matcher: Matcher| -> Vec<Placement> {
-            let places = (0..most).map_while(|_| matcher.place(&shape));
-            places.collect()
+            let placements = (0..most).map_while(|_| matcher.place(&shape));
+            placements.collect()
         };
-        let mut places = place_with(Matcher::new(preferred));
-        if places.len() < most {
-            places = place_with(Matcher::new(responsive()));
+        let mut placements = place_with(Matcher::new(preferred));
+        if placements.len() < most {
+            placements = place_with(Matcher::new(responsive()));
         }
-        if places.len() < least && job.takes_silent_agents(now) {
-            places = place_with(Matcher::new(held()));
+        if placements.len() < least && job.takes_silent_agents(now) {
+            placements = place_with(Matcher::new(held()));
         }
-        places
+        placements
     }
 
     /// Records why a job cannot be placed.
@@ -191,8 +191,11 @@ impl Streaming {
     }
 
     /// Removes the offers of these placements from the held ones, and returns their ids.
-    pub(super) fn take_offers(&mut self, places: &[Placement]) -> Vec<OfferId> {
-        let mut ids: Vec<OfferId> = places.iter().flat_map(|place| place.offer_ids.clone()).collect();
+    pub(super) fn take_offers(&mut self, placements: &[Placement]) -> Vec<OfferId> {
+        let mut ids: Vec<OfferId> = placements
+            .iter()
+            .flat_map(|placement| placement.offer_ids.clone())
+            .collect();
         ids.sort_by(|left, right| left.value.cmp(&right.value));
         ids.dedup();
         self.held_offers.retain(|offer| !ids.contains(&offer.id));
@@ -204,7 +207,7 @@ impl Streaming {
         &mut self,
         context: &mut Context<Message>,
         name: &str,
-        places: Vec<Placement>,
+        placements: Vec<Placement>,
         offers: Vec<OfferId>,
         max_wait: Duration,
     ) {
@@ -240,7 +243,7 @@ impl Streaming {
             current.attempt,
             job.record().versions.program_version,
             self.now(),
-            &places,
+            &placements,
         );
         let mut record = job.with(attempt.clone());
         // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored
@@ -259,9 +262,9 @@ impl Streaming {
             .max_wait(max_wait);
         // Only these workers need the secret, so it is not stored.
         let secret = uuid::Uuid::new_v4().simple().to_string();
-        for (index, (worker, place)) in attempt.workers.iter().zip(&places).enumerate() {
+        for (index, (worker, placement)) in attempt.workers.iter().zip(&placements).enumerate() {
             assignment.index = index;
-            let task = worker::task(spec, &self.config, &assignment, &worker.task_id, place);
+            let task = worker::task(spec, &self.config, &assignment, &worker.task_id, placement);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
@@ -274,8 +277,10 @@ impl Streaming {
             "launching attempt"
         );
         context.launch_gang(offers, gang);
-        self.step(context, name, |job, now, _| job.launched(now, record, current, places))
-            .await;
+        self.step(context, name, |job, now, _| {
+            job.launched(now, record, current, placements)
+        })
+        .await;
     }
 
     /// The assignment of an attempt's first worker, or of a cleanup task if `attempt` is `None`.
@@ -329,24 +334,24 @@ fn decline(context: &mut Context<Message>, offers: Vec<OfferId>, filter: Duratio
 }
 
 /// Returns true if the offer contains the placement's port.
-fn contains_port(offer: &Offer, place: &Placement) -> bool {
+fn contains_port(offer: &Offer, placement: &Placement) -> bool {
     let ports = offer.resources.iter().filter(|resource| resource.name == "ports");
     let mut ranges = ports
         .filter_map(|resource| resource.ranges.as_ref())
         .flat_map(|ranges| &ranges.range);
     let is_offered = |port: u16| ranges.any(|range| (range.begin..=range.end).contains(&u64::from(port)));
-    offer.agent_id == place.agent_id && place.ports.first().copied().is_some_and(is_offered)
+    offer.agent_id == placement.agent_id && placement.ports.first().copied().is_some_and(is_offered)
 }
 
-fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &[Placement]) -> Attempt {
+fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, placements: &[Placement]) -> Attempt {
     let token = uuid::Uuid::new_v4().simple().to_string();
     // A job that is removed and recreated counts from 1 again, and task ids must be unique.
     let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
-    let workers = places.iter().enumerate().map(|(index, place)| Worker {
+    let workers = placements.iter().enumerate().map(|(index, placement)| Worker {
         task_id: format!("{name}.{index}.{number}-{unique}"),
-        agent_id: place.agent_id.value.clone(),
-        host: place.hostname.clone(),
-        port: place.ports.first().copied().unwrap_or_default(),
+        agent_id: placement.agent_id.value.clone(),
+        host: placement.hostname.clone(),
+        port: placement.ports.first().copied().unwrap_or_default(),
     });
     Attempt {
         number,

@@ -110,8 +110,8 @@ fn free_by_agent<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer
             }
         }
     }
-    for place in search.found {
-        if let Some(capacity) = free_by_agent.get_mut(place.agent_id.value.as_str()) {
+    for placement in search.found {
+        if let Some(capacity) = free_by_agent.get_mut(placement.agent_id.value.as_str()) {
             capacity.cpus -= search.spec.cpus;
             capacity.mem -= search.spec.mem;
             capacity.ports = capacity.ports.saturating_sub(1);
@@ -194,7 +194,7 @@ mod tests {
             explained("cpus: 1, mem: 8192", &[], &offers[1..3]),
             "1 worker: 2 agents, 1 has less than 1 cpus free (largest 0.5), 1 has less than 8192 MiB of memory free (largest 4096)"
         );
-        let place = Placement {
+        let placement = Placement {
             offer_ids: Vec::new(),
             agent_id: "a1".into(),
             hostname: "a1".to_owned(),
@@ -202,7 +202,7 @@ mod tests {
             ports: vec![31_000],
         };
         assert_eq!(
-            explained("workers: 2, cpus: 3", &[place], &offers[..2]),
+            explained("workers: 2, cpus: 3", &[placement], &offers[..2]),
             "1 of 2 workers: 2 agents, 2 have less than 3 cpus free (largest 2)"
         );
     }

@@ -116,11 +116,11 @@ impl Committer {
         planner: PlannerVersion,
         is_savepoint: bool,
     ) -> Result<Input, CommitError> {
-        let (reply, kept) = oneshot::channel();
+        let (reply, written) = oneshot::channel();
         let _ = self
             .store_tasks
             .send(StoreTask::WriteManifest(manifest.clone(), planner, reply));
-        let path = kept
+        let path = written
             .await
             .map_err(writer_stopped)?
             .map_err(CommitError::StoreNotShared)?;
@@ -142,7 +142,7 @@ impl Committer {
         })
         .await?;
         let savepoints = self.current.savepoints.clone();
-        let kept = savepoints.iter().map(|savepoint| savepoint.manifest.clone());
+        let retained = savepoints.iter().map(|savepoint| savepoint.manifest.clone());
         let new = manifest.parts.iter().filter(|part| part.epoch > before);
         let committed = CommittedSnapshot {
             epoch: manifest.epoch,
@@ -150,7 +150,7 @@ impl Committer {
             new_bytes: new.map(|part| part.length).sum(),
             savepoints: savepoints.clone(),
         };
-        let _ = self.store_tasks.send(StoreTask::Sweep(manifest, kept.collect()));
+        let _ = self.store_tasks.send(StoreTask::Sweep(manifest, retained.collect()));
         Ok(Input::CommittedSnapshot(committed))
     }
 

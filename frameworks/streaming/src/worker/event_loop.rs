@@ -81,7 +81,7 @@ pub(super) struct Shutdown {
 
 impl Shutdown {
     /// A failure that may need an operator.
-    pub(super) fn because(exit: Exit, why: impl Into<String>) -> Shutdown {
+    pub(super) fn fatal(exit: Exit, why: impl Into<String>) -> Shutdown {
         Shutdown {
             exit,
             fatal_error: Some(why.into()),
@@ -286,14 +286,14 @@ impl EventLoop {
             Input::CompletionCommitted => return self.apply_effects(vec![Effect::Broadcast(FromCoordinator::Exit)]),
             Input::CaughtUp => {
                 let why = "the masters were restored from a backup; the next attempt continues from the newest snapshot in the store";
-                return Err(Shutdown::because(Exit::Fenced, why));
+                return Err(Shutdown::fatal(Exit::Fenced, why));
             }
             Input::Fenced(why) => {
                 tracing::warn!(why, "fenced; exiting");
                 return Err(Exit::Fenced.into());
             }
-            Input::StoreNotShared(why) => return Err(Shutdown::because(Exit::Usage, why)),
-            Input::Defect(text) => return Err(Shutdown::because(Exit::Defect, text)),
+            Input::StoreNotShared(why) => return Err(Shutdown::fatal(Exit::Usage, why)),
+            Input::Defect(text) => return Err(Shutdown::fatal(Exit::Defect, text)),
             Input::HttpRequest(request) => return self.on_control_request(request),
         }
         Ok(())
@@ -320,7 +320,7 @@ impl EventLoop {
     fn on_dataflow_end(&mut self, end: End) -> Result<(), Shutdown> {
         self.last_dataflow_event = None;
         let ended = match end {
-            End::Fault(fault) => return Err(Shutdown::because(Exit::Fault, fault)),
+            End::Fault(fault) => return Err(Shutdown::fatal(Exit::Fault, fault)),
             End::Finished => Ended::Finished,
             End::Stopped => Ended::Savepoint,
         };
@@ -476,7 +476,7 @@ impl EventLoop {
                 "the dataflow of worker {} has been blocked for {stall:?}",
                 self.assignment.index
             );
-            return Err(Shutdown::because(Exit::Stalled, why));
+            return Err(Shutdown::fatal(Exit::Stalled, why));
         }
         // An epoch without input shows no progress until it ends.
         let epoch = Duration::from_millis(self.assignment.epoch_ms);
@@ -484,7 +484,7 @@ impl EventLoop {
         if let Some(lead) = &mut self.lead
             && lead.stalled_for(is_running) > stall + epoch
         {
-            return Err(Shutdown::because(
+            return Err(Shutdown::fatal(
                 Exit::Stalled,
                 format!("the job has made no progress for {stall:?}"),
             ));

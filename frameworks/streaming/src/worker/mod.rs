@@ -222,15 +222,15 @@ async fn start(
     commands: blocking::Receiver<Order>,
 ) -> Result<(), Shutdown> {
     // Report an invalid program before waiting for peers.
-    build().map_err(|error| Shutdown::because(Exit::Program, error))?;
-    shared_store::check_outlives_task(&assignment.store).map_err(|why| Shutdown::because(Exit::Usage, why))?;
+    build().map_err(|error| Shutdown::fatal(Exit::Program, error))?;
+    shared_store::check_outlives_task(&assignment.store).map_err(|why| Shutdown::fatal(Exit::Usage, why))?;
     let started_at = Instant::now();
     let deadline = started_at + Duration::from_millis(assignment.tuning.connect_ms);
     let address = &assignment.peers[assignment.index];
     let listener = event_loop.run_until(port::listen(address, deadline)).await?;
     let listener = listener.map_err(|error| {
         let why = format!("failed to listen on {address}: {error}");
-        Shutdown::because(Exit::PeersMissing, why)
+        Shutdown::fatal(Exit::PeersMissing, why)
     })?;
     let (arrivals_tx, mut arrivals) = mpsc::unbounded_channel();
     let http_api = HttpApi {
@@ -248,7 +248,7 @@ async fn start(
     let begin = spawn_dataflow(assignment, mesh.data, input_tx, commands)?;
     let restored = event_loop.run_until(restored).await?;
     let restored =
-        restored.map_err(|_| Shutdown::because(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
+        restored.map_err(|_| Shutdown::fatal(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
     let (restore, state_version) = match restored? {
         Start::Restored(restore, version) => (restore, version),
         Start::Outdated(lost_progress) => return Err(event_loop.catch_up(lost_progress).await),
@@ -257,7 +257,7 @@ async fn start(
         let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
     };
-    let (graph, planner) = build().map_err(|error: String| Shutdown::because(Exit::Program, error))?;
+    let (graph, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
     event_loop.set_graph(&graph, planner);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?started_at.elapsed(), "starting the dataflow");
@@ -293,7 +293,7 @@ fn mesh_failure(error: MeshError) -> Shutdown {
             tracing::warn!(error = text, "fenced by a newer attempt; exiting");
             Exit::Fenced.into()
         }
-        _ => Shutdown::because(Exit::PeersMissing, text),
+        _ => Shutdown::fatal(Exit::PeersMissing, text),
     }
 }
 
@@ -307,7 +307,7 @@ fn spawn_dataflow(
     input_tx: mpsc::UnboundedSender<Input>,
     commands: blocking::Receiver<Order>,
 ) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Shutdown> {
-    let defect = |error: String| Shutdown::because(Exit::Defect, format!("failed to start the dataflow: {error}"));
+    let defect = |error: String| Shutdown::fatal(Exit::Defect, format!("failed to start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
         CommunicationConfig::Thread.try_build().map_err(defect)?
     } else {

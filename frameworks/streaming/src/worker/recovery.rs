@@ -156,7 +156,7 @@ pub(super) fn restore(
                 }
             }
             Err(error @ StoreError::Broken { .. }) => return Err(unreadable_snapshot(assignment, Exit::Usage, &error)),
-            Err(error) if is_permanent(&error) => return Err(Shutdown::because(Exit::Restore, with_causes(&error))),
+            Err(error) if is_permanent(&error) => return Err(Shutdown::fatal(Exit::Restore, with_causes(&error))),
             Err(error) => operation.report(with_causes(&error)),
         }
         thread::sleep(RETRY_DELAY);
@@ -231,7 +231,7 @@ fn unreadable_snapshot(assignment: &Assignment, exit: Exit, error: &StoreError) 
          stream run` starts the job without state",
         with_causes(error)
     );
-    Shutdown::because(exit, text)
+    Shutdown::fatal(exit, text)
 }
 
 #[cfg(test)]

@@ -80,12 +80,16 @@ impl Bench {
     }
 
     /// Reports the agents that the masters see as disconnected, and those that also fail probes.
-    fn record_liveness(&mut self, away: &[u32], silent: &[u32], any: bool) {
+    fn record_liveness(&mut self, disconnected: &[u32], silent: &[u32], any: bool) {
         let name = |agent: &u32| format!("a{agent}");
         self.step(Input::AgentLiveness(AgentLiveness {
-            away: away.iter().map(name).collect(),
+            disconnected: disconnected.iter().map(name).collect(),
             silent: silent.iter().map(name).collect(),
-            answering: away.iter().filter(|agent| !silent.contains(agent)).map(name).collect(),
+            answering: disconnected
+                .iter()
+                .filter(|agent| !silent.contains(agent))
+                .map(name)
+                .collect(),
             any,
         }));
     }

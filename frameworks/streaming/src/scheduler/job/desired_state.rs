@@ -21,7 +21,7 @@ impl Job {
         self.record = record;
         match &mut self.stage {
             Stage::Active(active) => active.shape_changed |= reshaped,
-            Stage::Waiting(waiting) if reshaped => waiting.places = None,
+            Stage::Waiting(waiting) if reshaped => waiting.placements = None,
             Stage::Waiting(_) | Stage::Ended => {}
         }
         match &mut self.stage {
@@ -31,10 +31,10 @@ impl Job {
             }
             Stage::Active(active) if has_new_start_point => {
                 // Further work of this attempt would be discarded.
-                let places = (!active.shape_changed).then(|| active.places.clone());
+                let placements = (!active.shape_changed).then(|| active.placements.clone());
                 self.kill(effects);
                 self.interrupted_at.get_or_insert(now);
-                self.enter_waiting(now, now, places);
+                self.enter_waiting(now, now, placements);
             }
             Stage::Waiting(waiting) => {
                 // The change may have fixed the cause, so retry at once.
@@ -70,8 +70,8 @@ impl Job {
     pub fn need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
-            Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.places {
-                Some(places) => PlacementNeed::These(places.clone()),
+            Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.placements {
+                Some(placements) => PlacementNeed::These(placements.clone()),
                 None => PlacementNeed::Places {
                     // After the timeout, accept fewer workers.
                     least: match now - waiting.since >= FULL_PLACEMENT_TIMEOUT_MS {
@@ -101,22 +101,23 @@ impl Job {
         }
     }
 
-    /// Stops a running job with a savepoint, to continue on `places`.
-    pub fn move_to(&mut self, now: Millis, places: Vec<Placement>, effects: &mut Vec<Effect>) {
-        self.stop(now, Stop::Savepoint, Some(places), effects);
+    /// Stops a running job with a savepoint, to continue on `placements`.
+    pub fn move_to(&mut self, now: Millis, placements: Vec<Placement>, effects: &mut Vec<Effect>) {
+        self.stop(now, Stop::Savepoint, Some(placements), effects);
     }
 
     /// The placements that the next attempt can reuse.
     fn reusable_placements(&self, active: &Active) -> Vec<Placement> {
-        let is_reusable = |place: &&Placement| !active.shape_changed && !self.draining.contains(&place.agent_id.value);
-        let kept = active.places.iter().filter(is_reusable);
+        let is_reusable =
+            |placement: &&Placement| !active.shape_changed && !self.draining.contains(&placement.agent_id.value);
+        let kept = active.placements.iter().filter(is_reusable);
         kept.take(self.record.workers).cloned().collect()
     }
 
     /// Returns true if the running workers differ from the desired ones.
     fn is_outdated(&self, active: &Active) -> bool {
         let has_old_program = self.record.attempt.is_some() && !self.runs_current_program();
-        has_old_program || active.places.len() != self.record.workers || self.is_on_draining_agent(active)
+        has_old_program || active.placements.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
     fn runs_current_program(&self) -> bool {
@@ -126,7 +127,7 @@ impl Job {
 
     /// Returns true if a worker is on a draining agent.
     fn is_on_draining_agent(&self, active: &Active) -> bool {
-        let mut agents = active.places.iter().map(|place| &place.agent_id.value);
+        let mut agents = active.placements.iter().map(|placement| &placement.agent_id.value);
         agents.any(|agent| self.draining.contains(agent))
     }
 
@@ -152,7 +153,7 @@ impl Job {
         let kept = self.reusable_placements(active);
         let needs_placements = kept.len() < self.record.workers;
         // A scale-up can wait for resources indefinitely. A new program or a drain cannot.
-        let is_only_scale_up = active.places.len() < self.record.workers && kept.len() == active.places.len();
+        let is_only_scale_up = active.placements.len() < self.record.workers && kept.len() == active.placements.len();
         let is_only_scale_up = is_only_scale_up && self.runs_current_program();
         let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !is_only_scale_up;
         if let Stage::Active(active) = &mut self.stage {

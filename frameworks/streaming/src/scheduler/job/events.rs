@@ -45,13 +45,13 @@ impl Job {
         }
     }
 
-    /// Records that a new attempt was stored and is being launched on `places`.
-    pub fn launched(&mut self, now: Millis, record: Record, current: CommitEntry, places: Vec<Placement>) {
+    /// Records that a new attempt was stored and is being launched on `placements`.
+    pub fn launched(&mut self, now: Millis, record: Record, current: CommitEntry, placements: Vec<Placement>) {
         self.record = record;
         self.current = current;
         self.temporary_savepoint = None;
         self.status = None;
-        self.stage = Stage::Active(Box::new(Active::new(places, now)));
+        self.stage = Stage::Active(Box::new(Active::new(placements, now)));
     }
 
     /// Records that the master rejected the launch. Task updates then report the dropped tasks.
@@ -134,7 +134,7 @@ impl Job {
         {
             let spec = self.record.spec();
             let (least, most) = (spec.least(), spec.most());
-            let workers = active.places.len();
+            let workers = active.placements.len();
             let wanted = self.scaler.decide(now, &status, workers, (least, most));
             if let Some(wanted) = wanted.filter(|wanted| *wanted != self.record.workers) {
                 self.record.workers = wanted;
@@ -210,7 +210,7 @@ impl Job {
     /// Records that an attempt's snapshots are not visible on the scheduler's host.
     pub fn snapshot_unseen(&mut self, attempt: u64, place: &str) {
         if let Some(active) = self.active_mut(attempt)
-            && let Some(first) = active.places.first()
+            && let Some(first) = active.placements.first()
         {
             let host = &first.hostname;
             active.store_warning = Some(format!(

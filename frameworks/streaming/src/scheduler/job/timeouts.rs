@@ -155,7 +155,7 @@ impl Job {
             () => return None,
         };
         let first = silent.first().copied()?;
-        let host = &active.places[first].hostname;
+        let host = &active.placements[first].hostname;
         let reason = format!("worker {first} was launched on {host}, but has not started after {waited} ms");
         Some(Expired {
             reason,
