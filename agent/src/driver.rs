@@ -43,7 +43,7 @@ struct Executors {
     resizes_started: u64,
     resizes_completed: u64,
     /// Events that wait for earlier resizes, so that a new task finds its ports and memory ready.
-    deferred_events: VecDeque<(u64, Effect)>,
+    deferred: VecDeque<(u64, Effect)>,
 }
 
 pub(crate) struct Driver {
@@ -216,11 +216,11 @@ impl Driver {
                 let completed = self.executors.resizes_completed;
                 while self
                     .executors
-                    .deferred_events
+                    .deferred
                     .front()
                     .is_some_and(|(after, _)| *after <= completed)
                 {
-                    if let Some((_, effect)) = self.executors.deferred_events.pop_front() {
+                    if let Some((_, effect)) = self.executors.deferred.pop_front() {
                         self.notify_executor(effect);
                     }
                 }
@@ -364,7 +364,7 @@ impl Driver {
                 let started = self.executors.resizes_started;
                 match started == self.executors.resizes_completed {
                     true => self.notify_executor(effect),
-                    false => self.executors.deferred_events.push_back((started, effect)),
+                    false => self.executors.deferred.push_back((started, effect)),
                 }
             }
             Effect::Send(session, message) => self.send(session, message),

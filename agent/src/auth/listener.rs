@@ -36,24 +36,20 @@ impl DualListener {
     /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
     pub(crate) fn open(listener: TcpListener, access: Access) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let (ready_sender, ready) = mpsc::channel(READY_MAX);
-        tokio::spawn(accept(listener, access, ready_sender));
+        let (sender, ready) = mpsc::channel(READY_MAX);
+        tokio::spawn(accept(listener, access, sender));
         Ok(DualListener { address, ready })
     }
 }
 
-async fn accept(mut listener: TcpListener, access: Access, ready_sender: mpsc::Sender<(Connection, SocketAddr)>) {
+async fn accept(mut listener: TcpListener, access: Access, sender: mpsc::Sender<(Connection, SocketAddr)>) {
     let pending_connections = PendingConnections::default();
     loop {
         let (stream, address) = tokio::select! {
             accepted = Listener::accept(&mut listener) => accepted,
-            () = ready_sender.closed() => return,
+            () = sender.closed() => return,
         };
-        let (access, ready_sender, mut slot) = (
-            access.clone(),
-            ready_sender.clone(),
-            pending_connections.enter(address.ip()),
-        );
+        let (access, sender, mut slot) = (access.clone(), sender.clone(), pending_connections.enter(address.ip()));
         tokio::spawn(async move {
             let opened = tokio::select! {
                 opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, open(stream, &access)) => opened,
@@ -62,7 +58,7 @@ async fn accept(mut listener: TcpListener, access: Access, ready_sender: mpsc::S
             drop(slot);
             match opened {
                 // If the server has stopped, this closes the connection.
-                Ok(Ok(connection)) => drop(ready_sender.send((connection, address)).await),
+                Ok(Ok(connection)) => drop(sender.send((connection, address)).await),
                 Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
                 Err(_) => tracing::debug!(%address, "closed a connection that sent nothing"),
             }

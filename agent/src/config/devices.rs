@@ -16,13 +16,9 @@ const NON_DEVICE_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 
 /// Parses `NAME=/dev/node[+/dev/node…]` entries and adds their resources. Detects GPUs if `gpus` are offered and none
 /// is named.
-pub(super) fn units(
-    entries_text: &[String],
-    resources: &mut Vec<v1::Resource>,
-    dev: &Path,
-) -> Result<Vec<DeviceUnit>, Error> {
+pub(super) fn units(specs: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
     let mut units = Vec::new();
-    for text in entries_text.iter().filter(|text| !text.is_empty()) {
+    for text in specs.iter().filter(|text| !text.is_empty()) {
         units.push(unit(text)?);
     }
     let offers_gpus = resources.iter().any(|resource| resource.name == GPUS);
@@ -181,9 +177,9 @@ mod tests {
     #[test]
     fn named_devices_are_offered() {
         let mut resources = offered("cpus:1");
-        let entries_text = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
-        let units = units(&entries_text, &mut resources, Path::new("/nowhere")).unwrap();
-        assert_eq!(units[0].to_string(), entries_text[0]);
+        let specs = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
+        let units = units(&specs, &mut resources, Path::new("/nowhere")).unwrap();
+        assert_eq!(units[0].to_string(), specs[0]);
         assert_eq!(syntax::format_resources(&resources), "cpus:1;fpgas:2");
         for bad in [
             "fpgas",

@@ -423,7 +423,7 @@ impl Error {
         }
     }
 
-    fn at(self, origins: &Origins) -> Self {
+    fn with_origin(self, origins: &Origins) -> Self {
         Self {
             location: origins.place(self.flag),
             ..self
@@ -446,7 +446,7 @@ impl Config {
     /// Validates the flags, detects the unspecified values, and creates the work directory.
     pub fn resolve(args: Args) -> Result<Self, Error> {
         let origins = args.origins.clone();
-        Self::resolve_on_host(args).map_err(|error| error.at(&origins))
+        Self::resolve_on_host(args).map_err(|error| error.with_origin(&origins))
     }
 
     fn resolve_on_host(args: Args) -> Result<Self, Error> {
@@ -747,11 +747,7 @@ fn domain(text: &str) -> Result<v1::DomainInfo, String> {
 }
 
 fn fraction(text: &str) -> Result<f64, String> {
-    let fraction = text
-        .trim()
-        .parse()
-        .ok()
-        .filter(|fraction| (0.0..=1.0).contains(fraction));
+    let fraction = text.trim().parse().ok().filter(|value| (0.0..=1.0).contains(value));
     fraction.ok_or_else(|| "a number from 0 to 1, such as 0.1, is accepted".to_owned())
 }
 

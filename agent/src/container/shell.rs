@@ -30,10 +30,9 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         if environment.iter().all(|(name, _)| is_shell_name(name)) {
             return Ok(vec![SHELL.into(), "-c".into(), value]);
         }
-        let declared = command.environment.iter().flat_map(|declared| &declared.variables);
-        let non_shell_name = declared
-            .map(|declared| declared.name.as_str())
-            .find(|name| !is_shell_name(name));
+        let variables = command.environment.iter().flat_map(|list| &list.variables);
+        let mut names = variables.map(|variable| variable.name.as_str());
+        let non_shell_name = names.find(|name| !is_shell_name(name));
         return bash_argv(non_shell_name, value, Path::new(SHELL), Path::new(BASH));
     }
     if value.is_empty() {

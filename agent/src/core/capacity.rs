@@ -12,11 +12,11 @@ use super::Core;
 /// The agent's resources are less than its running tasks use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{total} is less than the {held} that running tasks use; restart the agent with its previous resources and let \
+    "{total} is less than the {used} that running tasks use; restart the agent with its previous resources and let \
      these tasks finish before you reduce them"
 )]
 pub struct InsufficientResources {
-    held: Resources,
+    used: Resources,
     total: Resources,
 }
 
@@ -28,14 +28,14 @@ pub fn check(core: &Core) -> Result<(), InsufficientResources> {
     let tasks = core.tasks.values().filter(|task| task.is_alive());
     let tasks = tasks.map(|task| &task.info.resources);
     let executors = core.executors.values().map(|executor| &executor.info.resources);
-    let mut held = Resources::default();
+    let mut used = Resources::default();
     tasks
         .chain(executors)
-        .for_each(|resources| held += &normalize(resources));
+        .for_each(|resources| used += &normalize(resources));
     let total = normalize(&core.settings.agent.resources);
-    match total.contains(&held) {
+    match total.contains(&used) {
         true => Ok(()),
-        false => Err(InsufficientResources { held, total }),
+        false => Err(InsufficientResources { used, total }),
     }
 }
 
@@ -52,18 +52,18 @@ pub fn raise_disk(core: &mut Core) {
         .sum();
     let volumes = core.volumes.iter().flat_map(|state| &state.volumes);
     let volumes: f64 = volumes.map(|volume| volume.bytes as f64 / f64::from(1 << 20)).sum();
-    let held = (sandbox_disk + volumes).ceil();
+    let used = (sandbox_disk + volumes).ceil();
     let mut offered = core.settings.agent.resources.iter_mut();
     let offered = offered.find(|resource| resource.name == "disk");
     if let Some(disk) = offered.and_then(|resource| resource.scalar.as_mut())
-        && disk.value < held
+        && disk.value < used
     {
         tracing::warn!(
             detected = disk.value,
-            held,
+            held = used,
             "the detected disk is smaller than tasks and volumes use"
         );
-        disk.value = held;
+        disk.value = used;
     }
 }
 

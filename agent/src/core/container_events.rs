@@ -108,13 +108,13 @@ pub(super) fn finish(
     draft: StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
-    let membership = Membership::find(core, name);
+    let member = Membership::find(core, name);
     let succeeded = draft.state == v1::TaskState::TaskFinished;
     status_updates::push(core, now, name, draft, effects);
     effects.push(Effect::Release(container.clone()));
     core.set_timer(name);
-    if let Some(membership) = membership {
-        executors::task_terminated(core, now, &membership, succeeded, effects);
+    if let Some(member) = member {
+        executors::task_terminated(core, now, &member, succeeded, effects);
     }
     terminate::leave_if_idle(core, effects);
 }

@@ -169,7 +169,7 @@ pub(super) fn lost_status(core: &Core, name: &TaskName, termination: Option<Term
             .by_agent(reason)
             .with_message(format!("{message} before it ran"));
     }
-    let partition_aware = is_partition_aware(core, &name.framework);
+    let is_aware = is_partition_aware(core, &name.framework);
     // `TASK_RUNNING` is not synced, so after a reboot a task that looks unstarted may have run.
     let (state, detail) = match ran || core.rebooted {
         true => (v1::TaskState::TaskGone, "its container no longer exists"),
@@ -179,11 +179,7 @@ pub(super) fn lost_status(core: &Core, name: &TaskName, termination: Option<Term
         true => format!("the agent's machine was rebooted: {detail}"),
         false => format!("the agent was restarted: {detail}"),
     };
-    let state = if partition_aware {
-        state
-    } else {
-        v1::TaskState::TaskLost
-    };
+    let state = if is_aware { state } else { v1::TaskState::TaskLost };
     StatusDraft::new(state)
         .by_agent(Reason::AgentRestarted)
         .with_message(message)

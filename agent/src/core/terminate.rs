@@ -23,7 +23,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
         );
         return;
     };
-    let membership = Membership::find(core, &name);
+    let member = Membership::find(core, &name);
     let policy = kill.kill_policy.or(task.info.kill_policy);
     let (mut grace, mut grace_max) = (grace(policy, core.settings.kill_grace), Duration::MAX);
     let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupFailed);
@@ -33,8 +33,8 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
         grace = grace.min(grace_max);
     }
     terminate(core, now, &name, cause, grace, effects);
-    if let Some(membership) = membership {
-        executors::terminate_group(core, now, &membership, group_cause, grace_max, effects);
+    if let Some(member) = member {
+        executors::terminate_group(core, now, &member, group_cause, grace_max, effects);
     }
 }
 

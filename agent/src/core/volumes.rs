@@ -109,10 +109,7 @@ fn merge_layout(known: Volumes, layout: &link::Layout) -> Volumes {
 /// Returns the role, the ID and the size of a persistent volume.
 fn parse_volume(resource: &v1::Resource) -> Option<((String, String), u64)> {
     let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
-    let role = resource
-        .reservations
-        .last()
-        .and_then(|reservation| reservation.role.clone());
+    let role = resource.reservations.last().and_then(|last| last.role.clone());
     let mebibytes = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
     let bytes = ((mebibytes * 1000.0).round() as u64).saturating_mul(1 << 20) / 1000;
     Some(((role.unwrap_or_default(), id.clone()), bytes))
@@ -179,24 +176,21 @@ pub(super) fn mounts_for_resources(core: &Core, resources: &[v1::Resource]) -> R
                 id.escape_debug()
             ));
         };
-        let mount_info = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
-        let Some(mount_info) = mount_info else {
+        let target = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+        let Some(target) = target else {
             return Err(format!(
                 "resources[{index}].disk.volume: must be set, with the path at which to mount the volume"
             ));
         };
-        if mounts
-            .iter()
-            .any(|other| other.container_path == mount_info.container_path)
-        {
+        if mounts.iter().any(|other| other.container_path == target.container_path) {
             return Err(format!(
                 "resources[{index}].disk.volume.container_path: another volume is mounted there"
             ));
         }
         mounts.push(VolumeMount {
             volume: volume.clone(),
-            container_path: mount_info.container_path.clone(),
-            read_only: mount_info.mode() == v1::volume::Mode::Ro,
+            container_path: target.container_path.clone(),
+            read_only: target.mode() == v1::volume::Mode::Ro,
         });
     }
     Ok(mounts)

@@ -12,7 +12,7 @@ use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;
 /// Directories that a volume must not cover.
-const PROTECTED_DIRECTORIES: [&str; 3] = ["/proc", "/sys", "/dev"];
+const PROTECTED_DIRS: [&str; 3] = ["/proc", "/sys", "/dev"];
 
 /// Returns the mounts that a task requests.
 pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
@@ -56,21 +56,15 @@ fn parse_volume(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Vo
 /// Validates and normalizes a volume's `container_path`.
 pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
     let reject = |problem: &str| Err(invalid(format!("container_path: `{}` {problem}", path.escape_debug())));
-    let requested_path = Path::new(path);
-    if path.contains('\0') || !has_no_parent_dir(requested_path) {
+    let parsed = Path::new(path);
+    if path.contains('\0') || !has_no_parent_dir(parsed) {
         return reject("must be a path without `..`, relative to the sandbox or absolute");
     }
-    let normalized: PathBuf = requested_path
-        .components()
-        .filter(|part| *part != Component::CurDir)
-        .collect();
+    let normalized: PathBuf = parsed.components().filter(|part| *part != Component::CurDir).collect();
     if normalized.file_name().is_none() {
         return reject("must name a file or directory");
     }
-    if PROTECTED_DIRECTORIES
-        .iter()
-        .any(|covered| requested_path.starts_with(covered))
-    {
+    if PROTECTED_DIRS.iter().any(|covered| parsed.starts_with(covered)) {
         return reject("is in /proc, /sys or /dev, which cannot be covered");
     }
     Ok(normalized)
@@ -140,15 +134,12 @@ fn sandbox(field: &str, path: &str) -> Result<VolumeSource, LaunchFailure> {
 }
 
 fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, LaunchFailure> {
-    let requested_path = Path::new(path);
-    if path.contains('\0') || !requested_path.is_absolute() || !has_no_parent_dir(requested_path) {
+    let parsed = Path::new(path);
+    if path.contains('\0') || !parsed.is_absolute() || !has_no_parent_dir(parsed) {
         let problem = "must be an absolute path without `..`";
         return Err(invalid(format!("{field}: `{}` {problem}", path.escape_debug())));
     }
-    let allowed = policy
-        .host_volumes
-        .iter()
-        .filter(|allowed| requested_path.starts_with(allowed));
+    let allowed = policy.host_volumes.iter().filter(|allowed| parsed.starts_with(allowed));
     let allowed = allowed.max_by_key(|allowed| allowed.components().count());
     let Some(allowed) = allowed else {
         let allowed_list: Vec<_> = policy
@@ -166,7 +157,7 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
             path.escape_debug()
         )));
     };
-    let relative = requested_path.strip_prefix(allowed).unwrap_or(requested_path);
+    let relative = parsed.strip_prefix(allowed).unwrap_or(parsed);
     Ok(VolumeSource::Host {
         allowed: allowed.clone(),
         path: relative.to_owned(),

@@ -136,7 +136,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
         let Ok(directories) = response.await else { return };
         let started = Instant::now();
         let launcher_ref = Arc::clone(&launcher);
-        let previous_usage = std::mem::take(&mut last_usage);
+        let previous = std::mem::take(&mut last_usage);
         let found = tokio::task::spawn_blocking(move || {
             let (mut last_usage, mut exceeded) = (HashMap::new(), Vec::new());
             for limited in directories {
@@ -147,7 +147,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
                 if used
                     > limited
                         .bytes
-                        .max(previous_usage.get(&limited.directory).copied().unwrap_or(0))
+                        .max(previous.get(&limited.directory).copied().unwrap_or(0))
                 {
                     exceeded.push((limited.container, used));
                 } else {

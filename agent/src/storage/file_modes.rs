@@ -74,7 +74,7 @@ fn correct_task(
     }
 }
 
-pub(super) fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     directories.map(|entry| entry.path())

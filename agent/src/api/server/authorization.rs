@@ -196,8 +196,8 @@ impl Api {
         let target = match kind {
             // The listing is filtered later, and an input stream names its container in its first message.
             Type::GetContainers | Type::AttachContainerInput => return permissions.check_right(right),
-            Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |call_body| &call_body.path)),
-            Type::ReadFile => sandbox(call.read_file.as_ref().map_or("", |call_body| &call_body.path)),
+            Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |body| &body.path)),
+            Type::ReadFile => sandbox(call.read_file.as_ref().map_or("", |body| &body.path)),
             _ => match container_of(call) {
                 Some(id) => self.owner_of_container(id).await?,
                 None => CallTarget::Agent,
@@ -275,33 +275,21 @@ impl CallerPermissions {
 fn container_of(call: &Call) -> Option<&WireId> {
     match call.r#type() {
         Type::LaunchNestedContainerSession => {
-            let call_body = call.launch_nested_container_session.as_ref();
-            call_body.map(|call_body| &call_body.container_id)
+            let body = call.launch_nested_container_session.as_ref();
+            body.map(|body| &body.container_id)
         }
-        Type::AttachContainerOutput => call
-            .attach_container_output
-            .as_ref()
-            .map(|call_body| &call_body.container_id),
+        Type::AttachContainerOutput => call.attach_container_output.as_ref().map(|body| &body.container_id),
         Type::WaitNestedContainer | Type::WaitContainer => {
-            let deprecated_id = call
-                .wait_nested_container
-                .as_ref()
-                .map(|call_body| &call_body.container_id);
-            deprecated_id.or(call.wait_container.as_ref().map(|call_body| &call_body.container_id))
+            let nested_id = call.wait_nested_container.as_ref().map(|body| &body.container_id);
+            nested_id.or(call.wait_container.as_ref().map(|body| &body.container_id))
         }
         Type::KillNestedContainer | Type::KillContainer => {
-            let deprecated_id = call
-                .kill_nested_container
-                .as_ref()
-                .map(|call_body| &call_body.container_id);
-            deprecated_id.or(call.kill_container.as_ref().map(|call_body| &call_body.container_id))
+            let nested_id = call.kill_nested_container.as_ref().map(|body| &body.container_id);
+            nested_id.or(call.kill_container.as_ref().map(|body| &body.container_id))
         }
         Type::RemoveNestedContainer | Type::RemoveContainer => {
-            let deprecated_id = call
-                .remove_nested_container
-                .as_ref()
-                .map(|call_body| &call_body.container_id);
-            deprecated_id.or(call.remove_container.as_ref().map(|call_body| &call_body.container_id))
+            let nested_id = call.remove_nested_container.as_ref().map(|body| &body.container_id);
+            nested_id.or(call.remove_container.as_ref().map(|body| &body.container_id))
         }
         _ => None,
     }

@@ -177,11 +177,11 @@ struct FileStream {
     has_exited: bool,
     watch: Option<Arc<Watch>>,
     /// When a read last returned data and reached the end of the file.
-    last_read_at: Option<Instant>,
+    last_read: Option<Instant>,
 }
 
 impl FileStream {
-    async fn open(api: Api, parameters: QueryParameters, follow_writes: bool) -> Result<Self, Response> {
+    async fn open(api: Api, parameters: QueryParameters, is_follow: bool) -> Result<Self, Response> {
         let offset = parameters.offset().unwrap_or(0);
         let found = with_sandbox(&api, parameters.path.clone(), move |layout, path| {
             Ok((
@@ -206,15 +206,15 @@ impl FileStream {
             path: parameters.path,
             offset: start,
             size,
-            end: (!follow_writes).then_some(end),
-            container: follow_writes.then_some(container),
+            end: (!is_follow).then_some(end),
+            container: is_follow.then_some(container),
             has_exited: false,
-            watch: if follow_writes {
+            watch: if is_follow {
                 Watch::new().ok().map(Arc::new)
             } else {
                 None
             },
-            last_read_at: None,
+            last_read: None,
         })
     }
 
@@ -229,7 +229,7 @@ impl FileStream {
     async fn next(&mut self) -> Option<Result<Bytes, std::io::Error>> {
         loop {
             if let Some(rest) = self
-                .last_read_at
+                .last_read
                 .and_then(|at| POLL_INTERVAL_MIN.checked_sub(at.elapsed()))
                 && self.container.is_some()
             {
@@ -268,7 +268,7 @@ impl FileStream {
             }
             if !chunk.data.is_empty() {
                 self.offset += chunk.data.len() as u64;
-                self.last_read_at = (chunk.data.len() < CHUNK_BYTES as usize).then(Instant::now);
+                self.last_read = (chunk.data.len() < CHUNK_BYTES as usize).then(Instant::now);
                 return Some(Ok(chunk.data.into()));
             }
             if !is_running {

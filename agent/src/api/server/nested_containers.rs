@@ -69,12 +69,7 @@ impl Api {
         let found = self.inspect(move |core| {
             let framework = |id: &str| {
                 let mut frameworks = core.frameworks();
-                frameworks.find(|framework| {
-                    framework
-                        .id
-                        .as_ref()
-                        .is_some_and(|framework_id| framework_id.value == id)
-                })
+                frameworks.find(|info| info.id.as_ref().is_some_and(|found| found.value == id))
             };
             if let Some((name, task_info, parts)) = core.executor_of(&id) {
                 return Some((true, framework(&name.framework)?.clone(), task_info, Some(parts)));
@@ -99,22 +94,22 @@ impl Api {
         })
     }
 
-    pub(super) async fn wait_container(&self, call: Call, answer: &mut Response) -> Result<(), Status> {
+    pub(super) async fn wait_container(&self, call: Call, reply: &mut Response) -> Result<(), Status> {
         let request = call.wait_nested_container.map(|wait| wait.container_id);
         let request = request.or(call.wait_container.map(|wait| wait.container_id));
         let session = self.sessions.find(&nested(request, "wait_container")?)?;
         let exit_status = session.wait().await.wait_status();
-        answer.wait_nested_container = Some(response::WaitNestedContainer {
+        reply.wait_nested_container = Some(response::WaitNestedContainer {
             exit_status,
             ..Default::default()
         });
-        answer.wait_container = Some(response::WaitContainer {
+        reply.wait_container = Some(response::WaitContainer {
             exit_status,
             ..Default::default()
         });
         match call.r#type {
-            Some(kind) if kind == i32::from(Type::WaitContainer) => answer.wait_nested_container = None,
-            _ => answer.wait_container = None,
+            Some(kind) if kind == i32::from(Type::WaitContainer) => reply.wait_nested_container = None,
+            _ => reply.wait_container = None,
         }
         Ok(())
     }

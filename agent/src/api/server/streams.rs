@@ -69,11 +69,11 @@ pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Cal
 }
 
 fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
-    let message_type = headers.get("message-accept");
+    let inner_type = headers.get("message-accept");
     let body_type = headers
         .get(header::ACCEPT)
         .filter(|value| value.as_bytes() != RECORDIO.as_bytes());
-    let accepted = message_type.or(body_type).cloned();
+    let accepted = inner_type.or(body_type).cloned();
     Encoding::from_accept(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
 }
 
@@ -84,12 +84,12 @@ pub(super) async fn handle_http_input(
     headers: &HeaderMap,
     body: Body,
 ) -> HttpResponse {
-    let message_type = headers.get("message-content-type").cloned();
-    let message_type: HeaderMap = message_type
+    let inner_type = headers.get("message-content-type").cloned();
+    let inner_type: HeaderMap = inner_type
         .into_iter()
         .map(|value| (header::CONTENT_TYPE, value))
         .collect();
-    let Ok(encoding) = Encoding::from_content_type(&message_type) else {
+    let Ok(encoding) = Encoding::from_content_type(&inner_type) else {
         let text = "Message-Content-Type: application/json or application/x-protobuf is accepted";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
     };

@@ -10,6 +10,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 
 use super::Error;
 use crate::spec::ContainerId;
+use crate::storage::file_modes::subdirectories;
 
 /// The systemd unit that delegates a cgroup for containers. Its only process keeps it active.
 pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
@@ -246,7 +247,10 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
              a cgroup of its own (systemd: Delegate=yes)",
             cgroup.display()
         );
-        return Err(Error::Missing { what: "cgroup", reason });
+        return Err(Error::Missing {
+            component: "cgroup",
+            reason,
+        });
     }
     result.map_err(file_error(format!("write {request} to"), &file))
 }
@@ -277,11 +281,7 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<(), Error> {
             Err(error) => error,
         };
         // Only child cgroups block the removal; control files do not.
-        for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                remove_tree(&entry.path(), deadline)?;
-            }
-        }
+        subdirectories(path).try_for_each(|child| remove_tree(&child, deadline))?;
         if Instant::now() >= deadline {
             return Err(file_error("remove".into(), path)(error));
         }

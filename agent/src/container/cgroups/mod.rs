@@ -44,9 +44,9 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A hierarchy is missing or unusable on this host.
-    #[error("{what}: {reason}")]
+    #[error("{component}: {reason}")]
     Missing {
-        what: &'static str,
+        component: &'static str,
         /// What is missing, and how to get it.
         reason: String,
     },

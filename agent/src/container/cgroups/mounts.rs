@@ -110,7 +110,10 @@ impl Cgroups {
             let Some(mount) = mounted.v1(name) else {
                 let reason =
                     "neither a version 1 hierarchy nor cgroup2 is mounted; mount cgroup2 on /sys/fs/cgroup".into();
-                return unified.clone().map(Some).ok_or(Error::Missing { what: name, reason });
+                return unified.clone().map(Some).ok_or(Error::Missing {
+                    component: name,
+                    reason,
+                });
             };
             if let Some((_, opened)) = by_mount.iter().find(|(path, _)| *path == mount) {
                 return Ok(Some(opened.clone()));
@@ -126,11 +129,7 @@ impl Cgroups {
         let io = controller("io")?.map(|hierarchy| Arc::new(Io::new(hierarchy)));
         let mut stat_files = Vec::new();
         if let Some(hierarchy) = &unified {
-            stat_files.extend(
-                Unified::stat_files()
-                    .iter()
-                    .map(|stat_file| (hierarchy.clone(), *stat_file)),
-            );
+            stat_files.extend(Unified::stat_files().iter().map(|file| (hierarchy.clone(), *file)));
         }
         let controllers: [Option<&dyn Controller>; 4] = [
             cpu.as_deref().map(|controller| controller as _),
@@ -140,7 +139,7 @@ impl Cgroups {
         ];
         for controller in controllers.into_iter().flatten() {
             let files = controller.stat_files().iter();
-            stat_files.extend(files.map(|stat_file| (controller.hierarchy().clone(), *stat_file)));
+            stat_files.extend(files.map(|file| (controller.hierarchy().clone(), *file)));
         }
         let unified = unified.map(|hierarchy| Arc::new(Unified::new(hierarchy)));
         let _favor_dynmods = favor_dynmods(&all);
@@ -238,15 +237,15 @@ fn check_available(mount: &Path, requested: &[&'static str]) -> Result<(), Error
     let file = mount.join("cgroup.controllers");
     let available = std::fs::read_to_string(&file).unwrap_or_default();
     for name in requested {
-        if !available
-            .split_whitespace()
-            .any(|available_name| available_name == *name)
-        {
+        if !available.split_whitespace().any(|other| other == *name) {
             let reason = format!(
                 "the controller is missing in {} and has no version 1 hierarchy",
                 file.display()
             );
-            return Err(Error::Missing { what: name, reason });
+            return Err(Error::Missing {
+                component: name,
+                reason,
+            });
         }
     }
     Ok(())

@@ -4,10 +4,11 @@
 //! starts a service in the top cgroup of its unit, and cgroup v2 refuses a process there while child cgroups have controllers. The
 //! unit would fail to restart, with status 219/CGROUP, for as long as a task runs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::hierarchy::TASKS_UNIT;
 use super::parse_mounts;
+use crate::storage::file_modes::subdirectories;
 
 /// The parent of the root on a host without the unit.
 const TOP_LEVEL: &str = "proffer";
@@ -23,15 +24,19 @@ pub(crate) fn default_root(instance: &str) -> String {
 
 /// Prefers a root that already has containers. They cannot move, because their supervisors and BPF programs refer to
 /// their cgroups.
-fn choose(mounts: &[PathBuf], own_cgroups: &str, instance: &str) -> String {
+fn choose(mounts: &[PathBuf], agent_cgroups: &str, instance: &str) -> String {
     let exists = |cgroup: &String| mounts.iter().any(|mount| mount.join(cgroup).is_dir());
-    let unit = tasks_unit(own_cgroups).filter(exists);
+    let unit = tasks_unit(agent_cgroups).filter(exists);
     let preferred = format!("{}/{instance}", unit.as_deref().unwrap_or(TOP_LEVEL));
     let others = [
         format!("{TOP_LEVEL}/{instance}"),
         format!("system.slice/{TASKS_UNIT}/{instance}"),
     ];
-    let in_use = |root: &String| mounts.iter().any(|mount| has_children(&mount.join(root)));
+    let in_use = |root: &String| {
+        mounts
+            .iter()
+            .any(|mount| subdirectories(&mount.join(root)).next().is_some())
+    };
     if in_use(&preferred) {
         return preferred;
     }
@@ -46,18 +51,13 @@ fn choose(mounts: &[PathBuf], own_cgroups: &str, instance: &str) -> String {
     root
 }
 
-/// Returns the cgroup of the tasks unit, assuming it is in the agent's slice. `own_cgroups` is `/proc/self/cgroup`
+/// Returns the cgroup of the tasks unit, assuming it is in the agent's slice. `agent_cgroups` is `/proc/self/cgroup`
 /// (cgroups(7)).
-fn tasks_unit(own_cgroups: &str) -> Option<String> {
-    let in_hierarchy = |name| own_cgroups.lines().find_map(|line| Some(line.split_once(name)?.1));
-    let own = in_hierarchy(":name=systemd:/").or_else(|| in_hierarchy("0::/"))?;
-    let (slice, unit) = own.rsplit_once('/')?;
+fn tasks_unit(agent_cgroups: &str) -> Option<String> {
+    let in_hierarchy = |name| agent_cgroups.lines().find_map(|line| Some(line.split_once(name)?.1));
+    let agent_cgroup = in_hierarchy(":name=systemd:/").or_else(|| in_hierarchy("0::/"))?;
+    let (slice, unit) = agent_cgroup.rsplit_once('/')?;
     unit.ends_with(".service").then(|| format!("{slice}/{TASKS_UNIT}"))
-}
-
-fn has_children(cgroup: &Path) -> bool {
-    let mut entries = std::fs::read_dir(cgroup).into_iter().flatten().flatten();
-    entries.any(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
 }
 
 #[cfg(test)]
@@ -70,12 +70,12 @@ mod tests {
     const UNIT: &str = "system.slice/proffer-tasks.service";
     const IN_UNIT: &str = "system.slice/proffer-tasks.service/a";
 
-    fn root(cgroups: &[&str], own_cgroups: &str) -> String {
+    fn root(cgroups: &[&str], agent_cgroups: &str) -> String {
         let mount = tempfile::tempdir().unwrap();
         for cgroup in cgroups {
             std::fs::create_dir_all(mount.path().join(cgroup)).unwrap();
         }
-        choose(&[mount.path().to_owned()], own_cgroups, "a")
+        choose(&[mount.path().to_owned()], agent_cgroups, "a")
     }
 
     #[test]

@@ -148,11 +148,11 @@ pub(super) fn enter(
         let restricted = isolator.restrict(spec, &mut launch_plan);
         restricted.map_err(|error| launch::isolation_error(spec, isolator.name(), error))?;
     }
-    let stream_pairs = open_streams(&target, spec.user.uid, streams)
+    let pairs = open_streams(&target, spec.user.uid, streams)
         .map_err(|error| launch::failed(spec, "open the standard streams", &error))?;
     let cgroup = create_cgroup(inner, &spec.id)
         .map_err(|error| launch::isolation_error(spec, "cgroups", crate::container::isolators::Error::from(error)))?;
-    let spawned = spawn_program(inner, spec, &target, &launch_plan, stream_pairs, cgroup.as_ref());
+    let spawned = spawn_program(inner, spec, &target, &launch_plan, pairs, cgroup.as_ref());
     match spawned {
         Ok((program, reports, exit_sender)) => {
             let exit_receiver = ExitWatcher {
@@ -180,27 +180,21 @@ fn spawn_program(
     spec: &ContainerSpec,
     target: &Container,
     launch_plan: &LaunchPlan,
-    stream_pairs: StreamPairs,
+    pairs: StreamPairs,
     cgroup: Option<&ContainerId>,
 ) -> Result<SpawnedProgram, LaunchError> {
     let failed = |stage: &'static str| move |error: io::Error| launch::failed(spec, stage, &error);
-    let plan = encode(
-        inner,
-        spec,
-        launch_plan,
-        stream_pairs.agent_side.terminal.is_some(),
-        cgroup,
-    );
+    let plan = encode(inner, spec, launch_plan, pairs.agent_side.terminal.is_some(), cgroup);
     let bytes = plan.map_err(failed("write the launch plan"))?;
     let plan = launch::write_plan(&bytes).map_err(failed("write the launch plan"))?;
     let main = target.task().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound));
     let main = main.map_err(failed("find the container"))?;
-    let program_side = stream_pairs.program_side.each_ref().map(AsFd::as_fd);
+    let program_side = pairs.program_side.each_ref().map(AsFd::as_fd);
     let mut reports = inner
         .starter
         .request_exec(&plan, main, program_side)
         .map_err(failed("send the request to the starter"))?;
-    drop(stream_pairs.program_side);
+    drop(pairs.program_side);
     let report = read_both_reports(&mut reports).map_err(failed("read the supervisor's report"))?;
     if report.errno != 0 {
         wait_for_supervisor(&report);
@@ -216,10 +210,10 @@ fn spawn_program(
     let (supervisor, main) = pidfds;
     let (exit_sender, exit_receiver) = watch::channel(None);
     let program = ExecProcess {
-        input: stream_pairs.agent_side.input,
-        output: stream_pairs.agent_side.output,
-        errors: stream_pairs.agent_side.errors,
-        terminal: stream_pairs.agent_side.terminal,
+        input: pairs.agent_side.input,
+        output: pairs.agent_side.output,
+        errors: pairs.agent_side.errors,
+        terminal: pairs.agent_side.terminal,
         supervisor: Arc::new(supervisor),
         main,
         main_pid: report.task.pid,

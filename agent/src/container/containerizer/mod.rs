@@ -519,9 +519,10 @@ fn system_error(action: &'static str) -> impl Fn(io::Error) -> Error {
 
 fn cgroup_error(error: cgroups::Error) -> Error {
     match error {
-        cgroups::Error::Missing { what, reason } => {
-            Error::Isolation(isolators::Error::Unenforceable { isolator: what, reason })
-        }
+        cgroups::Error::Missing { component, reason } => Error::Isolation(isolators::Error::Unenforceable {
+            isolator: component,
+            reason,
+        }),
         error => Error::Isolation(error.into()),
     }
 }

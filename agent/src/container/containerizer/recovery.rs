@@ -7,7 +7,7 @@ use super::{Error, Inner, system_error};
 use crate::spec::{ContainerId, Exit, Recovered};
 
 /// How long a killed orphan may take to exit.
-const ORPHAN_EXIT_TIMEOUT_SECS: i64 = 10;
+const EXIT_TIMEOUT_SECS: i64 = 10;
 
 /// Returns the state of each known container, and destroys all others.
 pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(ContainerId, Recovered)>, Error> {
@@ -92,10 +92,7 @@ fn destroy(inner: &Inner, id: &ContainerId) -> Result<(), Error> {
     if let FoundContainer::Running(container) = find(inner, id).map_err(failed)? {
         container.terminate().map_err(failed)?;
         inner.kill_remaining(id)?;
-        if !container
-            .supervisor_exits_within(ORPHAN_EXIT_TIMEOUT_SECS)
-            .map_err(failed)?
-        {
+        if !container.supervisor_exits_within(EXIT_TIMEOUT_SECS).map_err(failed)? {
             return Err(failed(io::ErrorKind::TimedOut.into()));
         }
     }

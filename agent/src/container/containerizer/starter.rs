@@ -71,17 +71,9 @@ impl Starter {
     }
 
     /// Requests a container and returns its supervisor's report pipe, which stays open while the supervisor lives.
-    pub(super) fn request_launch(&self, new_pid_namespace: bool, plan: &File) -> io::Result<File> {
-        let kind = if new_pid_namespace {
-            ORDER_OWN_PIDS
-        } else {
-            ORDER_HOST_PIDS
-        };
-        let standby = if new_pid_namespace {
-            self.standby.lock().take()
-        } else {
-            None
-        };
+    pub(super) fn request_launch(&self, private_pids: bool, plan: &File) -> io::Result<File> {
+        let kind = if private_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
+        let standby = if private_pids { self.standby.lock().take() } else { None };
         match standby.and_then(|standby| standby.send_plan(plan)) {
             Some(reports) => Ok(reports),
             None => self.send_request(kind, plan.as_fd(), &[]),
@@ -103,11 +95,11 @@ impl Starter {
         let (read_report, report_writer) = pipe_with(PipeFlags::CLOEXEC)?;
         let files = [&[input, report_writer.as_fd()], extra_fds].concat();
         let mut process = self.process.lock();
-        match send(process.request_socket.as_fd(), kind, &files) {
+        match send(process.socket.as_fd(), kind, &files) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
                 tracing::warn!("the starter process was killed; restarting it");
                 *process = StarterProcess::start(&self.settings)?;
-                send(process.request_socket.as_fd(), kind, &files)?;
+                send(process.socket.as_fd(), kind, &files)?;
             }
             result => result?,
         }
@@ -162,7 +154,7 @@ pub(super) fn wait_for_supervisor(report: &Report) {
 
 #[derive(Debug)]
 struct StarterProcess {
-    request_socket: OwnedFd,
+    socket: OwnedFd,
     /// Dropped after the socket, whose closing makes the process exit.
     _process: ReapOnDrop,
 }
@@ -170,9 +162,9 @@ struct StarterProcess {
 impl StarterProcess {
     fn start(settings: &StarterSettings) -> io::Result<Self> {
         let kind = SocketType::SEQPACKET;
-        let (request_socket, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
+        let (socket, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
         Ok(StarterProcess {
-            request_socket,
+            socket,
             _process: ReapOnDrop(spawn(settings, &input)?),
         })
     }
@@ -187,17 +179,11 @@ impl Drop for ReapOnDrop {
     }
 }
 
-fn send(request_socket: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<(), Errno> {
+fn send(socket: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<(), Errno> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(6))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(files));
-    sendmsg(
-        request_socket,
-        &[IoSlice::new(&[kind])],
-        &mut control,
-        SendFlags::NOSIGNAL,
-    )
-    .map(drop)
+    sendmsg(socket, &[IoSlice::new(&[kind])], &mut control, SendFlags::NOSIGNAL).map(drop)
 }
 
 fn spawn(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {

@@ -142,8 +142,8 @@ impl Images {
 
     /// Returns true if the task's image must be pulled.
     pub(crate) fn is_missing(&self, task: &v1::TaskInfo) -> bool {
-        let image_request = task.container.as_deref().map(request::parse);
-        matches!(image_request, Some(Ok(Some((image_request, _)))) if self.store.cached(&image_request).is_none())
+        let pull = task.container.as_deref().map(request::parse);
+        matches!(pull, Some(Ok(Some((pull, _)))) if self.store.cached(&pull).is_none())
     }
 
     /// Pulls the task's image if necessary, and pins it for the container. `on_progress` receives progress messages.
@@ -152,23 +152,23 @@ impl Images {
         &self,
         container: &ContainerId,
         task: &v1::TaskInfo,
-        requested: &dyn Fn() -> bool,
+        is_wanted: &dyn Fn() -> bool,
         on_progress: &mut dyn FnMut(&str),
     ) -> Result<(), String> {
         let Some(info) = task.container.as_deref() else {
             return Ok(());
         };
-        let Some((image_request, name)) = request::parse(info)? else {
+        let Some((pull, name)) = request::parse(info)? else {
             return Ok(());
         };
         if self.get(container).is_some() {
             return Ok(());
         }
         let failed = |problem: String| format!("image {name}: {problem}");
-        let pulled = self.store.get(&image_request, requested, on_progress).map_err(failed)?;
+        let pulled = self.store.get(&pull, is_wanted, on_progress).map_err(failed)?;
         let user = task.command.as_ref().and_then(|command| command.user.as_deref());
         let settings = self
-            .resolve_settings(&name, &pulled.digest, &pulled.image, user)
+            .resolve(&name, &pulled.digest, &pulled.image, user)
             .map_err(failed)?;
         if settings.config.has_health_check {
             on_progress("ignoring the image's health check; define one in the task");
@@ -261,14 +261,11 @@ impl Images {
     /// Removes all unused images except `excluded`.
     pub(crate) fn prune(&self, excluded: &[v1::Image]) -> Result<u64, String> {
         let names = excluded.iter().filter_map(|image| image.docker.as_ref());
-        let excluded_keys =
-            names.map(|docker| request::parse_name(&docker.name, true).map(|image_request| image_request.key()));
-        let excluded_keys = excluded_keys.collect::<Result<Vec<_>, _>>()?;
-        let swept = self.store.sweep(&|_, names| {
-            names
-                .iter()
-                .any(|name| excluded_keys.iter().any(|excluded_keys| excluded_keys == name))
-        });
+        let keys = names.map(|docker| request::parse_name(&docker.name, true).map(|pull| pull.key()));
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let swept = self
+            .store
+            .sweep(&|_, names| names.iter().any(|name| keys.iter().any(|key| key == name)));
         swept.map_err(|error| error.to_string())
     }
 
@@ -276,13 +273,7 @@ impl Images {
         self.store.metrics()
     }
 
-    fn resolve_settings(
-        &self,
-        name: &str,
-        digest: &str,
-        image: &Image,
-        user: Option<&str>,
-    ) -> Result<ImageSettings, String> {
+    fn resolve(&self, name: &str, digest: &str, image: &Image, user: Option<&str>) -> Result<ImageSettings, String> {
         let read = |path: &str| match image.read(Path::new(path)) {
             Ok(text) => Ok(String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()),
             Err(error) => Err(format!("{path}: {error}")),

@@ -24,7 +24,7 @@ use crate::spec::{ContainerSpec, EnforcementNote};
 
 const SYS: &str = "/sys";
 /// Directories that cannot contain a sandbox.
-const REPLACED_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
+const REPLACED_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The name of the sandbox's directory that serves as `/tmp`.
 const TMP_NAME: &str = ".tmp";
 /// Paths through which uid 0 could reconfigure the host's kernel, even without capabilities.
@@ -94,10 +94,7 @@ impl Isolator for FilesystemIsolator {
     }
 
     fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        if let Some(covered) = REPLACED_DIRECTORIES
-            .iter()
-            .find(|path| container.sandbox.starts_with(path))
-        {
+        if let Some(covered) = REPLACED_DIRS.iter().find(|path| container.sandbox.starts_with(path)) {
             let reason = format!(
                 "{} is under {covered}, which each container replaces",
                 container.sandbox.display()

@@ -62,10 +62,8 @@ impl RlimitsIsolator {
         }
         let maximum = match (self.may_raise, *resource) {
             (true, Resource::Nofile) => {
-                let maximum = std::fs::read_to_string(OPEN_FILES_MAX).ok();
-                maximum
-                    .and_then(|maximum| maximum.trim().parse().ok())
-                    .unwrap_or(u64::MAX)
+                let text = std::fs::read_to_string(OPEN_FILES_MAX).ok();
+                text.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX)
             }
             (true, _) => u64::MAX,
             (false, resource) => getrlimit(resource).maximum.unwrap_or(u64::MAX),

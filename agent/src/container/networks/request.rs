@@ -111,15 +111,15 @@ fn check(networks: &[NetworkRequest], allocated: &BTreeSet<u16>) -> Result<(), S
                 network.ports.len()
             ));
         }
-        for (position, port) in network.ports.iter().enumerate() {
+        for (number, port) in network.ports.iter().enumerate() {
             let host = port.host;
             if !allocated.contains(&host) {
                 return Err(format!(
-                    "{field}[{position}]: host port {host} is not among the task's ports"
+                    "{field}[{number}]: host port {host} is not among the task's ports"
                 ));
             }
             if !taken.insert((host, port.protocol.to_string())) {
-                return Err(format!("{field}[{position}]: host port {host} is mapped twice"));
+                return Err(format!("{field}[{number}]: host port {host} is mapped twice"));
             }
         }
     }
@@ -167,8 +167,8 @@ fn parse_network_info(index: usize, info: &v1::NetworkInfo) -> Result<NetworkReq
     if !info.groups.is_empty() {
         return Err(format!("{field}.groups: not supported; leave it empty"));
     }
-    let ports = info.port_mappings.iter().enumerate().map(|(position, port)| {
-        let field = format!("{field}.port_mappings[{position}]");
+    let ports = info.port_mappings.iter().enumerate().map(|(number, port)| {
+        let field = format!("{field}.port_mappings[{number}]");
         mapping(&field, port.host_port, port.container_port, port.protocol())
     });
     let addresses = info

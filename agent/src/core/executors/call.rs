@@ -361,7 +361,7 @@ fn handle_update(
     };
     *sent = SentToExecutor::Yes;
     let state = status.state();
-    let membership = Membership::find(core, &task_name);
+    let member = Membership::find(core, &task_name);
     let status = fill_in_status(core, now, &task_name, name, status);
     if state.is_terminal()
         && let Some(task) = core.tasks.get_mut(&task_name)
@@ -372,8 +372,8 @@ fn handle_update(
         status_updates::push_status(core, now, &task_name, status, effects);
     }
     effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
-    if let (true, Some(membership)) = (state.is_terminal(), membership) {
-        terminate::task_terminated(core, now, &membership, true, effects);
+    if let (true, Some(member)) = (state.is_terminal(), member) {
+        terminate::task_terminated(core, now, &member, true, effects);
     }
     Ok(())
 }
@@ -439,16 +439,16 @@ fn fill_in_status(
     let Some(task) = core.tasks.get(name) else {
         return status;
     };
-    let known = status_updates::container_status(core.networks_of(&task.container), task);
+    let agent_view = status_updates::container_status(core.networks_of(&task.container), task);
     let reported = status.container_status.clone().unwrap_or_default();
     let network_infos = match reported.network_infos.is_empty() {
-        true => known.network_infos,
+        true => agent_view.network_infos,
         false => reported.network_infos,
     };
     let container_status = v1::ContainerStatus {
         network_infos,
-        container_id: reported.container_id.or(known.container_id),
-        executor_pid: reported.executor_pid.or(known.executor_pid),
+        container_id: reported.container_id.or(agent_view.container_id),
+        executor_pid: reported.executor_pid.or(agent_view.executor_pid),
         ..reported
     };
     let drained = status.state() == v1::TaskState::TaskKilled && terminate::killed(task) == Some(Cause::Drained);

@@ -153,16 +153,16 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
 pub(in crate::core) fn task_terminated(
     core: &mut Core,
     now: Timestamp,
-    membership: &Membership,
+    member: &Membership,
     succeeded: bool,
     effects: &mut Vec<Effect>,
 ) {
-    let name = &membership.executor;
+    let name = &member.executor;
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    executor.tasks.remove(&membership.task);
-    executor.queue.retain(|task| *task != membership.task);
+    executor.tasks.remove(&member.task);
+    executor.queue.retain(|task| *task != member.task);
     let (pod, idle, container) = (executor.is_pod(), executor.tasks.is_empty(), executor.container.clone());
     let never_subscribed = idle && !executor.subscribed;
     if !pod {
@@ -175,7 +175,7 @@ pub(in crate::core) fn task_terminated(
         return;
     }
     if !succeeded {
-        terminate_group(core, now, membership, Cause::GroupFailed, Duration::MAX, effects);
+        terminate_group(core, now, member, Cause::GroupFailed, Duration::MAX, effects);
     }
     if idle {
         effects.push(Effect::ReleasePod(container));
@@ -189,22 +189,22 @@ pub(in crate::core) fn task_terminated(
 pub(in crate::core) fn terminate_group(
     core: &mut Core,
     now: Timestamp,
-    membership: &Membership,
+    member: &Membership,
     cause: Cause,
     grace_max: Duration,
     effects: &mut Vec<Effect>,
 ) {
     let Some(executor) = core
         .executors
-        .get(&membership.executor)
+        .get(&member.executor)
         .filter(|executor| executor.is_pod())
     else {
         return;
     };
-    let others = executor.tasks.iter().filter(|task| **task != membership.task);
-    let others: Vec<TaskName> = others.map(|task| task_name(&membership.executor, task)).collect();
+    let others = executor.tasks.iter().filter(|task| **task != member.task);
+    let others: Vec<TaskName> = others.map(|task| task_name(&member.executor, task)).collect();
     for other in others {
-        let Some(task) = core.tasks.get(&other).filter(|task| task.group == membership.group) else {
+        let Some(task) = core.tasks.get(&other).filter(|task| task.group == member.group) else {
             continue;
         };
         let grace = tasks::grace(task.info.kill_policy, core.settings.kill_grace);
@@ -222,12 +222,12 @@ pub(in crate::core) fn kill_delegated_task(
     grace: Duration,
     effects: &mut Vec<Effect>,
 ) {
-    let Some(membership) = Membership::find(core, name) else {
+    let Some(member) = Membership::find(core, name) else {
         return;
     };
     let stream = core
         .executors
-        .get(&membership.executor)
+        .get(&member.executor)
         .and_then(|executor| executor.stream);
     let Some(task) = core.tasks.get_mut(name) else { return };
     let TaskPhase::Delegated { sent, killed } = &mut task.phase else {
@@ -236,7 +236,7 @@ pub(in crate::core) fn kill_delegated_task(
     if *sent == SentToExecutor::No {
         let draft = container_events::cancelled_status(cause);
         finish_delegated_task(core, now, name, draft, effects);
-        return resize(core, &membership.executor, effects);
+        return resize(core, &member.executor, effects);
     }
     if !matches!(cause, Cause::Killed | Cause::Drained) {
         return;
@@ -262,19 +262,19 @@ pub(super) fn finish_delegated_task(
     draft: StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
-    let membership = Membership::find(core, name);
+    let member = Membership::find(core, name);
     if let Some(task) = core.tasks.get_mut(name) {
         task.phase = TaskPhase::Terminated;
     }
     status_updates::push(core, now, name, draft, effects);
     core.set_timer(name);
-    if let Some(membership) = membership
-        && let Some(executor) = core.executors.get_mut(&membership.executor)
+    if let Some(member) = member
+        && let Some(executor) = core.executors.get_mut(&member.executor)
     {
-        executor.tasks.remove(&membership.task);
-        executor.queue.retain(|task| *task != membership.task);
+        executor.tasks.remove(&member.task);
+        executor.queue.retain(|task| *task != member.task);
         if executor.tasks.is_empty() && !executor.subscribed && !executor.is_terminating() {
-            shut_down(core, now, &membership.executor, Cause::ExecutorShutDown, effects);
+            shut_down(core, now, &member.executor, Cause::ExecutorShutDown, effects);
         }
     }
 }

@@ -68,9 +68,9 @@ pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
 pub(crate) fn measure_within(directory: &Path, timeout: Duration) -> io::Result<(u64, bool)> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty())?;
-    let (mut total, mut seen_inodes) = (0, HashSet::new());
+    let (mut total, mut inodes) = (0, HashSet::new());
     let deadline = Instant::now().checked_add(timeout);
-    let is_complete = add_usage(&root, 0, deadline, &mut total, &mut seen_inodes)?;
+    let is_complete = add_usage(&root, 0, deadline, &mut total, &mut inodes)?;
     Ok((total, is_complete))
 }
 
@@ -80,7 +80,7 @@ fn add_usage(
     depth: u32,
     deadline: Option<Instant>,
     total: &mut u64,
-    seen_inodes: &mut HashSet<u64>,
+    inodes: &mut HashSet<u64>,
 ) -> io::Result<bool> {
     if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
         return Ok(false);
@@ -96,10 +96,7 @@ fn add_usage(
             Err(Errno::NOENT) => continue,
             result => result?,
         };
-        if status.st_nlink > 1
-            && !FileType::from_raw_mode(status.st_mode).is_dir()
-            && !seen_inodes.insert(status.st_ino)
-        {
+        if status.st_nlink > 1 && !FileType::from_raw_mode(status.st_mode).is_dir() && !inodes.insert(status.st_ino) {
             continue;
         }
         let bytes = u64::try_from(status.st_blocks).unwrap_or(0).saturating_mul(BLOCK_BYTES);
@@ -113,7 +110,7 @@ fn add_usage(
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
             // A directory that cannot be opened is a mount point, or was removed.
             if let Ok(subdirectory) = confined_path::resolve(directory.as_fd(), Path::new(path), flags, Mode::empty())
-                && !add_usage(&subdirectory, depth + 1, deadline, total, seen_inodes)?
+                && !add_usage(&subdirectory, depth + 1, deadline, total, inodes)?
             {
                 return Ok(false);
             }

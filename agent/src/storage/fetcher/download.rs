@@ -55,11 +55,11 @@ struct PartialDownload<'a> {
 /// Returns `None` if the cached version is current.
 pub(super) async fn download(
     settings: &Settings,
-    download_request: DownloadRequest<'_>,
+    spec: DownloadRequest<'_>,
     progress: &mut Progress,
 ) -> Result<Option<Downloaded>, String> {
     let mut part = PartialDownload {
-        file: download_request.file,
+        file: spec.file,
         hasher: Hasher::new(),
         bytes: 0,
         version: Version::default(),
@@ -68,15 +68,10 @@ pub(super) async fn download(
     let (mut failures, downloader) = (0, Downloader::new(settings));
     loop {
         let bytes_before = part.bytes;
-        let headers = request_headers(&part, download_request.cached_version);
-        let request = downloader.request(
-            &Method::GET,
-            download_request.url,
-            &headers,
-            download_request.allow_http_redirects,
-        );
+        let headers = request_headers(&part, spec.cached_version);
+        let request = downloader.request(&Method::GET, spec.url, &headers, spec.allow_http_redirects);
         let outcome = match request.await {
-            Ok(response) => receive(response, &mut part, download_request.bytes_max, progress).await,
+            Ok(response) => receive(response, &mut part, spec.bytes_max, progress).await,
             Err(error) => Err(error),
         };
         let error = match outcome {
@@ -92,7 +87,7 @@ pub(super) async fn download(
             Err(Error::Transient(problem)) => problem,
         };
         failures = if part.bytes > bytes_before { 1 } else { failures + 1 };
-        let is_cached = download_request.cached_version.is_some() && part.bytes == 0;
+        let is_cached = spec.cached_version.is_some() && part.bytes == 0;
         if failures >= if is_cached { CACHED_ATTEMPTS_MAX } else { ATTEMPTS_MAX } {
             return Err(format!("{error} (tried {failures} times)"));
         }

@@ -73,14 +73,13 @@ struct Instruction {
 
 /// Encodes the filter for the kernel. The rules must be sorted and have distinct numbers.
 pub(super) fn encode(rules: &[(u32, Action)]) -> Vec<u8> {
-    let bytes = |instruction: &Instruction| {
-        let [code, value] = [
-            instruction.code.to_le_bytes().to_vec(),
-            instruction.value.to_le_bytes().to_vec(),
-        ];
-        [code, vec![instruction.if_true, instruction.if_false], value].concat()
-    };
-    program(rules).iter().flat_map(bytes).collect()
+    let mut bytes = Vec::new();
+    for instruction in program(rules) {
+        bytes.extend(instruction.code.to_le_bytes());
+        bytes.extend([instruction.if_true, instruction.if_false]);
+        bytes.extend(instruction.value.to_le_bytes());
+    }
+    bytes
 }
 
 fn program(rules: &[(u32, Action)]) -> Vec<Instruction> {
@@ -107,14 +106,9 @@ fn intervals(rules: &[(u32, Action)]) -> Vec<(u32, Action)> {
         begin(number + 1, Action::Allow);
     }
     // Merges adjacent intervals with the same action.
-    let mut merged: Vec<(u32, Action)> = Vec::new();
-    for (number, action) in intervals {
-        if merged.last().is_none_or(|last| last.1 != action) {
-            merged.push((number, action));
-        }
-    }
-    merged.push((NUMBERS_END, Action::Denied));
-    merged
+    intervals.dedup_by_key(|(_, action)| *action);
+    intervals.push((NUMBERS_END, Action::Denied));
+    intervals
 }
 
 fn search_tree(intervals: &[(u32, Action)]) -> Vec<Instruction> {

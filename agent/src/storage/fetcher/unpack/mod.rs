@@ -80,7 +80,9 @@ impl<'a> Budget<'a> {
 
     pub(super) fn charge_bytes(&mut self, bytes: u64) -> io::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            io::Error::other("the artifact is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")
+            io::Error::other(
+                "the artifact is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set",
+            )
         })?;
         self.check_cancelled()
     }
@@ -129,6 +131,9 @@ fn entry_path(name: &[u8]) -> io::Result<PathBuf> {
 
 /// Adds the entry's name to an error.
 fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
-    let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
-    io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))
+    let display_name: String = String::from_utf8_lossy(name).chars().take(200).collect();
+    io::Error::new(
+        error.kind(),
+        format!("entry `{}`: {error}", display_name.escape_debug()),
+    )
 }
