@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use crate::allocation::offers::Offer;
-use crate::allocation::quota::usage;
 use crate::allocation::{agent_usage, inverse_offers, optimistic, revocable};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::Pending;
@@ -141,12 +139,7 @@ fn check_quota_limits(master: &Master, leader: &LeaderState) -> Result<(), Strin
             if consumed.get(resource).thousandths() <= *limit {
                 continue;
             }
-            let is_counted = |offer: &&Offer| {
-                let mut entries = offer.resources.iter();
-                usage::is_within(&leader.framework_roles[offer.framework_role].role, &quota.role)
-                    && entries.any(|entry| entry.name() == resource && usage::is_plain(entry))
-            };
-            if leader.offers.values().find(is_counted).is_some() {
+            if !crate::allocation::quota::offers_with(leader, &quota.role, resource).is_empty() {
                 return Err(format!("role {} is offered {resource} beyond its limit", quota.role));
             }
         }
@@ -239,11 +232,7 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
     }
     let tasks = leader.tasks.iter().count();
     let by_agent: usize = leader.agents.iter().map(|(_, agent)| agent.tasks.len()).sum();
-    let by_framework: usize = leader
-        .frameworks
-        .iter()
-        .map(|(_, framework)| framework.tasks.len())
-        .sum();
+    let by_framework: usize = leader.frameworks.values().map(|entry| entry.tasks.len()).sum();
     if by_agent != tasks || by_framework != tasks {
         return Err("a completed task is still listed".to_owned());
     }

@@ -22,8 +22,8 @@
 /// Authorization: the permissions that calls require.
 pub mod access {
     pub use crate::calls::authorization::{
-        ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, covers, executor, method,
-        operator_need, permit, right_name, scheduler_need, user_of,
+        ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, covers, method, operator_need,
+        permit, right_name, user_of,
     };
 }
 mod allocation;

@@ -34,16 +34,16 @@ impl Mark {
 /// Builds the snapshot that all initial members start from, at index 1 and term 1. Without it, a new member would
 /// replay the log from the start and end up with no configuration.
 pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
-    let state = ConfState {
+    let group = ConfState {
         voters: voters.to_vec(),
         ..ConfState::default()
     };
-    let mut snapshot = Snapshot::default();
-    snapshot.mut_metadata().index = 1;
-    snapshot.mut_metadata().term = 1;
-    snapshot.mut_metadata().set_conf_state(state);
-    snapshot.data = data.into();
-    snapshot
+    let mark = Mark {
+        position: Position { index: 1, term: 1 },
+        group,
+        delivered_bytes: 0,
+    };
+    mark.snapshot(data)
 }
 
 pub fn position(snapshot: &Snapshot) -> Position {

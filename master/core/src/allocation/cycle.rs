@@ -60,11 +60,7 @@ fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mu
             decision.resources,
             decision.consumed_priority,
         );
-        let offer = &allocation.offers[&number];
-        new_offers
-            .entry(offer.framework)
-            .or_default()
-            .push(offers::to_wire(allocation, number, offer));
+        offers::announce(allocation, number, &allocation.offers[&number], new_offers);
         optimistic::share(allocation, step, number, new_offers);
     }
     allocation.decisions = decisions;
@@ -89,12 +85,7 @@ pub(crate) fn set_timers(allocation: &mut Allocation, step: &Step<'_>) {
         Some(_) => {}
         None => allocation.timers.cancel(Timer::Filters),
     }
-    if let Some(deadline) = offer_hoarding::next_check(allocation, step)
-        && allocation
-            .timers
-            .at(Timer::Offers)
-            .is_none_or(|current| deadline < current)
-    {
-        allocation.timers.set(Timer::Offers, deadline);
+    if let Some(deadline) = offer_hoarding::next_check(allocation, step) {
+        allocation.timers.set_if_earlier(Timer::Offers, deadline);
     }
 }

@@ -82,7 +82,7 @@ pub(crate) fn record_launch(
 
 /// Drops the shapes that name a removed agent.
 pub(crate) fn forget_agent(allocation: &mut Allocation, agent: AgentSlot) {
-    let slots: Vec<FrameworkSlot> = allocation.frameworks.iter().map(|(slot, _)| slot).collect();
+    let slots: Vec<FrameworkSlot> = allocation.frameworks.keys();
     for slot in slots {
         let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
             continue;

@@ -76,10 +76,7 @@ pub(crate) fn update_inverse_offers(allocation: &mut Allocation, step: &mut Step
         let Some(window) = allocation.evacuations.window(agent) else {
             continue;
         };
-        let tasks = allocation.agents[agent]
-            .tasks
-            .iter()
-            .map(|task| &allocation.tasks[*task]);
+        let tasks = allocation.tasks_on(agent);
         let affected: BTreeSet<FrameworkSlot> = tasks.filter(|task| task.held).map(|task| task.framework).collect();
         for framework in inverse_offers::frameworks_on(allocation, agent, Cause::Maintenance) {
             if !affected.contains(&framework) {

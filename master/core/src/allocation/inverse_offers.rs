@@ -118,9 +118,8 @@ pub(crate) fn exists(allocation: &Allocation, key: Key) -> bool {
 
 /// Returns the frameworks that have an inverse offer for an agent.
 pub(crate) fn frameworks_on(allocation: &Allocation, agent: AgentSlot, cause: Cause) -> Vec<FrameworkSlot> {
-    let entry = allocation.inverse.entries.keys();
-    entry
-        .filter(|(agent_slot, _, entry_cause)| *agent_slot == agent && *entry_cause == cause)
+    let keys = allocation.inverse.entries.keys();
+    keys.filter(|(agent_slot, _, entry_cause)| *agent_slot == agent && *entry_cause == cause)
         .map(|(_, framework, _)| *framework)
         .collect()
 }
@@ -158,13 +157,13 @@ pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, ag
 /// Drops a framework's inverse offers when its stream ends or is replaced, so that they are sent again on the new
 /// stream. Returns the affected agents.
 pub(crate) fn withdraw(allocation: &mut Allocation, framework: FrameworkSlot) -> Vec<AgentSlot> {
-    let entry = allocation.inverse.entries.keys();
-    let entry: Vec<Key> = entry.filter(|(_, owner, _)| *owner == framework).copied().collect();
-    for key in &entry {
+    let keys = allocation.inverse.entries.keys();
+    let keys: Vec<Key> = keys.filter(|(_, owner, _)| *owner == framework).copied().collect();
+    for key in &keys {
         discard(allocation, *key);
         allocation.timers.cancel(Timer::InverseOffer(key.0, key.1));
     }
-    entry.into_iter().map(|(agent, ..)| agent).collect()
+    keys.into_iter().map(|(agent, ..)| agent).collect()
 }
 
 /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. After a decline, the framework is not asked again for
@@ -247,8 +246,8 @@ fn find(
 }
 
 /// Returns the frameworks' responses to maintenance inverse offers.
-pub(crate) fn statuses(allocation: &Allocation, agent_slot: impl Fn(AgentSlot) -> bool) -> Vec<InverseOfferStatus> {
-    let entry = allocation.inverse.entries.iter();
+pub(crate) fn statuses(allocation: &Allocation, includes: impl Fn(AgentSlot) -> bool) -> Vec<InverseOfferStatus> {
+    let entries = allocation.inverse.entries.iter();
     let status_of = |(key, entry): (&Key, &InverseOffer)| InverseOfferStatus {
         status: match entry.state {
             State::Open(_) => Status::Unknown,
@@ -259,8 +258,8 @@ pub(crate) fn statuses(allocation: &Allocation, agent_slot: impl Fn(AgentSlot) -
         framework_id: allocation.frameworks[key.1].id.clone(),
         timestamp: entry.updated_at.to_wire(),
     };
-    entry
-        .filter(|(key, _)| key.2 == Cause::Maintenance && agent_slot(key.0))
+    entries
+        .filter(|(key, _)| key.2 == Cause::Maintenance && includes(key.0))
         .map(status_of)
         .collect()
 }

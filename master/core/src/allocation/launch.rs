@@ -1,6 +1,7 @@
 //! Launches validated tasks: allocates their resources and sends them to the agent.
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, TaskState};
 
@@ -126,12 +127,10 @@ impl Launcher {
             if step.config.has_planted_bug(PlantedBug::LaunchedEverywhere) {
                 let agents = allocation.agents.iter().filter_map(|(_, agent)| agent.connection());
                 for other in agents.filter(|other| *other != connection) {
-                    step.effects
-                        .send_agent(other, master_message::Body::Launch(launch.clone()));
+                    step.effects.send_agent(other, ToAgent::Launch(launch.clone()));
                 }
             }
-            step.effects
-                .send_agent(connection, master_message::Body::Launch(launch));
+            step.effects.send_agent(connection, ToAgent::Launch(launch));
         }
     }
 }

@@ -22,7 +22,6 @@ pub(crate) mod revocable;
 pub(crate) mod task_resources;
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 
 use proffer_proto::domain;
 
@@ -71,19 +70,7 @@ pub(crate) struct Allocation {
     decisions: Vec<Decision>,
 }
 
-impl Deref for Allocation {
-    type Target = BaseState;
-
-    fn deref(&self) -> &BaseState {
-        &self.base
-    }
-}
-
-impl DerefMut for Allocation {
-    fn deref_mut(&mut self) -> &mut BaseState {
-        &mut self.base
-    }
-}
+crate::state::deref_to!(Allocation, base: BaseState);
 
 impl Allocation {
     pub(crate) fn new(base: BaseState, config: &Config) -> Self {
@@ -116,6 +103,16 @@ impl Allocation {
     /// Returns the allocator, for EXPLAIN and other queries.
     pub(crate) fn allocator(&self) -> &HierarchicalAllocator {
         &self.allocator
+    }
+
+    pub(crate) fn offers_on(&self, agent: AgentSlot) -> impl Iterator<Item = &Offer> {
+        let numbers = self.agent_usage[agent].offers.iter();
+        numbers.map(|number| &self.offers[number])
+    }
+
+    pub(crate) fn offers_to(&self, framework: FrameworkSlot) -> impl Iterator<Item = &Offer> {
+        let numbers = self.framework_allocations[framework].offers.iter();
+        numbers.map(|number| &self.offers[number])
     }
 }
 

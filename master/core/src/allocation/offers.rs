@@ -157,11 +157,8 @@ pub(crate) fn parse_number(allocation: &Allocation, id: &v1::OfferId) -> Option<
 /// Splits an offer id into its incarnation and its number, which must be in canonical form.
 fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
     let (incarnation, number) = id.value.rsplit_once("-O")?;
-    let canonical = number
-        .parse::<u64>()
-        .ok()
-        .filter(|parsed| parsed.to_string() == number)?;
-    Some((incarnation, OfferNumber(canonical)))
+    let parsed = number.parse::<u64>().ok()?;
+    (parsed.to_string() == number).then_some((incarnation, OfferNumber(parsed)))
 }
 
 pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, id: &v1::OfferId) -> OfferLookup {
@@ -191,6 +188,22 @@ pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<O
 pub(crate) fn release(allocation: &mut Allocation, offer: &Offer) {
     allocation.allocator.credit(offer.framework_role, &offer.resources);
     agent_usage::release(allocation, offer.agent, &offer.resources);
+}
+
+/// Removes the offers that an ACCEPT names, and frees their resources.
+pub(crate) fn take_answered(allocation: &mut Allocation, step: &mut Step<'_>, numbers: &[OfferNumber]) -> Vec<Offer> {
+    let taken: Vec<Offer> = numbers.iter().filter_map(|number| take(allocation, *number)).collect();
+    for (number, offer) in numbers.iter().zip(&taken) {
+        release(allocation, offer);
+        offer_hoarding::on_answered(allocation, step, *number, offer);
+    }
+    taken
+}
+
+/// Queues an offer to be sent at the end of the step.
+pub(crate) fn announce(allocation: &Allocation, number: OfferNumber, offer: &Offer, new_offers: &mut NewOffers) {
+    let message = to_wire(allocation, number, offer);
+    new_offers.entry(offer.framework).or_default().push(message);
 }
 
 /// Removes offers that have not been sent yet, and frees their resources.

@@ -247,10 +247,7 @@ fn create_copy(
         patient_until: offer.patient_until,
         backfill: None,
     };
-    new_offers
-        .entry(framework)
-        .or_default()
-        .push(offers::to_wire(allocation, original, &copied_offer));
+    offers::announce(allocation, original, &copied_offer, new_offers);
     allocation.optimistic.insert(original, copy);
 }
 

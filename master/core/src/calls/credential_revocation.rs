@@ -11,15 +11,8 @@ use crate::state::step::Step;
 
 /// Closes the streams that are no longer authorized. `removed` lists deleted principals.
 pub(crate) fn enforce(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[String]) {
-    let attached = leader
-        .connections
-        .sorted()
-        .into_values()
-        .flatten()
-        .copied()
-        .collect::<Vec<_>>();
-    for agent in attached {
-        agents::send_access_policy(leader, step, agent, removed);
+    for agent in leader.connections.sorted().into_values().flatten() {
+        agents::send_access_policy(leader, step, *agent, removed);
     }
     let revoked = RevokedStreams::find(leader, step);
     for stream in revoked.schedulers {

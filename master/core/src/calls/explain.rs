@@ -104,11 +104,7 @@ fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -
     let framework_role = &leader.framework_roles[slot];
     let framework = &leader.frameworks[framework_role.framework];
     let (mut allocated, mut offered) = (Resources::new(), Resources::new());
-    for offer in leader.framework_allocations[framework_role.framework]
-        .offers
-        .iter()
-        .map(|number| &leader.offers[number])
-    {
+    for offer in leader.offers_to(framework_role.framework) {
         if offer.framework_role == slot {
             offered += &offer.resources;
         }
@@ -201,11 +197,7 @@ fn find_holders(
     reason: &Reason,
     detail: &mut Detail,
 ) -> Kind {
-    let offers: Vec<&Offer> = leader.agent_usage[agent_slot]
-        .offers
-        .iter()
-        .map(|number| &leader.offers[number])
-        .collect();
+    let offers: Vec<&Offer> = leader.offers_on(agent_slot).collect();
     if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::has_copy(leader, slot, agent_slot) {
         return Kind::Offered;
     }
@@ -213,31 +205,14 @@ fn find_holders(
     let is_usable = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
     let holders = offers.into_iter().filter(is_usable);
     let holders: Vec<Holder> = holders.map(Holder::from_offer).collect();
-    let gang_holders = gangs::holders(leader, agent_slot)
-        .into_iter()
-        .map(|(framework_role, resources)| Holder {
-            framework_role,
-            resources,
-            since: None,
-            patient_until: None,
-            deadline: None,
-        });
-    let gang_holders: Vec<Holder> = gang_holders.collect();
+    let gang_holders = gangs::holders(leader, agent_slot).into_iter();
+    let gang_holders: Vec<Holder> = gang_holders
+        .map(|(role, resources)| Holder::new(role, resources, None))
+        .collect();
     let loans = revocable::loans_on(leader, agent_slot);
     let backing = leader.agent_usage[agent_slot].backing.available_to(role);
-    let lent = |(framework_role, _): (FrameworkRoleSlot, Resources)| Holder {
-        framework_role,
-        resources: backing.clone(),
-        since: None,
-        patient_until: None,
-        deadline: loans.until,
-    };
-    let lent: Vec<Holder> = loans
-        .borrowers
-        .into_iter()
-        .map(lent)
-        .take(usize::from(!backing.is_empty()))
-        .collect();
+    let borrower = loans.borrowers.first().filter(|_| !backing.is_empty());
+    let lent = Vec::from_iter(borrower.map(|(role, _)| Holder::new(*role, backing, loans.until)));
     let mut with_offers = None;
     for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, gang_holders), (Kind::Lent, lent)] {
         let mut combined = detail.resources.clone();
@@ -305,6 +280,16 @@ struct Holder {
 }
 
 impl Holder {
+    fn new(framework_role: FrameworkRoleSlot, resources: Resources, deadline: Option<Timestamp>) -> Self {
+        Holder {
+            framework_role,
+            resources,
+            since: None,
+            patient_until: None,
+            deadline,
+        }
+    }
+
     fn from_offer(offer: &Offer) -> Self {
         Holder {
             framework_role: offer.framework_role,

@@ -21,7 +21,6 @@ pub(crate) mod scheduler;
 pub mod view;
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 
 use crate::cluster::Cluster;
 use crate::state::input::ProposalId;
@@ -45,19 +44,7 @@ pub(crate) struct LeaderState {
     pub(crate) forwarded: ForwardedRequests,
 }
 
-impl Deref for LeaderState {
-    type Target = Cluster;
-
-    fn deref(&self) -> &Cluster {
-        &self.cluster
-    }
-}
-
-impl DerefMut for LeaderState {
-    fn deref_mut(&mut self) -> &mut Cluster {
-        &mut self.cluster
-    }
-}
+crate::state::deref_to!(LeaderState, cluster: Cluster);
 
 impl LeaderState {
     pub(crate) fn new(cluster: Cluster) -> Self {

@@ -73,8 +73,9 @@ fn dispatch(
         }
         Type::Ask => {
             let payload = required(call.ask, "ask")?;
-            let forwarded = request_forwarding::forward(leader, step, request, caller, payload);
-            forwarded.map_err(|rejection| rejection.within("ask"))?;
+            if let Err(answer) = request_forwarding::forward(leader, step, request, caller, payload) {
+                step.effects.answer(request, answer);
+            }
         }
         Type::UpdateMaintenanceSchedule => {
             let payload = required(call.update_maintenance_schedule, "update_maintenance_schedule")?;

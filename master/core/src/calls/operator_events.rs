@@ -137,13 +137,6 @@ fn filter_event(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> O
     Some(event)
 }
 
-fn empty_event(kind: Type) -> Event {
-    Event {
-        r#type: Some(kind as i32),
-        ..Event::default()
-    }
-}
-
 /// Builds the event for a change. Returns `None` if its object was removed in the same step.
 fn build_event(leader: &LeaderState, change: TrackedChange) -> Option<Event> {
     let agent = |id| {
@@ -154,40 +147,39 @@ fn build_event(leader: &LeaderState, change: TrackedChange) -> Option<Event> {
         let slot = *leader.framework_ids.get(id)?;
         Some(view::live_framework_message(leader, slot))
     };
-    Some(match change {
-        TrackedChange::TaskAdded(task, _) => Event {
-            task_added: Some(TaskAdded { task: *task }),
-            ..empty_event(Type::TaskAdded)
-        },
-        TrackedChange::TaskUpdated(updated, _) => Event {
-            task_updated: Some(*updated),
-            ..empty_event(Type::TaskUpdated)
-        },
-        TrackedChange::AgentAdded(id) => Event {
-            agent_added: Some(AgentAdded { agent: agent(&id)? }),
-            ..empty_event(Type::AgentAdded)
-        },
-        TrackedChange::AgentRemoved(agent_id) => Event {
-            agent_removed: Some(AgentRemoved { agent_id }),
-            ..empty_event(Type::AgentRemoved)
-        },
-        TrackedChange::FrameworkAdded(id) => Event {
-            framework_added: Some(FrameworkAdded {
-                framework: framework(&id)?,
-            }),
-            ..empty_event(Type::FrameworkAdded)
-        },
-        TrackedChange::FrameworkUpdated(id) => Event {
-            framework_updated: Some(FrameworkUpdated {
-                framework: framework(&id)?,
-            }),
-            ..empty_event(Type::FrameworkUpdated)
-        },
-        TrackedChange::FrameworkRemoved(framework_info) => Event {
-            framework_removed: Some(FrameworkRemoved {
-                framework_info: *framework_info,
-            }),
-            ..empty_event(Type::FrameworkRemoved)
-        },
-    })
+    let mut event = Event::default();
+    let kind = match change {
+        TrackedChange::TaskAdded(task, _) => {
+            event.task_added = Some(TaskAdded { task: *task });
+            Type::TaskAdded
+        }
+        TrackedChange::TaskUpdated(updated, _) => {
+            event.task_updated = Some(*updated);
+            Type::TaskUpdated
+        }
+        TrackedChange::AgentAdded(id) => {
+            event.agent_added = Some(AgentAdded { agent: agent(&id)? });
+            Type::AgentAdded
+        }
+        TrackedChange::AgentRemoved(agent_id) => {
+            event.agent_removed = Some(AgentRemoved { agent_id });
+            Type::AgentRemoved
+        }
+        TrackedChange::FrameworkAdded(id) => {
+            let framework = framework(&id)?;
+            event.framework_added = Some(FrameworkAdded { framework });
+            Type::FrameworkAdded
+        }
+        TrackedChange::FrameworkUpdated(id) => {
+            let framework = framework(&id)?;
+            event.framework_updated = Some(FrameworkUpdated { framework });
+            Type::FrameworkUpdated
+        }
+        TrackedChange::FrameworkRemoved(info) => {
+            event.framework_removed = Some(FrameworkRemoved { framework_info: *info });
+            Type::FrameworkRemoved
+        }
+    };
+    event.set_type(kind);
+    Some(event)
 }

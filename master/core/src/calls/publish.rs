@@ -10,6 +10,7 @@ use prost::Message as _;
 
 use crate::calls::LeaderState;
 use crate::calls::authorization::Permissions;
+use crate::calls::report_event::check_kind;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
@@ -17,7 +18,6 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::workloads::WORKLOAD_TTL;
 
-const KIND_BYTES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 255;
 const WORKLOAD_BYTES_MAX: usize = 64 << 10;
 const FRAMEWORK_BYTES_MAX: usize = 16 << 20;
@@ -65,15 +65,7 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkS
 }
 
 fn check(leader: &LeaderState, step: &Step<'_>, slot: FrameworkSlot, workload: &Subject) -> Result<(), Rejection> {
-    let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    if workload.kind.is_empty() || workload.kind.len() > KIND_BYTES_MAX || !is_word(&workload.kind) {
-        let problem = format!(
-            "is {:?}",
-            workload.kind.chars().take(KIND_BYTES_MAX).collect::<String>()
-        );
-        let accepted = format!("1 to {KIND_BYTES_MAX} lower-case letters and hyphens");
-        return Err(Rejection::new("kind", problem, accepted));
-    }
+    check_kind(&workload.kind)?;
     if workload.name.is_empty() || workload.name.len() > NAME_BYTES_MAX {
         let problem = format!("is {} bytes long", workload.name.len());
         return Err(Rejection::new("name", problem, format!("1 to {NAME_BYTES_MAX} bytes")));

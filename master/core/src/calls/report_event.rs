@@ -65,13 +65,19 @@ pub(crate) fn report(
     Ok(())
 }
 
-fn check(call: &Report) -> Result<(), Rejection> {
-    let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
-    if call.kind.is_empty() || call.kind.len() > KIND_BYTES_MAX || !is_word(&call.kind) {
-        let problem = format!("is {:?}", call.kind.chars().take(KIND_BYTES_MAX).collect::<String>());
-        let accepted = format!("1 to {KIND_BYTES_MAX} lower-case letters and hyphens");
-        return Err(Rejection::new("kind", problem, accepted));
+/// Validates the kind of an event or a workload.
+pub(super) fn check_kind(kind: &str) -> Result<(), Rejection> {
+    let is_word = kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    if is_word && (1..=KIND_BYTES_MAX).contains(&kind.len()) {
+        return Ok(());
     }
+    let problem = format!("is {:?}", kind.chars().take(KIND_BYTES_MAX).collect::<String>());
+    let accepted = format!("1 to {KIND_BYTES_MAX} lower-case letters and hyphens");
+    Err(Rejection::new("kind", problem, accepted))
+}
+
+fn check(call: &Report) -> Result<(), Rejection> {
+    check_kind(&call.kind)?;
     let check_length = |field: &str, text: &str, min: usize, max: usize| {
         if (min..=max).contains(&text.len()) {
             return Ok(());

@@ -72,30 +72,18 @@ pub(crate) fn forward(
     request: RequestId,
     caller: &Caller,
     call: call::Ask,
-) -> Result<(), Rejection> {
-    let timeout = check(&call)?;
-    let slot = frameworks::find(leader, step, &call.framework_id)?;
-    let identity = match authorization::authorize_ask(leader, step, caller, slot, &call) {
-        Ok(identity) => identity,
-        Err(denial) => {
-            step.effects.answer(request, denial);
-            return Ok(());
-        }
-    };
+) -> Result<(), Answer> {
+    let rejected = |rejection: Rejection| Answer::Rejected(rejection.within("ask"));
+    let timeout = check(&call).map_err(rejected)?;
+    let slot = frameworks::find(leader, step, &call.framework_id).map_err(rejected)?;
+    let identity = authorization::authorize_ask(leader, step, caller, slot, &call)?;
     let framework = &leader.frameworks[slot];
     let name = framework.info.name.clone();
     let unavailable = |reason: &str| Answer::Refused(format!("the scheduler of {name} {reason}"));
     let stream = match framework.stream() {
         Some(stream) if framework.takes_requests => stream,
-        Some(_) => {
-            step.effects
-                .answer(request, unavailable("takes no requests through the masters"));
-            return Ok(());
-        }
-        None => {
-            step.effects.answer(request, unavailable("is not connected"));
-            return Ok(());
-        }
+        Some(_) => return Err(unavailable("takes no requests through the masters")),
+        None => return Err(unavailable("is not connected")),
     };
     let bytes = call.body().len();
     let requests = leader
@@ -108,9 +96,7 @@ pub(crate) fn forward(
             bytes: 0,
         });
     if requests.waiting.len() >= WAITING_MAX || requests.bytes + bytes > WAITING_BYTES_MAX {
-        step.effects
-            .answer(request, unavailable("has too many unanswered requests; try again"));
-        return Ok(());
+        return Err(unavailable("has too many unanswered requests; try again"));
     }
     leader.forwarded.last_id += 1;
     let (id, deadline) = (leader.forwarded.last_id, step.now.plus(timeout));
@@ -132,13 +118,7 @@ pub(crate) fn forward(
         ..identity
     };
     step.effects.send_event(stream, scheduler_events::ask(event));
-    if leader
-        .timers
-        .at(Timer::ForwardedRequests)
-        .is_none_or(|current| current > deadline)
-    {
-        leader.timers.set(Timer::ForwardedRequests, deadline);
-    }
+    leader.timers.set_if_earlier(Timer::ForwardedRequests, deadline);
     Ok(())
 }
 

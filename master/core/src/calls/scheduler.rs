@@ -1,5 +1,6 @@
 //! Dispatches the calls of the scheduler API, except SUBSCRIBE.
 
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::{Message, Shutdown, Type};
 use proffer_proto::{Rejection, link, v1};
@@ -13,7 +14,8 @@ use crate::cluster::{agents, frameworks, operation_status, reconcile, status_upd
 use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
-use crate::state::input::{ConnectionId, RequestId, StreamId};
+use crate::state::input::{RequestId, StreamId};
+use crate::state::send;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
@@ -114,11 +116,20 @@ fn dispatch(
         }
         Type::Message => {
             let payload = call.message.ok_or_else(|| missing("message"))?;
-            forward_message(leader, step, slot, request, payload).map_err(|error| error.within("message"))?;
+            let message = ToAgent::FrameworkMessage(link::FrameworkMessage {
+                framework_id: leader.frameworks[slot].id.clone(),
+                executor_id: payload.executor_id,
+                data: payload.data,
+            });
+            forward(leader, step, request, &payload.agent_id, message).map_err(|error| error.within("message"))?;
         }
         Type::Shutdown => {
             let payload = call.shutdown.ok_or_else(|| missing("shutdown"))?;
-            shutdown_executor(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
+            let message = ToAgent::ShutdownExecutor(link::ShutdownExecutor {
+                framework_id: leader.frameworks[slot].id.clone(),
+                executor_id: payload.executor_id,
+            });
+            forward(leader, step, request, &payload.agent_id, message).map_err(|error| error.within("shutdown"))?;
         }
         // As in Mesos, the call is accepted and ignored.
         Type::Request if leader.frameworks[slot].uses_mesos_api() => step.effects.answer(request, Answer::Accepted),
@@ -250,49 +261,16 @@ fn set_suppressed(
     framework_roles::update_active(leader, slot);
 }
 
-/// Returns the connection of the named agent, or `None` while it is disconnected.
-fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, CallError> {
-    let slot = agents::find(leader, id).map_err(CallError::NoEffect)?;
-    Ok(leader.agents[slot].connection())
-}
-
-fn forward_message(
+/// Accepts a call, and forwards its message to the agent if that is connected.
+fn forward(
     leader: &LeaderState,
     step: &mut Step<'_>,
-    slot: FrameworkSlot,
     request: RequestId,
-    call: Message,
+    agent: &v1::AgentId,
+    message: ToAgent,
 ) -> Result<(), CallError> {
-    let connection = connection_of(leader, &call.agent_id)?;
+    let slot = agents::find(leader, agent).map_err(CallError::NoEffect)?;
     step.effects.answer(request, Answer::Accepted);
-    if let Some(connection) = connection {
-        let message = link::FrameworkMessage {
-            framework_id: leader.frameworks[slot].id.clone(),
-            executor_id: call.executor_id,
-            data: call.data,
-        };
-        step.effects
-            .send_agent(connection, link::master_message::Body::FrameworkMessage(message));
-    }
-    Ok(())
-}
-
-fn shutdown_executor(
-    leader: &LeaderState,
-    step: &mut Step<'_>,
-    slot: FrameworkSlot,
-    request: RequestId,
-    call: Shutdown,
-) -> Result<(), CallError> {
-    let connection = connection_of(leader, &call.agent_id)?;
-    step.effects.answer(request, Answer::Accepted);
-    if let Some(connection) = connection {
-        let shutdown = link::ShutdownExecutor {
-            framework_id: leader.frameworks[slot].id.clone(),
-            executor_id: call.executor_id,
-        };
-        step.effects
-            .send_agent(connection, link::master_message::Body::ShutdownExecutor(shutdown));
-    }
+    send::to_agent(leader, step, slot, message);
     Ok(())
 }

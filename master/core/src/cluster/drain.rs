@@ -12,7 +12,8 @@
 
 use std::time::Duration;
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::master::call::DrainAgent;
 use proffer_proto::v1::{self, DrainConfig, DrainState};
@@ -191,7 +192,7 @@ pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
             kill_policy: None,
             drain: Some(config),
         };
-        step.effects.send_agent(connection, master_message::Body::Kill(kill));
+        step.effects.send_agent(connection, ToAgent::Kill(kill));
     }
 }
 
@@ -254,8 +255,7 @@ fn shut_down_executor(step: &mut Step<'_>, connection: ConnectionId, key: &execu
         framework_id,
         executor_id,
     };
-    step.effects
-        .send_agent(connection, master_message::Body::ShutdownExecutor(shutdown));
+    step.effects.send_agent(connection, ToAgent::ShutdownExecutor(shutdown));
 }
 
 /// Returns an agent's drain state for the operator API, and the start time.

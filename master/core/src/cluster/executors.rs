@@ -118,21 +118,16 @@ pub(crate) fn for_framework<'a>(
 }
 
 /// Returns the agents on which a framework has executors.
-pub(crate) fn agents_of(cluster: &Cluster, framework: FrameworkSlot) -> impl Iterator<Item = AgentSlot> {
+pub(crate) fn agents_of(cluster: &Cluster, framework: FrameworkSlot) -> Vec<AgentSlot> {
     let id = &cluster.frameworks[framework].id;
-    let has_executor = move |agent: &Agent| agent.executors.keys().any(|(framework, _)| framework == id);
-    cluster
-        .agents
-        .iter()
-        .filter(move |(_, agent)| has_executor(agent))
-        .map(|(slot, _)| slot)
+    let has_executor = |agent: &Agent| agent.executors.keys().any(|(owner, _)| owner == id);
+    cluster.agents.keys_where(has_executor)
 }
 
 /// Detaches the executors of a removed framework. Their resources stay in use until they exit.
 pub(crate) fn detach_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
-    let agents: Vec<AgentSlot> = agents_of(cluster, framework).collect();
     let id = cluster.frameworks[framework].id.clone();
-    for agent in agents {
+    for agent in agents_of(cluster, framework) {
         let executors = cluster.agents[agent].executors.iter_mut();
         let owned = executors.filter(|((framework, _), _)| *framework == id);
         let held =

@@ -18,7 +18,6 @@ pub(crate) mod tasks;
 pub(crate) mod update_replay;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use proffer_proto::v1;
@@ -63,19 +62,7 @@ pub(crate) struct Cluster {
     timeouts_resume_at: Timestamp,
 }
 
-impl Deref for Cluster {
-    type Target = Allocation;
-
-    fn deref(&self) -> &Allocation {
-        &self.allocation
-    }
-}
-
-impl DerefMut for Cluster {
-    fn deref_mut(&mut self) -> &mut Allocation {
-        &mut self.allocation
-    }
-}
+crate::state::deref_to!(Cluster, allocation: Allocation);
 
 impl Cluster {
     pub(crate) fn new(allocation: Allocation) -> Self {

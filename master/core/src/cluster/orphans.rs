@@ -6,7 +6,8 @@
 //!
 //! An orphan is removed by its terminal update, by the agent's next reregistration, or with the agent.
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
@@ -88,8 +89,7 @@ pub(crate) fn consume_update(
             task_id,
             uuid,
         };
-        step.effects
-            .send_agent(connection, master_message::Body::Acknowledge(acknowledge));
+        step.effects.send_agent(connection, ToAgent::Acknowledge(acknowledge));
     }
     None
 }

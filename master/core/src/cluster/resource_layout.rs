@@ -4,7 +4,8 @@
 //! different resources does not change the layout. Any part that no longer fits is unavailable until the agent has
 //! enough again.
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::registry::change::Body;
 use proffer_proto::resources::{Entry, Resources};
 use proffer_proto::{registry as wire, roles, v1};
@@ -161,6 +162,5 @@ pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
         resources: agent.layout.resources.clone(),
         destroyed: destroyed.collect(),
     };
-    step.effects
-        .send_agent(connection, master_message::Body::Layout(layout));
+    step.effects.send_agent(connection, ToAgent::Layout(layout));
 }

@@ -5,7 +5,8 @@
 //! once; a scheduler that misses one must reconcile.
 
 use proffer_proto::Rejection;
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 use prost::Message as _;
@@ -91,8 +92,7 @@ fn send_acknowledgement(
             task_id,
             uuid,
         };
-        step.effects
-            .send_agent(connection, master_message::Body::Acknowledge(acknowledge));
+        step.effects.send_agent(connection, ToAgent::Acknowledge(acknowledge));
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use proffer_proto::link;
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
@@ -232,16 +233,12 @@ fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut 
 
 /// Kills a reported task whose id is in use on another agent, or that belongs to the agent's former id.
 fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &v1::Task) {
-    if let Some(connection) = cluster.agents[agent].connection() {
-        let kill = link::Kill {
-            framework_id: wire.framework_id.clone(),
-            task_id: wire.task_id.clone(),
-            kill_policy: None,
-            drain: None,
-        };
-        step.effects
-            .send_agent(connection, link::master_message::Body::Kill(kill));
-    }
+    let kill = link::Kill {
+        framework_id: wire.framework_id.clone(),
+        task_id: wire.task_id.clone(),
+        ..link::Kill::default()
+    };
+    send::to_agent(cluster, step, agent, ToAgent::Kill(kill));
 }
 
 /// Sends the kills that were requested while the agent was disconnected.

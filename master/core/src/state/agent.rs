@@ -14,7 +14,7 @@ use crate::state::task::Orphans;
 use crate::state::time::Timestamp;
 
 /// An agent that is in the registry.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Agent {
     pub(crate) id: v1::AgentId,
     pub(crate) info: SharedAgentInfo,
@@ -57,9 +57,10 @@ pub(crate) struct Agent {
     pub(crate) usage: Option<link::Usage>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Phase {
     /// Loaded from the registry, and not reregistered since the election.
+    #[default]
     Recovered,
     Attached(Link),
     Disconnected,
@@ -90,29 +91,11 @@ impl Agent {
             id,
             info,
             phase,
-            was_unreachable: false,
             away_since: registered,
-            absence_recorded: false,
-            disk_full: false,
-            in_flight: false,
             total,
-            tasks: BTreeSet::new(),
-            orphans: Orphans::new(),
-            executors: Executors::new(),
-            version: String::new(),
-            address: String::new(),
-            boot_id: None,
-            ip: None,
-            capabilities: Vec::new(),
             registered,
-            reregistered: None,
-            drain_state: wire::Standing::default(),
             layout_epoch: registered.as_millis_i64(),
-            layout: wire::Layout::default(),
-            converted: Resources::new(),
-            applied: 0,
-            failures: Vec::new(),
-            usage: None,
+            ..Agent::default()
         }
     }
 

@@ -8,7 +8,7 @@ use proffer_proto::{registry as wire, v1};
 use crate::state::step::Step;
 
 /// An `AgentInfo` that shares its memory with the registry's copy if they are equal.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct SharedAgentInfo(Arc<wire::Agent>);
 
 impl SharedAgentInfo {

@@ -1,5 +1,6 @@
 //! Effects: the outputs of the core, which the driver carries out.
 
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::v1::{master, scheduler};
 use proffer_proto::{access, link, registry, state};
 
@@ -134,7 +135,7 @@ impl Effects {
         self.push(Effect::SendState { stream, event });
     }
 
-    pub(crate) fn send_agent(&mut self, connection: ConnectionId, body: link::master_message::Body) {
+    pub(crate) fn send_agent(&mut self, connection: ConnectionId, body: ToAgent) {
         let message = Box::new(link::MasterMessage { body: Some(body) });
         self.push(Effect::SendAgent { connection, message });
     }

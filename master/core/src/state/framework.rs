@@ -69,6 +69,11 @@ pub(crate) struct FrameworkRole {
     pub(crate) suppressed: bool,
 }
 
+pub(crate) fn has_capability(info: &v1::FrameworkInfo, capability: Capability) -> bool {
+    let wanted = Some(capability as i32);
+    info.capabilities.iter().any(|entry| entry.r#type == wanted)
+}
+
 impl Framework {
     pub(crate) fn new(id: v1::FrameworkId, info: v1::FrameworkInfo, recovered: bool, registered: Timestamp) -> Self {
         Framework {
@@ -116,10 +121,7 @@ impl Framework {
     }
 
     pub(crate) fn has(&self, capability: Capability) -> bool {
-        self.info
-            .capabilities
-            .iter()
-            .any(|entry| entry.r#type == Some(capability as i32))
+        has_capability(&self.info, capability)
     }
 
     /// Returns true if the scheduler uses the Mesos v1 API and expects Mesos behaviour.

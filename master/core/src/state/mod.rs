@@ -72,6 +72,26 @@ pub(crate) struct Counters {
     pub(crate) ended_tasks: BTreeMap<TaskState, u64>,
 }
 
+/// Makes a layer of the leader's state dereference to the layer below, which it holds in a field.
+macro_rules! deref_to {
+    ($outer:ty, $field:ident: $inner:ty) => {
+        impl std::ops::Deref for $outer {
+            type Target = $inner;
+
+            fn deref(&self) -> &$inner {
+                &self.$field
+            }
+        }
+
+        impl std::ops::DerefMut for $outer {
+            fn deref_mut(&mut self) -> &mut $inner {
+                &mut self.$field
+            }
+        }
+    };
+}
+pub(crate) use deref_to;
+
 impl BaseState {
     /// Creates empty tables. `counters` continues the id sequences of the incarnation.
     pub(crate) fn new(incarnation: String, counters: Counters, elected: Timestamp) -> Self {
@@ -91,6 +111,10 @@ impl BaseState {
         let slots = frameworks.flat_map(|framework| framework.framework_roles.values().copied());
         let wants = |role: &FrameworkRole| role.subscribed && !role.suppressed;
         slots.filter(|slot| wants(&self.framework_roles[*slot])).collect()
+    }
+
+    pub(crate) fn tasks_on(&self, agent: AgentSlot) -> impl Iterator<Item = &Task> {
+        self.agents[agent].tasks.iter().map(|task| &self.tasks[*task])
     }
 
     /// Returns a cheap snapshot for read-only views. Large tables are shared.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::link::{self};
 use proffer_proto::v1::{self, KillPolicy, scheduler};
 
 use crate::state::BaseState;
@@ -27,6 +28,13 @@ pub(crate) fn event_to_all(base: &BaseState, step: &mut Step<'_>, event: &schedu
     }
 }
 
+/// Sends to an agent if it is connected.
+pub(crate) fn to_agent(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, message: ToAgent) {
+    if let Some(connection) = base.agents[agent].connection() {
+        step.effects.send_agent(connection, message);
+    }
+}
+
 /// Sends a kill to the task's agent, or stores it until the agent reconnects.
 pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, kill_policy: Option<KillPolicy>) {
     let task = &mut base.tasks[slot];
@@ -40,7 +48,7 @@ pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, ki
         kill_policy,
         drain: None,
     };
-    step.effects.send_agent(connection, master_message::Body::Kill(kill));
+    step.effects.send_agent(connection, ToAgent::Kill(kill));
 }
 
 /// Kills a preempted task. Its grace period is that of its kill policy, but at most [`PREEMPTION_GRACE_MAX`].
@@ -55,11 +63,7 @@ pub(crate) fn kill_preempted(base: &mut BaseState, step: &mut Step<'_>, slot: Ta
 
 /// Asks an agent to kill all tasks of a framework.
 pub(crate) fn shut_down_framework(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, id: &v1::FrameworkId) {
-    if let Some(connection) = base.agents[agent].connection() {
-        let shutdown = link::ShutdownFramework {
-            framework_id: id.clone(),
-        };
-        step.effects
-            .send_agent(connection, master_message::Body::ShutdownFramework(shutdown));
-    }
+    let framework_id = id.clone();
+    let shutdown = link::ShutdownFramework { framework_id };
+    to_agent(base, step, agent, ToAgent::ShutdownFramework(shutdown));
 }

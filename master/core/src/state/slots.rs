@@ -139,6 +139,16 @@ impl<K: Slot, T> Slots<K, T> {
         self.iter().map(|(key, _)| key).collect()
     }
 
+    /// Returns the keys of the entries that match the predicate.
+    pub(crate) fn keys_where(&self, predicate: impl Fn(&T) -> bool) -> Vec<K> {
+        let matching = self.iter().filter(|(_, entry)| predicate(entry));
+        matching.map(|(key, _)| key).collect()
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+        self.rows.iter().map(|(_, row)| row)
+    }
+
     pub(crate) fn snapshot(&self) -> Self {
         Slots {
             rows: self.rows.clone(),

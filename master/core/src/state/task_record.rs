@@ -255,17 +255,9 @@ impl<'a> Fields<'a> {
     /// Returns the number and the encoded length of the first field.
     fn first(&self) -> Option<(u32, usize)> {
         let mut rest = self.0;
-        let key = prost::encoding::decode_varint(&mut rest).ok()?;
-        match key & 7 {
-            0 => drop(prost::encoding::decode_varint(&mut rest).ok()?),
-            1 => rest = rest.get(8..)?,
-            2 => {
-                let length = prost::encoding::decode_varint(&mut rest).ok()?;
-                rest = rest.get(length as usize..)?;
-            }
-            _ => return None,
-        }
-        Some(((key >> 3) as u32, self.0.len() - rest.len()))
+        let (number, kind) = prost::encoding::decode_key(&mut rest).ok()?;
+        prost::encoding::skip_field(kind, number, &mut rest, Default::default()).ok()?;
+        Some((number, self.0.len() - rest.len()))
     }
 }
 

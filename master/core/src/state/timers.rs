@@ -70,6 +70,13 @@ impl Timers {
         self.queue.insert((at, timer));
     }
 
+    /// Sets a timer, unless it is already set to fire no later.
+    pub(crate) fn set_if_earlier(&mut self, timer: Timer, at: Timestamp) {
+        if self.at(timer).is_none_or(|current| at < current) {
+            self.set(timer, at);
+        }
+    }
+
     pub(crate) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.set[timer.table()].remove(&timer) {
             self.queue.remove(&(at, timer));

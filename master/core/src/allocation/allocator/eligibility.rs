@@ -247,12 +247,7 @@ impl HierarchicalAllocator {
         if part.is_empty() && !eligibility.reduced_by_limit && !eligibility.reduced_by_headroom {
             return Err(Ineligible::Reserved);
         }
-        let mut amounts = ResourceVector::default();
-        for entry in &part {
-            if let Some(kind) = self.kinds.find(entry.name()) {
-                amounts.raise(kind, entry.thousandths());
-            }
-        }
+        let amounts = self.amounts(&part);
         Self::check_useful(framework_role, agent_slot, agent, &amounts, eligibility)?;
         let filters = self.filters.for_agent(agent_slot);
         if filters.refuses(slot, &part) {
@@ -281,7 +276,7 @@ impl HierarchicalAllocator {
             .agent(agent_slot)
             .filter(|agent| agent.active)
             .ok_or(Reason::AgentInactive)?;
-        let framework_role = self.framework_roles.get(slot.index()).and_then(Option::as_ref);
+        let framework_role = self.framework_role(slot);
         let framework_role = framework_role
             .filter(|_| self.roles.is_active(slot))
             .ok_or(Reason::FrameworkRoleInactive)?;

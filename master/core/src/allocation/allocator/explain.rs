@@ -7,7 +7,7 @@ use super::resource_vector::ResourceVector;
 use super::{FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
-    fn amounts(&self, resources: &Resources) -> ResourceVector {
+    pub(super) fn amounts(&self, resources: &Resources) -> ResourceVector {
         let mut amounts = ResourceVector::default();
         for entry in resources {
             // No preference can mention an unknown resource kind.
@@ -20,11 +20,7 @@ impl HierarchicalAllocator {
 
     /// Returns true if these resources meet the framework role's minimum and declared demand, ignoring quota.
     pub fn meets_preferences(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
-        let Some(framework_role) = self
-            .framework_roles
-            .get(framework_role.index())
-            .and_then(Option::as_ref)
-        else {
+        let Some(framework_role) = self.framework_role(framework_role) else {
             return false;
         };
         let amounts = self.amounts(resources);
@@ -35,10 +31,7 @@ impl HierarchicalAllocator {
 
     /// Returns true if the framework role declared demand and all of it is met.
     pub fn is_demand_met(&self, framework_role: FrameworkRoleSlot) -> bool {
-        let framework_role = self
-            .framework_roles
-            .get(framework_role.index())
-            .and_then(Option::as_ref);
+        let framework_role = self.framework_role(framework_role);
         let shapes = framework_role.and_then(|framework_role| framework_role.shapes.as_ref());
         shapes.is_some_and(Vec::is_empty)
     }

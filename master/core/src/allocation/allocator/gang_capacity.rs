@@ -16,7 +16,7 @@ impl HierarchicalAllocator {
         agent_slot: AgentSlot,
     ) -> Option<(&FrameworkRole, &Agent)> {
         let agent = self.agent(agent_slot).filter(|agent| agent.active)?;
-        let framework_role = self.framework_roles.get(slot.index()).and_then(Option::as_ref)?;
+        let framework_role = self.framework_role(slot)?;
         let matches_preferences = (!agent.gpus || framework_role.preferences.gpus)
             && (!agent.remote || framework_role.preferences.regions)
             && !agent.rejected_by.contains(slot.index());

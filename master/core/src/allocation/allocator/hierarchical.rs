@@ -150,6 +150,10 @@ impl HierarchicalAllocator {
         self.agents.get(agent.index())?.as_ref()
     }
 
+    pub(super) fn framework_role(&self, slot: FrameworkRoleSlot) -> Option<&FrameworkRole> {
+        self.framework_roles.get(slot.index())?.as_ref()
+    }
+
     pub(super) fn total(&self) -> &ResourceVector {
         &self.total
     }

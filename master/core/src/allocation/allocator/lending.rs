@@ -14,7 +14,7 @@ use super::{AgentSlot, FrameworkRoleSlot, Slot};
 use crate::state::time::Timestamp;
 
 /// Returns true if an entry can be lent. Volumes cannot, because data on a disk cannot be preempted.
-fn can_be_lent(entry: &Entry) -> bool {
+pub(crate) fn can_be_lent(entry: &Entry) -> bool {
     let key = entry.key();
     !key.is_revocable() && !key.is_shared() && key.disk().is_none()
 }
@@ -45,10 +45,7 @@ impl HierarchicalAllocator {
             .iter()
             .any(|framework_role| !self.roles.entitled(*framework_role).is_zero());
         let owns = |framework_role: &FrameworkRoleSlot, role: &str| {
-            let framework_role = self
-                .framework_roles
-                .get(framework_role.index())
-                .and_then(Option::as_ref);
+            let framework_role = self.framework_role(*framework_role);
             framework_role.is_some_and(|framework_role| {
                 framework_role.preferences.role == role || is_below(&framework_role.preferences.role, role)
             })

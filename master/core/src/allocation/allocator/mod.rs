@@ -55,7 +55,9 @@ pub use crate::state::config::{AgentOrder, Policy};
 pub use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slot};
 pub use constraints::Constraints;
 pub use hierarchical::HierarchicalAllocator;
+pub(crate) use lending::can_be_lent;
 pub use quantities::Quantities;
+pub(crate) use resource_vector::is_plain;
 
 use crate::state::time::Timestamp;
 

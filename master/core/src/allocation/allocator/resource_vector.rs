@@ -82,7 +82,7 @@ impl ResourceKinds {
 }
 
 /// Returns true if the entry is *plain*: neither reserved nor revocable. Quota applies to plain resources.
-pub(super) fn is_plain(entry: &Entry) -> bool {
+pub(crate) fn is_plain(entry: &Entry) -> bool {
     entry.key().reservations().is_empty() && !entry.key().is_revocable()
 }
 

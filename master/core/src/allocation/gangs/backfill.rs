@@ -13,7 +13,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 
-use super::{GangNumber, placement, schedule};
+use super::{GangNumber, placement};
 use crate::allocation::allocator::Decision;
 use crate::allocation::{Allocation, offers};
 use crate::state::sequence_numbers::OfferNumber;
@@ -37,18 +37,15 @@ pub(crate) struct BackfillLease {
 
 /// Returns the backfill resources of an agent, both offered and in use.
 pub(super) fn lent_resources(allocation: &Allocation, agent: AgentSlot) -> Resources {
-    let Some(state) = allocation.agents.get(agent) else {
+    if allocation.agents.get(agent).is_none() {
         return Resources::new();
-    };
-    let offers = allocation.agent_usage[agent]
-        .offers
-        .iter()
-        .map(|number| &allocation.offers[number]);
+    }
+    let offers = allocation.offers_on(agent);
     let offered: Resources = offers
         .filter(|offer| offer.backfill.is_some())
         .map(|offer| &offer.resources)
         .sum();
-    let tasks = state.tasks.iter().map(|task| &allocation.tasks[*task]);
+    let tasks = allocation.tasks_on(agent);
     let used: Resources = tasks
         .filter(|task| task.backfill.is_some() && task.held)
         .map(|task| &task.resources)
@@ -121,7 +118,7 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
 }
 
 fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
-    let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
+    let frameworks = allocation.frameworks.values();
     let capable = frameworks
         .filter(|framework| framework.stream().is_some() && !framework.removing && framework.has(Capability::Backfill));
     allocation.roles_wanting_offers(capable)
@@ -134,11 +131,7 @@ fn lend_on(
     backfill: BackfillLease,
     borrowers: &[FrameworkRoleSlot],
 ) {
-    let parked = allocation.gangs.waiting[&backfill.gang].parked.get(&agent);
-    let Some(held) = parked
-        .and_then(|parked| allocation.parked.get(parked))
-        .map(|parked| parked.resources.clone())
-    else {
+    let Some(held) = placement::held_on(allocation, backfill.gang, agent) else {
         return;
     };
     allocation.gangs.placing = true;
@@ -164,10 +157,7 @@ fn lend_on(
         let (framework, offer) = offers::create_backfill(allocation, step, decision, backfill);
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));
     }
-    let now = step.now;
-    placement::place_on_agent(allocation, agent, true, |allocation, number| {
-        schedule::in_cooldown(allocation, number, now)
-    });
+    placement::place_on_agent(allocation, agent, true, step.now);
     allocation.gangs.placing = false;
 }
 
@@ -180,7 +170,7 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: 
     }
     let mut missing = gang.minimum - held;
     let mut needed: BTreeMap<AgentSlot, Resources> = BTreeMap::new();
-    for placement in gang.members.iter().filter_map(|member| member.placement.as_ref()) {
+    for placement in gang.placements() {
         if placement.held {
             *needed.entry(placement.agent).or_default() += &placement.resources;
         } else if missing > 0 {
@@ -189,10 +179,8 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: 
         }
     }
     for (agent, needed) in needed {
-        let parked = allocation.gangs.waiting[&number].parked.get(&agent);
-        let here = parked.and_then(|parked| allocation.parked.get(parked));
-        let here = here.map(|parked| parked.resources.clone()).unwrap_or_default();
-        let missing = subtract_common(needed, &here);
+        let held_here = placement::held_on(allocation, number, agent).unwrap_or_default();
+        let missing = needed.without(&held_here);
         if !missing.is_empty() {
             preempt_on(allocation, step, agent, missing);
         }
@@ -220,7 +208,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         .collect();
     for number in offers {
         if !missing.common(&allocation.offers[&number].resources).is_empty() {
-            missing = subtract_common(missing, &allocation.offers[&number].resources);
+            missing = missing.without(&allocation.offers[&number].resources);
             offers::rescind(allocation, step, number);
         }
     }
@@ -231,17 +219,12 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         if missing.common(&task.resources).is_empty() {
             continue;
         }
-        missing = subtract_common(missing, &task.resources);
+        missing = missing.without(&task.resources);
         if lent == BackfillState::Running {
             allocation.tasks[slot].backfill = Some(BackfillState::Preempting);
             send::kill_preempted(allocation, step, slot);
         }
     }
-}
-
-/// Returns `resources` minus the part that it has in common with `part`.
-fn subtract_common(resources: Resources, part: &Resources) -> Resources {
-    resources.checked_sub(&resources.common(part)).unwrap_or_default()
 }
 
 pub(super) fn rescind_offers(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {

@@ -152,14 +152,15 @@ impl Gangs {
                 let Some(held) = allocation.parked.get(number).filter(|parked| parked.agent == *agent) else {
                     return Err(format!("gang {} refers to resources that are not parked", gang.id));
                 };
-                let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
-                let placements = placements.filter(|placement| placement.agent == *agent && placement.held);
+                let placements = gang
+                    .placements()
+                    .filter(|placement| placement.agent == *agent && placement.held);
                 let used: Resources = placements.map(|placement| &placement.resources).sum();
                 if !held.resources.contains(&used) || allocation.agents[*agent].connection().is_none() {
                     return Err(format!("gang {} has a placement whose resources are not held", gang.id));
                 }
             }
-            for placement in gang.members.iter().filter_map(|member| member.placement.as_ref()) {
+            for placement in gang.placements() {
                 if placement.held && !gang.parked.contains_key(&placement.agent) {
                     return Err(format!(
                         "gang {} has a placement on an agent where it holds nothing",
@@ -211,12 +212,14 @@ impl Gangs {
 }
 
 impl Gang {
+    fn placements(&self) -> impl Iterator<Item = &Placement> {
+        self.members.iter().filter_map(|member| member.placement.as_ref())
+    }
+
     /// Returns the number of placed members, and how many of those have all their resources held.
     pub(crate) fn placed(&self) -> (usize, usize) {
-        let placements = self.members.iter().filter_map(|member| member.placement.as_ref());
-        placements.fold((0, 0), |(all, held), placement| {
-            (all + 1, held + usize::from(placement.held))
-        })
+        let held = self.placements().filter(|placement| placement.held);
+        (self.placements().count(), held.count())
     }
 }
 

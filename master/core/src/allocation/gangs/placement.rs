@@ -8,33 +8,25 @@ use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use super::{Gang, GangNumber, MemberShape, Placement, accumulate, backfill};
+use super::{GangNumber, MemberShape, Placement, accumulate, backfill, schedule};
 use crate::allocation::Allocation;
 use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::time::Timestamp;
 
 /// Returns the agents on which a gang has placements or holds resources.
 pub(super) fn occupied_agents(allocation: &Allocation) -> BTreeSet<AgentSlot> {
-    let gangs = allocation.gangs.waiting.values();
-    let agents_of = |gang: &Gang| {
-        let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
-        let agents: Vec<AgentSlot> = placements
-            .map(|placement| placement.agent)
-            .chain(gang.parked.keys().copied())
-            .collect();
-        agents
-    };
-    gangs.flat_map(agents_of).collect()
+    let mut agents = BTreeSet::new();
+    for gang in allocation.gangs.waiting.values() {
+        agents.extend(gang.placements().map(|placement| placement.agent));
+        agents.extend(gang.parked.keys());
+    }
+    agents
 }
 
 /// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_occupied` must be true if a gang
 /// may have a placement there.
-pub(super) fn place_on_agent(
-    allocation: &mut Allocation,
-    agent: AgentSlot,
-    is_occupied: bool,
-    is_cooling_down: impl Fn(&Allocation, GangNumber) -> bool,
-) -> bool {
+pub(super) fn place_on_agent(allocation: &mut Allocation, agent: AgentSlot, is_occupied: bool, now: Timestamp) -> bool {
     let is_full = allocation.allocator.free(agent).is_none_or(Resources::is_empty);
     let mut backfill_lent = backfill::lent_resources(allocation, agent);
     if backfill_lent.is_empty() && is_full && !is_occupied {
@@ -46,7 +38,7 @@ pub(super) fn place_on_agent(
     }
     let mut lost_placement = false;
     for number in numbers {
-        let in_cooldown = is_cooling_down(allocation, number);
+        let in_cooldown = schedule::in_cooldown(allocation, number, now);
         lost_placement |= place_gang(allocation, number, agent, &mut backfill_lent, !in_cooldown);
     }
     lost_placement
@@ -202,6 +194,12 @@ fn hold(
     }
 }
 
+/// Returns the resources that a waiting gang holds on an agent.
+pub(super) fn held_on(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Option<Resources> {
+    let parked = allocation.gangs.waiting[&number].parked.get(&agent)?;
+    Some(allocation.parked.get(parked)?.resources.clone())
+}
+
 /// Releases the resources that a gang holds on an agent, but keeps its placements.
 pub(super) fn release(allocation: &mut Allocation, number: GangNumber, agent: AgentSlot) {
     let gang = allocation.gangs.waiting.get_mut(&number);
@@ -230,22 +228,11 @@ pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
     for number in numbers {
         release(allocation, number, agent);
         if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
-            for member in gang
-                .members
-                .iter_mut()
-                .filter(|member| member.accumulating_on == Some(agent))
-            {
-                member.accumulating_on = None;
-            }
-            let members = gang.members.iter_mut();
-            for member in members.filter(|member| {
-                member
-                    .placement
-                    .as_ref()
-                    .is_some_and(|placement| placement.agent == agent)
-            }) {
-                member.placement = None;
-                allocation.gangs.full_scan = true;
+            for member in &mut gang.members {
+                member.accumulating_on.take_if(|other| *other == agent);
+                if member.placement.take_if(|placement| placement.agent == agent).is_some() {
+                    allocation.gangs.full_scan = true;
+                }
             }
         }
     }

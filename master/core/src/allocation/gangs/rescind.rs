@@ -71,9 +71,8 @@ fn would_fit(allocation: &Allocation, number: GangNumber, agent: AgentSlot, offe
 /// Returns the resources that a gang has accumulated on an agent for unplaced members.
 fn accumulated(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Resources {
     let gang = &allocation.gangs.waiting[&number];
-    let parked = gang.parked.get(&agent).and_then(|parked| allocation.parked.get(parked));
-    let held = parked.map(|parked| parked.resources.clone()).unwrap_or_default();
-    let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
+    let held = super::placement::held_on(allocation, number, agent).unwrap_or_default();
+    let placements = gang.placements();
     let placed: Resources = placements
         .filter(|placement| placement.agent == agent && placement.held)
         .map(|placement| &placement.resources)

@@ -62,10 +62,7 @@ fn scan(allocation: &mut Allocation, step: &Step<'_>, agents: &[AgentSlot], full
     let occupied = placement::occupied_agents(allocation);
     for agent in agents {
         if allocation.agents.get(*agent).is_some() {
-            lost_placement |=
-                placement::place_on_agent(allocation, *agent, occupied.contains(agent), |allocation, number| {
-                    in_cooldown(allocation, number, now)
-                });
+            lost_placement |= placement::place_on_agent(allocation, *agent, occupied.contains(agent), now);
         }
     }
     if full_scan {

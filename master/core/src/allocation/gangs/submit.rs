@@ -6,8 +6,8 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 use super::{Gang, Member, MemberShape, cancel, launch, schedule};
+use crate::allocation::Allocation;
 use crate::allocation::offers::{self, Offer};
-use crate::allocation::{Allocation, offer_hoarding};
 use crate::state::sequence_numbers::{GangNumber, OfferNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
@@ -37,14 +37,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         filter_duration,
         ..
     } = submission;
-    let accepted: Vec<Offer> = offers
-        .iter()
-        .filter_map(|number| offers::take(allocation, *number))
-        .collect();
-    for (number, offer) in offers.iter().zip(&accepted) {
-        offers::release(allocation, offer);
-        offer_hoarding::on_answered(allocation, step, *number, offer);
-    }
+    let accepted = offers::take_answered(allocation, step, &offers);
     let members = sort_members(allocation, submission.members);
     let number = allocation.gangs.insert(Gang {
         id: submission.id,
@@ -63,12 +56,8 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     // resources.
     let mut agents: Vec<AgentSlot> = accepted.iter().map(|offer| offer.agent).collect();
     agents.dedup();
-    let others: Vec<AgentSlot> = allocation
-        .agents
-        .keys()
-        .into_iter()
-        .filter(|agent| !agents.contains(agent))
-        .collect();
+    let mut others = allocation.agents.keys();
+    others.retain(|agent| !agents.contains(agent));
     agents.extend(others);
     let is_launched = schedule::try_place_all(allocation, number, &agents);
     let used = placed_resources(allocation, number);
@@ -136,7 +125,7 @@ fn filter_unused(
     for offer in accepted {
         let mut unused = offer.resources;
         for (_, part) in used.iter().filter(|(agent, _)| *agent == offer.agent) {
-            unused = unused.checked_sub(&unused.common(part)).unwrap_or_default();
+            unused = unused.without(part);
         }
         if !unused.is_empty() {
             allocation

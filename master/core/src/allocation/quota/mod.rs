@@ -175,7 +175,7 @@ pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_
 }
 
 /// Returns the offers that count towards a role and contain an unreserved part of a resource, newest first.
-fn offers_with(allocation: &Allocation, role: &str, resource: &str) -> Vec<OfferNumber> {
+pub(crate) fn offers_with(allocation: &Allocation, role: &str, resource: &str) -> Vec<OfferNumber> {
     let is_counted = |offer: &Offer| {
         let mut entries = offer.resources.iter();
         is_within(&allocation.framework_roles[offer.framework_role].role, role)

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proffer_proto::resources::{Entry, Resources};
 
 use crate::allocation::Allocation;
+pub(crate) use crate::allocation::allocator::is_plain;
 use crate::state::agent::Phase;
 
 /// Thousandths by resource name.
@@ -70,22 +71,13 @@ pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -
         for executor in agent.executors.values() {
             sums.allocated(&executor.role, &executor.resources);
         }
-        for offer in allocation.agent_usage[slot]
-            .offers
-            .iter()
-            .map(|number| &allocation.offers[number])
-        {
+        for offer in allocation.offers_on(slot) {
             let role = &allocation.framework_roles[offer.framework_role].role;
             let plain = offer.resources.iter().filter(|entry| is_plain(entry));
             plain.for_each(|entry| sums.update_path(role, |usage| add(&mut usage.offered, entry)));
         }
     }
     sums.usage_by_role
-}
-
-/// Returns true if the entry is neither reserved nor revocable.
-pub(crate) fn is_plain(entry: &Entry) -> bool {
-    entry.key().reservation_role().is_none() && !entry.key().is_revocable()
 }
 
 /// Sums the resources that are neither reserved nor revocable.

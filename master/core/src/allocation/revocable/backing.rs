@@ -8,16 +8,11 @@
 use proffer_proto::resources::{Entry, Resources};
 
 use crate::allocation::agent_usage::{AgentUsage, saturating_sub};
+use crate::allocation::allocator::can_be_lent;
 
 /// Strips reservations and revocability, so that revocable resources can be compared with their backing.
 pub(super) fn normalize(resources: &Resources) -> Resources {
     resources.clone().to_unreserved().to_non_revocable()
-}
-
-/// Returns true if the entry can serve as backing.
-fn can_back(entry: &&Entry) -> bool {
-    let key = entry.key();
-    !key.is_revocable() && !key.is_shared() && key.disk().is_none()
 }
 
 /// Selects the amounts of `wanted` from `supply`, reserved resources first.
@@ -26,7 +21,7 @@ pub(super) fn select_backing(supply: &Resources, wanted: &Resources) -> Resource
     let mut picked = Resources::new();
     let (reserved, plain): (Vec<&Entry>, Vec<&Entry>) = supply
         .iter()
-        .filter(can_back)
+        .filter(|entry| can_be_lent(entry))
         .partition(|entry| entry.key().reservation_role().is_some());
     for entry in reserved.into_iter().chain(plain) {
         let same_key = supply.filter(|other| other.key() == entry.key());

@@ -27,11 +27,11 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub(crate) use offer::lend;
 pub(crate) use preemption::{forget_framework_role, on_deadline, promised_to};
 pub(crate) use preemption_rate::on_answered;
 pub(crate) use status::{Totals, loans_on, status};
 
-use crate::allocation::offers::NewOffers;
 use crate::allocation::{Allocation, agent_usage};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
@@ -108,7 +108,7 @@ pub(super) struct Scan {
     /// The dirty agents, plus all lending agents in a full scan.
     agents: BTreeSet<AgentSlot>,
     /// True for a full scan, which also searches the next batch of agents for idle resources.
-    all: bool,
+    is_full: bool,
 }
 
 /// Starts a scan, unless nothing is lent and no framework would borrow.
@@ -122,14 +122,14 @@ pub(super) fn begin_scan(allocation: &mut Allocation, step: &Step<'_>, demand_ch
         allocation.timers.cancel(Timer::Revocable);
         return None;
     }
-    let all = state.demand_changed && step.now >= state.last_full_scan.plus(SCAN_INTERVAL_MIN);
+    let is_full = state.demand_changed && step.now >= state.last_full_scan.plus(SCAN_INTERVAL_MIN);
     let mut agents = std::mem::take(&mut state.dirty);
-    if all {
+    if is_full {
         state.demand_changed = false;
         state.last_full_scan = step.now;
         agents.extend(&state.lending);
     }
-    Some(Scan { agents, all })
+    Some(Scan { agents, is_full })
 }
 
 /// Finishes completed preemptions and releases excess backing. Returns true if resources were freed.
@@ -141,11 +141,6 @@ pub(super) fn release_unused(allocation: &mut Allocation, step: &mut Step<'_>, s
 /// Starts preemptions. Returns true if resources were freed immediately.
 pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan) -> bool {
     preemption::preempt(allocation, step, &scan.agents) && release_backing(allocation, &scan.agents)
-}
-
-/// Offers idle resources. Returns true if an offer was made.
-pub(super) fn lend(allocation: &mut Allocation, step: &Step<'_>, scan: &Scan, new_offers: &mut NewOffers) -> bool {
-    offer::lend(allocation, step, &scan.agents, scan.all, new_offers)
 }
 
 /// Schedules the next scan.

@@ -1,6 +1,5 @@
 //! Offers idle resources as revocable.
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::backing::{normalize, select_backing};
@@ -14,20 +13,19 @@ use crate::state::time::Timestamp;
 /// The number of agents scanned per step, in addition to the dirty ones.
 const AGENTS_PER_SCAN: usize = 1000;
 
-/// Offers the idle resources of these agents and, if `full_scan` is set, of the next batch. Returns true if an offer was
+/// Offers the idle resources of the scanned agents and, in a full scan, of the next batch. Returns true if an offer was
 /// made.
-pub(super) fn lend(
+pub(crate) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
-    agents: &BTreeSet<AgentSlot>,
-    full_scan: bool,
+    scan: &super::Scan,
     new_offers: &mut NewOffers,
 ) -> bool {
     if !allocation.allocator.has_borrowers() {
         return false;
     }
-    let mut agents = agents.clone();
-    if full_scan {
+    let mut agents = scan.agents.clone();
+    if scan.is_full {
         agents.extend(next_agents(allocation));
     }
     if agents.is_empty() {
@@ -66,7 +64,7 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
 
 /// Returns the roles of recently disconnected frameworks, which may soon want their resources.
 fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
-    let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
+    let frameworks = allocation.frameworks.values();
     let disconnected = frameworks.filter(|framework| {
         let disconnected_at = match framework.phase {
             Phase::Connected(_) => return false,
@@ -99,10 +97,6 @@ fn lend_on(
         allocation.allocator.charge(framework_role, &part);
         let number = offers::create(allocation, step, framework_role, agent, part, false);
         allocation.revocable.totals.offers += 1;
-        let offer = &allocation.offers[&number];
-        new_offers
-            .entry(offer.framework)
-            .or_default()
-            .push(offers::to_wire(allocation, number, offer));
+        offers::announce(allocation, number, &allocation.offers[&number], new_offers);
     }
 }

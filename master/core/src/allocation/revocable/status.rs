@@ -29,10 +29,7 @@ pub(crate) struct Loans {
 
 /// Returns the revocable resources that tasks hold on an agent.
 pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
-    let tasks = allocation.agents[agent]
-        .tasks
-        .iter()
-        .map(|task| &allocation.tasks[*task]);
+    let tasks = allocation.tasks_on(agent);
     let held = tasks.filter(|task| task.held);
     let lent = held.map(|task| (task.framework_role, task.resources.revocable()));
     Loans {

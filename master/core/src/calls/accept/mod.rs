@@ -26,8 +26,8 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{Rejection, ids};
 
 use crate::allocation::launch::Launcher;
-use crate::allocation::offers::{self, Offer, OfferLookup};
-use crate::allocation::{offer_hoarding, optimistic, revocable};
+use crate::allocation::offers::{self, OfferLookup};
+use crate::allocation::{optimistic, revocable};
 use crate::calls::{LeaderState, decline, operations};
 use crate::cluster::operation_status;
 use crate::cluster::pending_accept::{self, PendingAccept};
@@ -72,15 +72,7 @@ pub(crate) fn accept(
         }
     };
     step.effects.answer(request, Answer::Accepted);
-    let accepted: Vec<Offer> = checked
-        .offers
-        .iter()
-        .filter_map(|number| offers::take(leader, *number))
-        .collect();
-    for (number, offer) in checked.offers.iter().zip(&accepted) {
-        offers::release(leader, offer);
-        offer_hoarding::on_answered(leader, step, *number, offer);
-    }
+    let accepted = offers::take_answered(leader, step, &checked.offers);
     if let Some(stale) = checked.stale {
         let conflict = optimistic::has_lost(leader, slot, &call.offer_ids);
         let (reason, stale) = if conflict {

@@ -7,6 +7,7 @@ use proffer_proto::v1::{self, value};
 use proffer_proto::{Rejection, ids};
 
 use super::health_checks;
+use crate::calls::authorization::has_image;
 use crate::calls::operations;
 
 /// The agent, role and resources that a task is launched on.
@@ -64,11 +65,8 @@ pub(super) fn check_command_or_executor(info: &v1::TaskInfo) -> Result<(), Rejec
 
 /// Validates a container's main command. It may be empty if there is an image, which has its own.
 pub(super) fn check_program(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Result<(), Rejection> {
-    let has_image = |container: &v1::ContainerInfo| {
-        container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
-    };
     let is_empty = command.value.as_deref().unwrap_or_default().is_empty();
-    match is_empty && container.is_some_and(has_image) {
+    match is_empty && has_image(container) {
         true => check_texts(command),
         false => check_command(command),
     }

@@ -66,30 +66,20 @@ pub(crate) fn call(
     if let Err(denial) = permit(&step.registry.access, caller, call_table::access(body)) {
         return step.effects.answer(request, denial.into());
     }
-    match body {
-        call::Body::Whoami(_) => {
-            let identity = whoami(&step.registry.access, caller);
-            return respond(step, request, answer::Body::Me(identity));
-        }
+    let immediate = match body {
+        call::Body::Whoami(_) => Some(Ok(answer::Body::Me(whoami(&step.registry.access, caller)))),
         // The transport generates the login code.
-        call::Body::Page(page) => return respond(step, request, answer::Body::Page(page.clone())),
-        call::Body::Show(query) => {
-            let state = show(leader, step, &query.seen);
-            return respond(step, request, answer::Body::State(state));
-        }
-        call::Body::Pass(query) => {
-            return match scoped_tokens::check(leader, step, caller, query) {
-                Ok(pass) => respond(step, request, answer::Body::Pass(pass)),
-                Err(denial) => step.effects.answer(request, denial),
-            };
-        }
+        call::Body::Page(page) => Some(Ok(answer::Body::Page(page.clone()))),
+        call::Body::Show(query) => Some(Ok(answer::Body::State(show(leader, step, &query.seen)))),
+        call::Body::Pass(query) => Some(scoped_tokens::check(leader, step, caller, query).map(answer::Body::Pass)),
         call::Body::Task(task) => {
-            return match task_tokens::check(step, caller, task) {
-                Ok(()) => respond(step, request, answer::Body::Task(task.clone())),
-                Err(denial) => step.effects.answer(request, denial),
-            };
+            Some(task_tokens::check(step, caller, task).map(|()| answer::Body::Task(task.clone())))
         }
-        _ => {}
+        _ => None,
+    };
+    if let Some(result) = immediate {
+        let answer = result.map_or_else(|denial| denial, to_answer);
+        return step.effects.answer(request, answer);
     }
     if let Err(reason) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(reason));

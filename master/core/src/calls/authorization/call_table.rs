@@ -6,7 +6,7 @@
 
 use proffer_proto::access::{Right, call as access};
 use proffer_proto::state::call as state;
-use proffer_proto::v1::{executor, master, scheduler};
+use proffer_proto::v1::master;
 
 use super::required_permission::RequiredPermission;
 
@@ -116,31 +116,6 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
     }
 }
 
-pub fn scheduler(kind: scheduler::call::Type) -> RequiredPermission {
-    use scheduler::call::Type;
-    match kind {
-        Type::Subscribe | Type::UpdateFramework | Type::Accept => RequiredPermission::Run,
-        Type::Unknown
-        | Type::Teardown
-        | Type::Decline
-        | Type::AcceptInverseOffers
-        | Type::DeclineInverseOffers
-        | Type::Revive
-        | Type::Kill
-        | Type::Shutdown
-        | Type::Acknowledge
-        | Type::AcknowledgeOperationStatus
-        | Type::Reconcile
-        | Type::ReconcileOperations
-        | Type::Message
-        | Type::Request
-        | Type::Suppress
-        | Type::Report
-        | Type::Publish
-        | Type::Answer => RequiredPermission::Stream,
-    }
-}
-
 /// Returns the required permission of a framework state call.
 pub(super) fn state(body: &state::Body) -> RequiredPermission {
     match body {
@@ -162,14 +137,6 @@ pub(super) fn access(body: &access::Body) -> RequiredPermission {
         | access::Body::Renew(_)
         | access::Body::Apply(_)
         | access::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
-    }
-}
-
-/// Returns the required permission of an executor call: the token from its agent.
-pub fn executor(kind: executor::call::Type) -> RequiredPermission {
-    use executor::call::Type;
-    match kind {
-        Type::Unknown | Type::Subscribe | Type::Update | Type::Message | Type::Heartbeat => RequiredPermission::Known,
     }
 }
 

@@ -31,18 +31,10 @@ pub(crate) struct RevokedStreams {
 }
 
 impl Streams {
-    pub(super) fn subscribe(&mut self, stream: StreamId, caller: &Caller) {
+    pub(super) fn insert(&mut self, stream: StreamId, caller: &Caller, watched: Option<&str>) {
         let reader = Reader {
             caller: caller.clone(),
-            watched: None,
-        };
-        self.0.insert(stream, reader);
-    }
-
-    pub(super) fn watch(&mut self, stream: StreamId, caller: &Caller, namespace: &str) {
-        let reader = Reader {
-            caller: caller.clone(),
-            watched: Some(namespace.to_owned()),
+            watched: watched.map(str::to_owned),
         };
         self.0.insert(stream, reader);
     }

@@ -25,14 +25,16 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 
 pub(crate) use admin_calls::{call, call_on_follower, on_committed, run_deferred};
-pub use call_table::{METHODS, executor, method, operator as operator_need, scheduler as scheduler_need};
+pub use call_table::{METHODS, method, operator as operator_need};
 pub(crate) use event_streams::RevokedStreams;
 pub(crate) use forwarded_requests::{authorize_ask, served_roles};
 pub(crate) use namespaces::{authorize_state_call, authorize_watch};
 pub use permissions::{ALL, Permissions, covers};
 pub use required_permission::{RequiredPermission, WITHOUT_CREDENTIAL, name as right_name};
 pub use schedulers::user_of;
-pub(crate) use schedulers::{authorize_executor_user, authorize_info, authorize_subscribe, authorize_task_user};
+pub(crate) use schedulers::{
+    authorize_executor_user, authorize_info, authorize_subscribe, authorize_task_user, has_image,
+};
 
 use crate::calls::LeaderState;
 use crate::state::caller::Caller;
@@ -230,6 +232,6 @@ pub(crate) fn authorize_operator_stream(
     stream: StreamId,
 ) -> Result<(), Answer> {
     permit(&step.registry.access, caller, call_table::operator(Type::Subscribe))?;
-    leader.access.streams.subscribe(stream, caller);
+    leader.access.streams.insert(stream, caller, None);
     Ok(())
 }

@@ -51,7 +51,7 @@ pub(crate) fn authorize_watch(
     watch: &state::Watch,
 ) -> Result<(), Answer> {
     may_use(step, caller, Right::Read, &watch.namespace, Keys::Many)?;
-    leader.access.streams.watch(stream, caller, &watch.namespace);
+    leader.access.streams.insert(stream, caller, Some(&watch.namespace));
     Ok(())
 }
 

@@ -38,39 +38,23 @@ impl<'a> Permissions<'a> {
 
     /// Returns true if the permission is granted for any role.
     pub fn has(&self, right: Right) -> bool {
-        match self {
-            Permissions::All => true,
-            Permissions::Of(principal) => principal.grants.has(right),
-            Permissions::Task(_) | Permissions::None => false,
-        }
+        self.satisfies(|principal| principal.grants.has(right))
     }
 
     /// Returns true if the permission is granted for this role.
     pub fn may(&self, right: Right, role: &str) -> bool {
-        match self {
-            Permissions::All => true,
-            Permissions::Of(principal) => principal.grants.may(right, role),
-            Permissions::Task(_) | Permissions::None => false,
-        }
+        self.satisfies(|principal| principal.grants.may(right, role))
     }
 
     /// Returns true if the permission is granted for every role.
     pub fn may_all(&self, right: Right) -> bool {
-        match self {
-            Permissions::All => true,
-            Permissions::Of(principal) => principal.grants.may_all(right),
-            Permissions::Task(_) | Permissions::None => false,
-        }
+        self.satisfies(|principal| principal.grants.may_all(right))
     }
 
     /// Returns true if a framework's principal has the caller's name. The name may have belonged to another principal
     /// before, so the caller also needs `run` for the role concerned.
     pub fn owns(&self, principal: &str) -> bool {
-        match self {
-            Permissions::All => true,
-            Permissions::Of(caller) => caller.name == principal && self.has(Right::Run),
-            Permissions::Task(_) | Permissions::None => false,
-        }
+        self.satisfies(|caller| caller.name == principal && caller.grants.has(Right::Run))
     }
 
     /// Returns true if the caller is the framework's principal and may run in all of its roles.
@@ -80,12 +64,17 @@ impl<'a> Permissions<'a> {
 
     /// Returns true if the caller has an explicit grant for this state namespace.
     pub fn has_namespace_grant(&self, namespace: &str) -> bool {
+        self.satisfies(|principal| {
+            let mut granted = principal.grants.namespaces.iter();
+            principal.grants.has(Right::Run) && granted.any(|granted| covers(granted, namespace))
+        })
+    }
+
+    /// Returns true if the caller is unrestricted, or is a principal that meets the condition.
+    pub(super) fn satisfies(&self, condition: impl FnOnce(&Principal) -> bool) -> bool {
         match self {
             Permissions::All => true,
-            Permissions::Of(principal) => {
-                let mut granted = principal.grants.namespaces.iter();
-                self.has(Right::Run) && granted.any(|granted| covers(granted, namespace))
-            }
+            Permissions::Of(principal) => condition(principal),
             Permissions::Task(_) | Permissions::None => false,
         }
     }

@@ -93,11 +93,7 @@ fn check_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Reject
 
 /// Returns true if a scheduler that subscribed as this caller is still authorized.
 pub(super) fn is_still_authorized(access: &Access, caller: &Caller, info: &FrameworkInfo) -> bool {
-    match Permissions::of(access, caller) {
-        Permissions::All => true,
-        Permissions::Of(principal) => check_roles(principal, info).is_ok(),
-        Permissions::Task(_) | Permissions::None => false,
-    }
+    Permissions::of(access, caller).satisfies(|principal| check_roles(principal, info).is_ok())
 }
 
 fn user_denied(principal: &Principal, field: &str, user: &str) -> Rejection {
@@ -186,7 +182,7 @@ pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&
 }
 
 /// Users inside an image are unrelated to those of the host.
-fn has_image(container: Option<&ContainerInfo>) -> bool {
+pub(crate) fn has_image(container: Option<&ContainerInfo>) -> bool {
     container.is_some_and(|container| {
         container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
     })

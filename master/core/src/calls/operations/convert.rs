@@ -39,45 +39,36 @@ pub(crate) fn conversion(
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<Conversion, Rejection> {
     match operation.r#type() {
-        Type::Reserve => {
-            let payload = operation
-                .reserve
-                .as_ref()
-                .ok_or_else(|| Rejection::missing("reserve"))?;
-            reserve(payload, requester).map_err(|rejection| rejection.within("reserve"))
-        }
-        Type::Unreserve => {
-            let payload = operation.unreserve.as_ref();
-            let payload = payload.ok_or_else(|| Rejection::missing("unreserve"))?;
-            unreserve(payload, requester).map_err(|rejection| rejection.within("unreserve"))
-        }
-        Type::Create => {
-            let payload = operation.create.as_ref().ok_or_else(|| Rejection::missing("create"))?;
-            create(payload, requester, volumes).map_err(|rejection| rejection.within("create"))
-        }
-        Type::Destroy => {
-            let payload = operation
-                .destroy
-                .as_ref()
-                .ok_or_else(|| Rejection::missing("destroy"))?;
-            destroy(payload, requester).map_err(|rejection| rejection.within("destroy"))
-        }
-        Type::GrowVolume => {
-            let payload = operation.grow_volume.as_ref();
-            let payload = payload.ok_or_else(|| Rejection::missing("grow_volume"))?;
-            grow(payload, requester).map_err(|rejection| rejection.within("grow_volume"))
-        }
-        Type::ShrinkVolume => {
-            let payload = operation.shrink_volume.as_ref();
-            let payload = payload.ok_or_else(|| Rejection::missing("shrink_volume"))?;
-            shrink(payload, requester).map_err(|rejection| rejection.within("shrink_volume"))
-        }
+        Type::Reserve => with_payload("reserve", &operation.reserve, |payload| reserve(payload, requester)),
+        Type::Unreserve => with_payload("unreserve", &operation.unreserve, |payload| {
+            unreserve(payload, requester)
+        }),
+        Type::Create => with_payload("create", &operation.create, |payload| {
+            create(payload, requester, volumes)
+        }),
+        Type::Destroy => with_payload("destroy", &operation.destroy, |payload| destroy(payload, requester)),
+        Type::GrowVolume => with_payload("grow_volume", &operation.grow_volume, |payload| {
+            grow(payload, requester)
+        }),
+        Type::ShrinkVolume => with_payload("shrink_volume", &operation.shrink_volume, |payload| {
+            shrink(payload, requester)
+        }),
         other => {
             let problem = format!("is {}", other.as_str_name());
             let accepted = "RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME or SHRINK_VOLUME";
             Err(Rejection::new("type", problem, accepted))
         }
     }
+}
+
+/// Converts the required payload in `field`, and prefixes the field path of a rejection.
+fn with_payload<T>(
+    field: &str,
+    payload: &Option<T>,
+    convert: impl FnOnce(&T) -> Result<Conversion, Rejection>,
+) -> Result<Conversion, Rejection> {
+    let payload = payload.as_ref().ok_or_else(|| Rejection::missing(field))?;
+    convert(payload).map_err(|rejection| rejection.within(field))
 }
 
 fn reserve(payload: &operation::Reserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {

@@ -12,10 +12,11 @@ mod weights;
 use std::collections::{BTreeSet, VecDeque};
 
 use proffer_proto::registry::change::Body;
+use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::v1::master::{Response, response};
 use proffer_proto::{Rejection, registry as wire};
 
-use quota_violations::Violation;
+use quota_violations::to_rejection;
 
 pub(crate) use queries::{get_quota, get_weights, list};
 pub(crate) use quota_calls::{parse_remove_quota, parse_set_quota, parse_update_quota};
@@ -99,7 +100,7 @@ fn plan_change(leader: &LeaderState, step: &Step<'_>, change: RoleUpdate) -> Res
                 return Err(Answer::Response(Box::new(dry_run_response(violations))));
             }
             if let Some(first) = violations.iter().find(|violation| !violation.forcible) {
-                return Err(Answer::Rejected(first.rejection()));
+                return Err(Answer::Rejected(to_rejection(first)));
             }
             if !violations.is_empty() && !change.force {
                 return Err(Answer::Refused(violations_message(&violations)));
@@ -117,9 +118,7 @@ fn plan_change(leader: &LeaderState, step: &Step<'_>, change: RoleUpdate) -> Res
 fn dry_run_response(violations: Vec<Violation>) -> Response {
     Response {
         r#type: Some(response::Type::UpdateQuota as i32),
-        update_quota: Some(response::UpdateQuota {
-            violations: violations.into_iter().map(Violation::into_wire).collect(),
-        }),
+        update_quota: Some(response::UpdateQuota { violations }),
         ..Response::default()
     }
 }
@@ -127,7 +126,7 @@ fn dry_run_response(violations: Vec<Violation>) -> Response {
 fn violations_message(violations: &[Violation]) -> String {
     let list: Vec<String> = violations
         .iter()
-        .map(|violation| violation.rejection().to_string())
+        .map(|violation| to_rejection(violation).to_string())
         .collect();
     format!("{}; use `force` to set it anyway", list.join("; "))
 }

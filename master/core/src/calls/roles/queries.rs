@@ -117,11 +117,7 @@ pub(crate) fn list<'a>(
         for executor in executors::for_framework(allocation, &framework.id) {
             roles.entry(&executor.role).or_default().resources += &executor.resources;
         }
-        for offer in allocation.framework_allocations[slot]
-            .offers
-            .iter()
-            .map(|number| &allocation.offers[number])
-        {
+        for offer in allocation.offers_to(slot) {
             let role = allocation.framework_roles[offer.framework_role].role.as_str();
             roles.entry(role).or_default().resources += &offer.resources;
         }

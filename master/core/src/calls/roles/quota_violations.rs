@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::resources::Scalar;
-use proffer_proto::v1::master::response::update_quota;
+use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::{Rejection, registry as wire};
 
 use super::quota_calls::RequestedQuota;
@@ -15,32 +15,8 @@ use crate::allocation::quota::usage;
 use crate::calls::LeaderState;
 use crate::state::step::Step;
 
-#[derive(Debug)]
-pub(super) struct Violation {
-    role: String,
-    resource: String,
-    field: String,
-    problem: String,
-    accepted: String,
-    /// True if `force` overrides it.
-    pub(super) forcible: bool,
-}
-
-impl Violation {
-    pub(super) fn rejection(&self) -> Rejection {
-        Rejection::new(&self.field, &self.problem, &self.accepted)
-    }
-
-    pub(super) fn into_wire(self) -> update_quota::Violation {
-        update_quota::Violation {
-            role: self.role,
-            resource: Some(self.resource),
-            field: self.field,
-            problem: self.problem,
-            accepted: self.accepted,
-            forcible: self.forcible,
-        }
-    }
+pub(super) fn to_rejection(violation: &Violation) -> Rejection {
+    Rejection::new(&violation.field, &violation.problem, &violation.accepted)
 }
 
 /// Thousandths by resource name.
@@ -104,7 +80,7 @@ fn check_own_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) 
         };
         violations.push(Violation {
             role: requested.quota.role.clone(),
-            resource: resource.clone(),
+            resource: Some(resource.clone()),
             field: requested.field("guarantees", resource),
             problem: format!(
                 "is {}, more than the limit of {}",
@@ -160,7 +136,7 @@ fn attribute_violation(
     if let Some(own_quota) = plan.requested.get(role) {
         return Some(Violation {
             role: role.to_owned(),
-            resource: resource.to_owned(),
+            resource: Some(resource.to_owned()),
             field: own_quota.field("guarantees", resource),
             problem: format!("is {guarantee}, less than the {sum} guaranteed to the child roles of {role:?}"),
             accepted,
@@ -172,7 +148,7 @@ fn attribute_violation(
     })?;
     Some(Violation {
         role: child.quota.role.clone(),
-        resource: resource.to_owned(),
+        resource: Some(resource.to_owned()),
         field: child.field("guarantees", resource),
         problem: format!(
             "is {}, which brings the child roles of {role:?} to {sum}, but its own guarantee is {guarantee}",
@@ -222,7 +198,7 @@ fn check_capacity(
         let (sum, available) = (to_scalar(*sum), to_scalar(available));
         violations.push(Violation {
             role: requested.quota.role.clone(),
-            resource: resource.clone(),
+            resource: Some(resource.clone()),
             field: requested.field("guarantees", resource),
             problem: format!(
                 "is {}, which brings all guarantees of {resource} to {sum}, but the cluster has {available}",
@@ -267,7 +243,7 @@ fn check_usage(
         }
         violations.push(Violation {
             role: role.clone(),
-            resource: resource.clone(),
+            resource: Some(resource.clone()),
             field: requested.field("limits", resource),
             problem: format!(
                 "is {}, less than the {} in use or reserved",

@@ -11,6 +11,7 @@ use prost::Message as _;
 use super::{Agent, Detail, View, encoded_task, messages};
 use crate::state::agent::Phase;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::state::task::Task;
 use crate::state::task_record::TaskRecord;
 
 /// An upper estimate of a typical entry's encoded size.
@@ -54,9 +55,9 @@ impl Entry {
 impl View {
     pub fn entries(&self, list: List) -> Vec<Entry> {
         let allocation = &self.allocation;
-        let agents = |is_selected: fn(&Phase) -> bool| -> Vec<Entry> {
-            let selected = allocation.agents.iter().filter(|(_, agent)| is_selected(&agent.phase));
-            selected.map(|(slot, _)| Entry(EntryKind::Agent(slot))).collect()
+        let agents = |kind: fn(AgentSlot) -> EntryKind, is_selected: fn(&Phase) -> bool| -> Vec<Entry> {
+            let slots = allocation.agents.keys_where(|agent| is_selected(&agent.phase));
+            slots.into_iter().map(kind).map(Entry).collect()
         };
         match list {
             List::Tasks | List::UnreachableTasks | List::CompletedTasks => {
@@ -81,15 +82,11 @@ impl View {
                 let visible = removed.filter(|(removed, _)| self.filter().is_visible(&removed.info));
                 visible.map(|(_, index)| Entry(EntryKind::Removed(index))).collect()
             }
-            List::Agents => agents(|phase| matches!(phase, Phase::Attached(_) | Phase::Disconnected)),
-            List::UnreachableAgents => agents(|phase| matches!(phase, Phase::Unreachable { .. })),
-            List::RecoveredAgents => {
-                let recovered = allocation
-                    .agents
-                    .iter()
-                    .filter(|(_, agent)| agent.phase == Phase::Recovered);
-                recovered.map(|(slot, _)| Entry(EntryKind::Recovered(slot))).collect()
-            }
+            List::Agents => agents(EntryKind::Agent, |phase| {
+                matches!(phase, Phase::Attached(_) | Phase::Disconnected)
+            }),
+            List::UnreachableAgents => agents(EntryKind::Agent, |phase| matches!(phase, Phase::Unreachable { .. })),
+            List::RecoveredAgents => agents(EntryKind::Recovered, |phase| *phase == Phase::Recovered),
         }
     }
 
@@ -102,9 +99,8 @@ impl View {
             return entries.filter(|entry| self.is_visible(*entry)).collect();
         }
         let unreachable = self.unreachable.get_or_init(|| {
-            let tasks = self.allocation.tasks.iter();
-            let unreachable = tasks.filter(|(_, task)| task.state() == TaskState::TaskUnreachable);
-            unreachable.map(|(slot, _)| slot).collect()
+            let is_unreachable = |task: &Task| task.state() == TaskState::TaskUnreachable;
+            self.allocation.tasks.keys_where(is_unreachable).into_iter().collect()
         });
         let is_selected = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
         let selected = framework.tasks.iter().filter(is_selected);

@@ -49,10 +49,7 @@ impl View {
 
 /// Builds an agent's message directly from the live state.
 pub(crate) fn live_agent_message(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
-    let tasks = allocation.agents[slot]
-        .tasks
-        .iter()
-        .map(|task| &allocation.tasks[*task]);
+    let tasks = allocation.tasks_on(slot);
     build_agent(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 

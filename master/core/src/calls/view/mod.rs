@@ -127,18 +127,6 @@ impl View {
         self.heartbeat_interval
     }
 
-    /// Responds to a read-only call.
-    ///
-    /// # Errors
-    /// The call type is not a supported read.
-    pub fn read(&self, kind: Type) -> Result<Response, Rejection> {
-        let response = self.respond(kind)?;
-        Ok(Response {
-            incomplete: self.incomplete(kind),
-            ..response
-        })
-    }
-
     /// Returns the recorded events that match the call.
     pub fn events(&self, call: &GetEvents) -> response::GetEvents {
         let filter = self.filter();
@@ -167,102 +155,61 @@ impl View {
         }
     }
 
-    fn respond(&self, kind: Type) -> Result<Response, Rejection> {
+    /// Responds to a read-only call.
+    ///
+    /// # Errors
+    /// The call type is not a supported read.
+    pub fn read(&self, kind: Type) -> Result<Response, Rejection> {
         let (allocation, filter) = (&*self.allocation, self.filter());
-        let empty = |kind: response::Type| Response {
-            r#type: Some(kind as i32),
+        // Each response type has the name of its call type.
+        let mut out = Response {
+            r#type: response::Type::from_str_name(kind.as_str_name()).map(i32::from),
+            incomplete: self.incomplete(kind),
             ..Response::default()
         };
-        Ok(match kind {
-            Type::GetHealth => Response {
-                get_health: Some(response::GetHealth { healthy: true }),
-                ..empty(response::Type::GetHealth)
-            },
-            Type::GetVersion => Response {
-                get_version: Some(response::GetVersion {
-                    version_info: v1::VersionInfo {
-                        version: self.version.clone(),
-                        ..v1::VersionInfo::default()
-                    },
-                }),
-                ..empty(response::Type::GetVersion)
-            },
-            Type::GetMaster => Response {
-                get_master: Some(response::GetMaster {
+        match kind {
+            Type::GetHealth => out.get_health = Some(response::GetHealth { healthy: true }),
+            Type::GetVersion => {
+                let version_info = v1::VersionInfo {
+                    version: self.version.clone(),
+                    ..v1::VersionInfo::default()
+                };
+                out.get_version = Some(response::GetVersion { version_info });
+            }
+            Type::GetMaster => {
+                out.get_master = Some(response::GetMaster {
                     master_info: self.master_info.clone(),
                     start_time: None,
                     elected_time: Some(allocation.elected.as_secs_f64()),
-                }),
-                ..empty(response::Type::GetMaster)
-            },
-            Type::GetState => Response {
-                get_state: Some(self.state()),
-                ..empty(response::Type::GetState)
-            },
-            Type::GetAgents => Response {
-                get_agents: Some(lists::agents(self)),
-                ..empty(response::Type::GetAgents)
-            },
-            Type::GetFrameworks => Response {
-                get_frameworks: Some(lists::frameworks(self)),
-                ..empty(response::Type::GetFrameworks)
-            },
-            Type::GetExecutors => Response {
-                get_executors: Some(lists::executors(self)),
-                ..empty(response::Type::GetExecutors)
-            },
-            Type::GetTasks => Response {
-                get_tasks: Some(lists::tasks(self)),
-                ..empty(response::Type::GetTasks)
-            },
+                });
+            }
+            Type::GetState => out.get_state = Some(self.state()),
+            Type::GetAgents => out.get_agents = Some(lists::agents(self)),
+            Type::GetFrameworks => out.get_frameworks = Some(lists::frameworks(self)),
+            Type::GetExecutors => out.get_executors = Some(lists::executors(self)),
+            Type::GetTasks => out.get_tasks = Some(lists::tasks(self)),
             Type::GetOperations => {
                 let mut operations = operation_status::list(allocation);
                 operations.retain(|operation| filter.is_operation_visible(operation));
-                Response {
-                    get_operations: Some(response::GetOperations { operations }),
-                    ..empty(response::Type::GetOperations)
-                }
+                out.get_operations = Some(response::GetOperations { operations });
             }
-            Type::GetRoles => Response {
-                get_roles: Some(response::GetRoles { roles: self.roles() }),
-                ..empty(response::Type::GetRoles)
-            },
+            Type::GetRoles => out.get_roles = Some(response::GetRoles { roles: self.roles() }),
             Type::GetQuota => {
-                let mut quota = roles::get_quota(allocation, self.registry.roles());
-                filter.quota(&mut quota);
-                Response {
-                    get_quota: Some(quota),
-                    ..empty(response::Type::GetQuota)
-                }
+                let quota = roles::get_quota(allocation, self.registry.roles());
+                filter.quota(out.get_quota.insert(quota));
             }
             Type::GetWeights => {
                 let mut weights = roles::get_weights(self.registry.roles());
-                weights
-                    .weight_infos
-                    .retain(|weight| self.visibility.may_list(weight.role()));
-                Response {
-                    get_weights: Some(weights),
-                    ..empty(response::Type::GetWeights)
-                }
+                let infos = &mut weights.weight_infos;
+                infos.retain(|weight| self.visibility.may_list(weight.role()));
+                out.get_weights = Some(weights);
             }
-            Type::GetLoans => {
-                let mut loans = revocable::status(allocation);
-                filter.loans(&mut loans);
-                Response {
-                    get_loans: Some(loans),
-                    ..empty(response::Type::GetLoans)
-                }
+            Type::GetLoans => filter.loans(out.get_loans.insert(revocable::status(allocation))),
+            Type::GetSubjects => out.get_subjects = Some(lists::subjects(self)),
+            Type::GetMaintenanceSchedule => {
+                let schedule = self.registry.maintenance().schedule.unwrap_or_default();
+                out.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
             }
-            Type::GetSubjects => Response {
-                get_subjects: Some(lists::subjects(self)),
-                ..empty(response::Type::GetSubjects)
-            },
-            Type::GetMaintenanceSchedule => Response {
-                get_maintenance_schedule: Some(response::GetMaintenanceSchedule {
-                    schedule: self.registry.maintenance().schedule.unwrap_or_default(),
-                }),
-                ..empty(response::Type::GetMaintenanceSchedule)
-            },
             Type::GetMaintenanceStatus => {
                 let mut status = maintenance::status(allocation, &self.registry.maintenance());
                 for machine in &mut status.draining_machines {
@@ -270,10 +217,7 @@ impl View {
                         .statuses
                         .retain(|status| filter.is_id_visible(&status.framework_id));
                 }
-                Response {
-                    get_maintenance_status: Some(response::GetMaintenanceStatus { status }),
-                    ..empty(response::Type::GetMaintenanceStatus)
-                }
+                out.get_maintenance_status = Some(response::GetMaintenanceStatus { status });
             }
             Type::Unknown => {
                 return Err(Rejection::new("type", "is UNKNOWN", "a type of the operator API"));
@@ -290,7 +234,8 @@ impl View {
                                 SHRINK_VOLUME";
                 return Err(Rejection::new("type", problem, accepted));
             }
-        })
+        }
+        Ok(out)
     }
 }
 

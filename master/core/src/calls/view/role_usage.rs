@@ -50,10 +50,7 @@ impl RoleUsage {
         framework: &Framework,
         held: Resources,
     ) -> Self {
-        let offers = allocation.framework_allocations[slot]
-            .offers
-            .iter()
-            .map(|offer| &allocation.offers[offer]);
+        let offers = allocation.offers_to(slot);
         let mut sums = RoleUsage::new(allocation, offers, held);
         for executor in executors::for_framework(allocation, &framework.id) {
             sums.allocated += executor.resources.clone().allocate(&executor.role);

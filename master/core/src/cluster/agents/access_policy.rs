@@ -1,6 +1,7 @@
 //! Sends the access policy for the agent API to agents that have a certificate.
 
-use proffer_proto::link::{Access, master_message};
+use proffer_proto::link::Access;
+use proffer_proto::link::master_message::Body as ToAgent;
 
 use crate::cluster::Cluster;
 use crate::state::slots::AgentSlot;
@@ -20,6 +21,5 @@ pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, remo
         figures: step.registry.access.metrics_tokens().collect(),
         removed: removed.to_vec(),
     };
-    step.effects
-        .send_agent(connection, master_message::Body::Access(access));
+    step.effects.send_agent(connection, ToAgent::Access(access));
 }

@@ -1,6 +1,7 @@
 //! Agent disconnection and health checks. Offers are rescinded immediately; tasks are affected only once the agent is
 //! unreachable.
 
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::task_status::Reason;
@@ -77,8 +78,7 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         sequence: link.sequence,
         now_ms: Some(step.now.as_millis_i64()),
     };
-    step.effects
-        .send_agent(connection, link::master_message::Body::Ping(ping));
+    step.effects.send_agent(connection, ToAgent::Ping(ping));
     let next_ping = step.now.plus(step.config.ping_interval);
     cluster.timers.set(Timer::Ping(slot), next_ping);
 }

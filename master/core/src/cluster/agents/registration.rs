@@ -1,5 +1,6 @@
 //! Agent registration and reregistration.
 
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::registry::change::Body;
 use proffer_proto::resources::Resources;
 use proffer_proto::{Rejection, ids, link, registry as wire, v1};
@@ -115,8 +116,7 @@ pub(super) fn reject(
         message,
         gone: Some(gone),
     };
-    step.effects
-        .send_agent(connection, link::master_message::Body::Rejected(rejected));
+    step.effects.send_agent(connection, ToAgent::Rejected(rejected));
     close(cluster, step, connection);
 }
 
@@ -175,8 +175,7 @@ fn send_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::
         agent_id,
         ping_interval_seconds: step.config.ping_interval.as_secs_f64(),
     };
-    step.effects
-        .send_agent(connection, link::master_message::Body::Registered(registered));
+    step.effects.send_agent(connection, ToAgent::Registered(registered));
 }
 
 fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registration: Box<Registration>) {

@@ -79,12 +79,7 @@ pub(super) fn on_attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
     reregistration.attached += 1;
     if reregistration.half_since.is_none() && reregistration.attached * 2 >= reregistration.expected {
         reregistration.half_since = Some(step.now);
-        let missing = cluster
-            .agents
-            .iter()
-            .filter(|(_, agent)| agent.phase == Phase::Recovered);
-        let missing: Vec<AgentSlot> = missing.map(|(slot, _)| slot).collect();
-        for slot in missing {
+        for slot in cluster.agents.keys_where(|agent| agent.phase == Phase::Recovered) {
             schedule(cluster, step, slot);
         }
     }

@@ -8,6 +8,7 @@ use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, limits, roles};
 
 use crate::allocation::offer_preferences::{self, SubscriptionOptions};
+use crate::state::framework::has_capability;
 
 /// The size limit of an encoded `FrameworkInfo`. The registry stores it, and every launch sends it to an agent.
 const INFO_BYTES_MAX: usize = 512 << 10;
@@ -77,10 +78,7 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
         let problem = format!("is {timeout}");
         return Err(Rejection::new("failover_timeout", problem, "seconds, 0 or more"));
     }
-    let multi_role = info
-        .capabilities
-        .iter()
-        .any(|capability| capability.r#type == Some(Capability::MultiRole as i32));
+    let multi_role = has_capability(info, Capability::MultiRole);
     #[allow(deprecated)]
     let role = info.role.as_deref();
     if multi_role && role.is_some_and(|role| role != roles::ANY) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, link};
 
@@ -13,6 +14,7 @@ use crate::cluster::proposals::{Proposal, propose};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
+use crate::state::send;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
@@ -89,12 +91,9 @@ fn apply_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot,
     let framework = &cluster.frameworks[slot];
     let agents: BTreeSet<AgentSlot> = framework.tasks.iter().map(|task| cluster.tasks[task].agent).collect();
     for agent in agents {
-        if let Some(connection) = cluster.agents[agent].connection() {
-            let update = link::UpdateFramework {
-                framework: framework.info.clone(),
-            };
-            step.effects
-                .send_agent(connection, link::master_message::Body::UpdateFramework(update));
-        }
+        let update = link::UpdateFramework {
+            framework: framework.info.clone(),
+        };
+        send::to_agent(cluster, step, agent, ToAgent::UpdateFramework(update));
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn is_down(plan: &wire::Maintenance, hostname: &str, address: &str) -
 
 /// Applies the schedule to all agents.
 pub(crate) fn apply_to_all_agents(cluster: &mut Cluster, step: &mut Step<'_>) {
-    let slots: Vec<AgentSlot> = cluster.agents.iter().map(|(slot, _)| slot).collect();
+    let slots: Vec<AgentSlot> = cluster.agents.keys();
     for slot in slots {
         apply_to_agent(cluster, step, slot);
     }

@@ -10,7 +10,6 @@ use super::{apply_to_all_agents, machines};
 use crate::allocation::{Allocation, inverse_offers};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::state::agent::Agent;
 use crate::state::effect::Answer;
 use crate::state::feature_level;
 use crate::state::input::RequestId;
@@ -199,27 +198,20 @@ pub(crate) fn status(allocation: &Allocation, plan: &wire::Maintenance) -> Clust
         .flat_map(|window| &window.machine_ids)
         .filter(|machine| !plan.down.contains(machine));
     let machine_status = |machine: &MachineId| {
-        let is_on_machine = |slot: AgentSlot| {
-            let agent = &allocation.agents[slot];
-            machines::matches(machine, &agent.info.hostname, &agent.address)
-        };
-        let agents = || {
-            allocation
-                .agents
-                .iter()
-                .filter(|(slot, _)| is_on_machine(*slot))
-                .map(|(_, agent)| agent)
-        };
-        let running = |agent: &Agent| {
-            let tasks = agent.tasks.iter().map(|task| allocation.tasks[*task].state());
+        let agents = allocation
+            .agents
+            .keys_where(|agent| machines::matches(machine, &agent.info.hostname, &agent.address));
+        let running = |slot: &AgentSlot| {
+            let agent = &allocation.agents[*slot];
+            let tasks = allocation.tasks_on(*slot).map(|task| task.state());
             let tasks = tasks.filter(|state| !state.is_terminal()).count();
             tasks + agent.executors.len() + agent.orphans.len()
         };
         DrainingMachine {
             id: machine.clone(),
-            statuses: inverse_offers::statuses(allocation, is_on_machine),
-            agents: Some(agents().count() as u32),
-            running: Some(agents().map(running).sum::<usize>() as u32),
+            statuses: inverse_offers::statuses(allocation, |slot| agents.contains(&slot)),
+            agents: Some(agents.len() as u32),
+            running: Some(agents.iter().map(running).sum::<usize>() as u32),
         }
     };
     ClusterStatus {

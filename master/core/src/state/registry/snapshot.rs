@@ -26,6 +26,15 @@ pub struct RegistrySnapshot {
     pub(super) access: Arc<Access>,
 }
 
+/// Wraps each entry in a message of its own.
+fn split<T>(entries: impl Iterator<Item = T>, add: fn(&mut wire::Registry, T)) -> impl Iterator<Item = wire::Registry> {
+    entries.map(move |entry| {
+        let mut piece = wire::Registry::default();
+        add(&mut piece, entry);
+        piece
+    })
+}
+
 impl RegistrySnapshot {
     /// Returns the id of an agent's certificate, if it has one.
     pub(crate) fn credential(&self, agent: &v1::AgentId) -> Option<&str> {
@@ -51,37 +60,18 @@ impl RegistrySnapshot {
     /// Returns the message in pieces of one entry each, so that it is never in memory as a whole. The concatenated
     /// encodings equal the encoded message.
     pub fn pieces(&self) -> impl Iterator<Item = wire::Registry> {
-        let agents = self.agents.values().map(|agent| wire::Registry {
-            agents: vec![(**agent).clone()],
-            ..wire::Registry::default()
+        let agents = split(self.agents.values(), |piece, agent| {
+            piece.agents.push((**agent).clone())
         });
-        let frameworks = self.frameworks.values().map(|framework| wire::Registry {
-            frameworks: vec![(**framework).clone()],
-            ..wire::Registry::default()
-        });
-        let state = self.state.to_wire().map(|entry| wire::Registry {
-            state: vec![entry],
-            ..wire::Registry::default()
-        });
-        let quotas = self.roles.quotas().map(|quota| wire::Registry {
-            quotas: vec![quota.clone()],
-            ..wire::Registry::default()
-        });
-        let weights = self.roles.weights().map(|weight| wire::Registry {
-            weights: vec![weight],
-            ..wire::Registry::default()
-        });
-        let principals = self.access.principals().map(|principal| wire::Registry {
-            principals: vec![principal.clone()],
-            ..wire::Registry::default()
-        });
-        agents
-            .chain(frameworks)
-            .chain([self.small_fields()])
-            .chain(state)
-            .chain(quotas)
-            .chain(weights)
-            .chain(principals)
+        let frameworks = self.frameworks.values().map(|framework| (**framework).clone());
+        let frameworks = split(frameworks, |piece, framework| piece.frameworks.push(framework));
+        let state = split(self.state.to_wire(), |piece, entry| piece.state.push(entry));
+        let quotas = split(self.roles.quotas(), |piece, quota| piece.quotas.push(quota.clone()));
+        let weights = split(self.roles.weights(), |piece, weight| piece.weights.push(weight));
+        let principals = self.access.principals().cloned();
+        let principals = split(principals, |piece, principal| piece.principals.push(principal));
+        let head = agents.chain(frameworks).chain([self.small_fields()]);
+        head.chain(state).chain(quotas).chain(weights).chain(principals)
     }
 
     /// Removed frameworks, oldest first.

@@ -17,11 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Policy;
 use super::bitset::BitSet;
 use super::resource_vector::ResourceVector;
+use crate::state::registry::WEIGHT_DEFAULT;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
 use quota::QuotaState;
 
-/// The default role weight, in thousandths.
-const WEIGHT_DEFAULT: u64 = 1000;
 /// Marks a node in `only_active` that has no active framework role, or several.
 const NONE_OR_MANY: u32 = u32::MAX;
 
