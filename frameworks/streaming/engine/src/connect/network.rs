@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_or_refused() {
+    fn addresses_are_parsed_or_rejected() {
         for text in ["tcp://localhost:80", "tcp://[::1]:80", "unix:///run/a socket"] {
             assert_eq!(Address::parse("address", text).unwrap().to_string(), text);
         }

@@ -72,7 +72,7 @@ mod tests {
     use crate::changes::{INSERT, UPDATE_AFTER, UPDATE_BEFORE};
 
     #[test]
-    fn a_sign_says_whether_a_row_comes_or_goes() {
+    fn changelog_rows_are_prefixed_with_a_sign() {
         use std::sync::Arc;
 
         use crate::batch::{DataType, Field, Schema};

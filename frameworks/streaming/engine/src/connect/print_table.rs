@@ -155,7 +155,7 @@ mod tests {
     use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 
     #[test]
-    fn columns_are_as_wide_as_what_is_in_them_and_no_value_takes_two_lines() {
+    fn columns_fit_their_values_and_newlines_are_escaped() {
         let schema: SchemaRef = Arc::new(Schema::new(vec![
             Field::new("page", DataType::Utf8, true),
             Field::new("clicks", DataType::Int64, true),

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connector_that_is_not_there_is_refused_with_those_that_are() {
+    fn an_unknown_connector_is_rejected_with_the_valid_ones() {
         for pairs in [&[("connector", "carrier pigeon")][..], &[]] {
             let error = check_source(&schema(), &options(pairs)).unwrap_err();
             assert_eq!(error, unknown_connector(SOURCES));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_nobody_knows_is_refused_with_those_that_are_known() {
+    fn an_unknown_option_is_rejected_with_the_valid_ones() {
         let error = check_sink(&schema(), &options(&[("connector", "blackhole"), ("colour", "grey")])).unwrap_err();
         assert_eq!(
             (error.key.as_str(), error.expected.as_str()),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_checked_does_not_open() {
+    fn invalid_options_fail_at_open() {
         let context = SourceContext {
             index: 0,
             peers: 1,

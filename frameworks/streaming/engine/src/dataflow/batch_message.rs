@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_parcel_arrives_empty() {
+    fn an_empty_message_round_trips() {
         let mut bytes = Vec::new();
         BatchMessage::default().into_bytes(&mut bytes);
         assert_eq!(bytes.len(), BatchMessage::default().length_in_bytes());

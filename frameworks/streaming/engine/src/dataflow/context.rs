@@ -63,19 +63,19 @@ impl WorkerContext {
     }
 
     /// Reports a transient problem, or with `None` its recovery.
-    pub(super) fn report_problem(&self, name: &str, trouble: Option<String>) {
+    pub(super) fn report_problem(&self, name: &str, problem: Option<String>) {
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
-            trouble,
+            trouble: problem,
             lasting: false,
         });
     }
 
     /// Reports an error of a source or sink.
-    pub(super) fn report_error(&self, name: &str, what: &str, error: &ConnectError) {
+    pub(super) fn report_error(&self, name: &str, prefix: &str, error: &ConnectError) {
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
-            trouble: Some(format!("{what}{}", with_causes(error))),
+            trouble: Some(format!("{prefix}{}", with_causes(error))),
             lasting: matches!(error, ConnectError::Lost { .. }),
         });
     }

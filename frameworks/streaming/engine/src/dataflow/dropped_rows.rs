@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_its_first_row_and_there_are_not_too_many() {
+    fn reasons_keep_their_first_row_and_are_bounded() {
         let mut losses = Losses::default();
         losses.add("a", "odd", 2, || "1".to_owned());
         losses.add("a", "odd", 3, || unreachable!());

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_that_are_complete_at_once_are_told_one_by_one() {
+    fn epochs_that_complete_together_are_reported_one_by_one() {
         let mut tracker = SnapshotTracker::new(0, 0..1);
         let one = tracker.add("one");
         for epoch in [1, 2, 5] {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_changed_is_nothing_written() {
+    fn an_empty_delta_is_not_written() {
         let mut tracker = SnapshotTracker::new(0, 0..1);
         let one = tracker.add("one");
         deliver(&mut tracker, one, 1, 0);

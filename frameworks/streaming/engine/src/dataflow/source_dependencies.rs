@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_waits_for_all_tables_behind_it_and_no_table_for_the_next() {
+    fn a_stream_waits_for_its_tables_and_tables_do_not_wait() {
         let mut graph = Graph::new();
         let (orders, users) = (source(&mut graph, "orders", true), source(&mut graph, "users", false));
         let first = look_up(&mut graph, "with users", orders, users);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_himself() {
+    fn dependencies_have_no_cycles() {
         let mut graph = Graph::new();
         let (one, other) = (source(&mut graph, "one", false), source(&mut graph, "other", false));
         look_up(&mut graph, "itself", one, one);

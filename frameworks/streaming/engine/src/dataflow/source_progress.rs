@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_nothing_follows_the_least_of_the_others_and_stays_where_nobody_reads() {
+    fn a_worker_without_input_follows_the_slowest_reader() {
         let workers = Workers::new(3, &[&[]]);
         let adoptable = || workers.0[2].global_progress(0).adoptable;
         workers.publish(2, 0, Activity::Paused, BEGINNING);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_rests_everywhere_follows_those_that_it_meets() {
+    fn an_idle_source_follows_its_co_inputs() {
         let workers = Workers::new(2, &[&[1], &[0], &[]]);
         let adoptable = || workers.0[0].global_progress(0).adoptable;
         for worker in 0..2 {

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_of_snapshots_without_extents_are_read() {
+    fn checkpoints_without_extents_are_read() {
         let old = |ended: u8| [&b"\x01\0\0\0a\x02\0\0\0xy"[..], &7_i64.to_le_bytes(), &[ended]].concat();
         for (ended, extent) in [(0, ReadExtent::Partial), (1, ReadExtent::Ended)] {
             let checkpoint = SplitCheckpoint {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_read_as_it_was_written() {
+    fn a_checkpoint_round_trips() {
         let checkpoint = SplitCheckpoint {
             position: vec![1, 2],
             latest: -5,

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_within_others_are_read_and_written() {
+    fn nested_values_round_trip() {
         let item = |data_type| DataType::List(Arc::new(Field::new_list_field(data_type, true)));
         let fields = vec![
             Field::new("a", DataType::Int64, true),

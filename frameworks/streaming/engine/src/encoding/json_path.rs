@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_has_no_values() {
+    fn invalid_json_has_no_values() {
         for text in [
             "",
             "{",

@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_around_a_number_is_taken_away() {
+    fn decoration_around_a_number_is_stripped() {
         for (text, number) in [
             ("5.0", "5"),
             (" 5", "5"),
@@ -553,7 +553,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_as_the_same(number: i64, wide: i128, float: f64, days in -10_000_000_i32..100_000_000, scale in 0_i8..10) {
+        fn values_round_trip(number: i64, wide: i128, float: f64, days in -10_000_000_i32..100_000_000, scale in 0_i8..10) {
             prop_assert_eq!(integer(written(|bytes| write_integer(number, bytes)).as_bytes()), Some(number));
             let wide = wide / 100;
             prop_assert_eq!(decimal(written(|bytes| write_decimal(wide, scale, bytes)).as_bytes(), 38, scale), Some(wide));
@@ -572,7 +572,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_stops_the_reading(text in "[-+0-9:.,TZe ]{0,24}") {
+        fn parsing_never_panics(text in "[-+0-9:.,TZe ]{0,24}") {
             let text = text.as_bytes();
             let _ = (integer(text), double(text), decimal(text, 38, 10), decimal(text, 5, -3), timestamp(text), date(text), time(text), from_hex(text), Timestamps::Seconds.text(text));
         }

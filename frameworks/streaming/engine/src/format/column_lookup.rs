@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_column_is_there_it_is_told_what_is() {
+    fn a_header_without_declared_columns_lists_its_names() {
         let listed = columns(&["id", "name"], &[0]).places(["id;name"]).unwrap_err();
         assert_eq!(
             listed.to_string(),

@@ -99,7 +99,7 @@ fn single_ascii(text: &str) -> Option<u8> {
 struct Fields {
     /// The contents of quoted fields, unescaped.
     unquoted: Vec<u8>,
-    places: Vec<FieldRange>,
+    ranges: Vec<FieldRange>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,7 +113,7 @@ enum FieldRange {
 impl Fields {
     fn split(&mut self, record: &[u8], dialect: &Dialect) -> Result<(), DecodeError> {
         self.unquoted.clear();
-        self.places.clear();
+        self.ranges.clear();
         let mut offset = 0;
         loop {
             if dialect.quote.is_some() && record.get(offset).copied() == dialect.quote {
@@ -121,7 +121,7 @@ impl Fields {
             } else {
                 let rest = &record[offset..];
                 let end = memchr::memchr(dialect.delimiter, rest).unwrap_or(rest.len());
-                self.places.push(FieldRange::Plain(offset..offset + end));
+                self.ranges.push(FieldRange::Plain(offset..offset + end));
                 offset += end;
             }
             if offset == record.len() {
@@ -153,7 +153,7 @@ impl Fields {
                     return Err(DecodeError::new("invalid CSV: text after a closing quote"));
                 }
                 _ => {
-                    self.places.push(FieldRange::Unquoted(start..self.unquoted.len()));
+                    self.ranges.push(FieldRange::Unquoted(start..self.unquoted.len()));
                     return Ok(offset);
                 }
             }
@@ -162,7 +162,7 @@ impl Fields {
 
     /// The content of a field, and whether it was quoted.
     fn get<'a>(&'a self, record: &'a [u8], index: usize) -> Option<(&'a [u8], bool)> {
-        self.places.get(index).map(|index| match index {
+        self.ranges.get(index).map(|index| match index {
             FieldRange::Plain(range) => (&record[range.clone()], false),
             FieldRange::Unquoted(range) => (&self.unquoted[range.clone()], true),
         })
@@ -177,7 +177,7 @@ pub(super) struct CsvDecoder {
     fields: Fields,
     columns: Columns,
     /// The field index of each column, or `None` if the header lacks it.
-    places: Vec<Option<usize>>,
+    field_indices: Vec<Option<usize>>,
     /// The minimum number of fields in a record.
     count: usize,
     /// A buffer for converting numbers with a decimal comma.
@@ -194,7 +194,7 @@ impl CsvDecoder {
             header_decides_spaces: dialect.skip_initial_space.is_none(),
             rows: BatchBuilder::new(columns.wanted(), &dialect.patterns)?,
             fields: Fields::default(),
-            places: columns
+            field_indices: columns
                 .wanted()
                 .fields()
                 .iter()
@@ -209,7 +209,7 @@ impl CsvDecoder {
     fn row(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         text::utf8(record)?;
         self.fields.split(record, &self.dialect)?;
-        let count = self.fields.places.len();
+        let count = self.fields.ranges.len();
         // Extra fields are ignored, so columns can be appended to a file's schema later.
         if count < self.count {
             let hint = if count == 1 {
@@ -222,7 +222,7 @@ impl CsvDecoder {
                 self.count
             )));
         }
-        for (column, index) in self.places.iter().enumerate() {
+        for (column, index) in self.field_indices.iter().enumerate() {
             let Some((text, quoted)) = index.and_then(|index| self.fields.get(record, index)) else {
                 continue;
             };
@@ -260,17 +260,17 @@ impl Decoder for CsvDecoder {
             self.dialect.skip_initial_space = Some(self.dialect.is_spaced(record));
         }
         self.fields.split(record, &self.dialect)?;
-        let names: Vec<_> = (0..self.fields.places.len())
+        let names: Vec<_> = (0..self.fields.ranges.len())
             .filter_map(|index| self.fields.get(record, index))
             .filter_map(|(name, _)| std::str::from_utf8(name).ok())
             .map(str::trim)
             .collect();
         let unique = Columns::header_names(names.iter().copied());
-        self.places = self.columns.places(unique.iter().map(String::as_str))?;
+        self.field_indices = self.columns.places(unique.iter().map(String::as_str))?;
         // Records need not repeat trailing delimiters of the header.
         let named = names.iter().rposition(|name| !name.is_empty());
         self.count = self
-            .places
+            .field_indices
             .iter()
             .copied()
             .fold(named, Option::max)
@@ -475,7 +475,7 @@ mod tests {
         }
 
         #[test]
-        fn no_record_stops_the_reading(records in prop::collection::vec(prop::collection::vec(prop_oneof![Just(b','), Just(b'"'), any::<u8>()], 0..20), 0..5)) {
+        fn decoding_never_panics(records in prop::collection::vec(prop::collection::vec(prop_oneof![Just(b','), Just(b'"'), any::<u8>()], 0..20), 0..5)) {
             let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &dialect(&[])).unwrap();
             let _ = records.first().map(|record| decoder.header(record));
             let taken = records.iter().filter(|record| decoder.record(record).is_ok()).count();
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_says_where_the_columns_are_and_what_is_not_there_is_null() {
+    fn a_header_maps_columns_and_missing_ones_are_null() {
         let mut decoder = CsvDecoder::new(&Columns::all(&schema()), &dialect(&[("quote", "'")])).unwrap();
         decoder.header(b"new,ok , ID").unwrap();
         decoder.record(b"'it''s, new',TRUE,7,more").unwrap();
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_without_any_column_says_what_is_there() {
+    fn a_header_without_declared_columns_is_rejected() {
         let mut decoder = CsvDecoder::new(&Columns::new(&schema(), &[]), &dialect(&[])).unwrap();
         let told = decoder.header(b"id;x;ok").unwrap_err().to_string();
         assert!(told.ends_with(r#"found "id;x;ok""#), "{told}");

@@ -43,8 +43,8 @@ impl LineReader {
         location: impl Fn(LinePosition) -> String,
         result: &mut ReadResult,
     ) -> Result<usize, DecodeError> {
-        let mut taken = 0;
-        while taken < lines_max {
+        let mut count = 0;
+        while count < lines_max {
             let start = self.lines.mark();
             let Some(piece) = self.lines.next() else { break };
             if self.lines_to_skip > 0 && start.newlines.is_some_and(|before| before < self.lines_to_skip) {
@@ -54,9 +54,9 @@ impl LineReader {
             } else {
                 self.batcher.line(piece, || location(start), result);
             }
-            taken += 1;
+            count += 1;
         }
-        Ok(taken)
+        Ok(count)
     }
 
     /// Flushes the buffered rows as a batch. Call it before a read returns.
@@ -74,9 +74,9 @@ impl LineReader {
         location: impl Fn(LinePosition) -> String,
         result: &mut ReadResult,
     ) -> Result<bool, DecodeError> {
-        let taken = self.take(lines_max, location, result);
+        let count = self.take(lines_max, location, result);
         self.finish(result);
-        Ok(taken? == lines_max)
+        Ok(count? == lines_max)
     }
 
     /// Returns an error if `skip_rows` exceeded the lines of a stream that has ended.

@@ -387,7 +387,7 @@ mod tests {
         }
 
         #[test]
-        fn a_stream_goes_on_where_it_was_left(stream in "[ab\n]{0,80}", index in 0_usize..20) {
+        fn a_stream_resumes_at_its_position(stream in "[ab\n]{0,80}", index in 0_usize..20) {
             let mut whole = lines(false);
             let expected = all(&mut whole, &[stream.as_bytes()]);
             let mut first = lines(false);

@@ -307,7 +307,7 @@ mod tests {
     const EXPECTED: [&str; 6] = ["a 1 -2", "a 2 2", "c 4 1", "d 5 -1", "e 6 -2", "e 7 2"];
 
     #[test]
-    fn a_sink_is_told_of_updates_and_not_of_what_stays() {
+    fn updates_are_paired_and_unchanged_rows_omitted() {
         assert_eq!(
             outgoing(&mut AdjacentConsolidator::new(&schema(), &[0]), &ROWS).unwrap(),
             EXPECTED
@@ -321,14 +321,14 @@ mod tests {
     }
 
     #[test]
-    fn rows_without_a_key_come_and_go_as_often_as_they_are_there() {
+    fn rows_without_a_key_keep_their_multiplicity() {
         let mut buffered = BufferedConsolidator::new(&schema(), None);
         let rows = [("a", 1, 1), ("a", 1, 1), ("b", 1, -1), ("b", 1, 1), ("a", 2, -1)];
         assert_eq!(outgoing(&mut buffered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
     }
 
     #[test]
-    fn two_rows_of_one_key_are_a_defect_and_not_written() {
+    fn a_duplicate_key_is_an_error() {
         let mut buffered = BufferedConsolidator::new(&schema(), Some(&[0]));
         assert!(outgoing(&mut buffered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
     }

@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_keys_have_the_same_slot_and_come_back_from_what_was_written_down() {
+    fn equal_keys_share_a_slot_and_survive_serialization() {
         let numbers: ArrayRef = Arc::new(Int64Array::from(vec![Some(5), None, Some(0), Some(5), None]));
         let words: ArrayRef = Arc::new(StringArray::from(vec![Some("a"), Some(""), None, Some("a"), Some("")]));
         check(&[DataType::Int64], &[Arc::clone(&numbers)], &[0, 1, 2, 0, 1]);
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_has_no_sign_and_what_is_no_number_is_one_group() {
+    fn signed_zeros_and_nans_form_one_group_each() {
         let values = vec![0.0, -0.0, f64::NAN, 1.5, -f64::NAN];
         let keys: ArrayRef = Arc::new(arrow_array::Float64Array::from(values));
         let mut groups = Groups::new(&[DataType::Float64]);

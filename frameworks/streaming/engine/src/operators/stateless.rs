@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_given_for_each_window_in_which_it_lies() {
+    fn a_row_is_emitted_for_each_of_its_windows() {
         let mut hop = Assign::new(0, 10, 5, 0, schema(&["at", "window_start", "window_end"]));
         assert_eq!(
             rows(&mut hop, vec![Some(7), None, Some(20)]),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_made_over_those_before_them() {
+    fn computed_columns_can_use_earlier_ones() {
         let whole = schema(&["at", "one", "two"]);
         let exprs = vec![Expr::column(&whole, 0), Expr::column(&whole, 1)];
         assert_eq!(rows(&mut Compute::new(exprs, &whole), vec![Some(4)]), ["4 4 4"]);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_condition_is_a_fault_and_no_panic() {
+    fn a_non_boolean_filter_is_an_error() {
         let mut filter = Filter(Expr::column(&schema(&["at"]), 0));
         let batch = RecordBatch::new_empty(schema(&["at"]));
         assert!(filter.batch(0, batch, &mut Output::default()).is_err());

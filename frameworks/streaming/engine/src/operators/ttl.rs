@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_over_before_its_time() {
+    fn state_never_expires_early() {
         let mut expiry = Expiry::new(10_000);
         assert_eq!(expiry.clock(100_999), 101_999);
         assert_eq!((expiry.now(), expiry.cutoff()), (100, Some(88)));

@@ -255,7 +255,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn groups_are_those_of_the_rows_that_are_there(changes in any::<bool>(), all in any::<bool>(), epochs in epochs()) {
+    fn groups_match_the_current_rows(changes in any::<bool>(), all in any::<bool>(), epochs in epochs()) {
         let keys = if all { vec![] } else { vec![0] };
         check(|| group(changes, all, None), &[keys], [changes; 2], epochs, |[rows, _]| match all {
             true => vec![results(&rows.iter().map(|(_, value)| *value).collect::<Vec<_>>())],
@@ -264,7 +264,7 @@ proptest! {
     }
 
     #[test]
-    fn first_rows_are_those_of_the_rows_that_are_there(
+    fn top_n_matches_the_current_rows(
         changes in any::<bool>(), n in 1_usize..4, number in any::<bool>(), epochs in epochs(),
     ) {
         check(|| top(changes, n, number), &[vec![0]], [changes; 2], epochs, |[rows, _]| {
@@ -282,7 +282,7 @@ proptest! {
     }
 
     #[test]
-    fn pairs_are_those_of_the_rows_that_are_there(
+    fn join_pairs_match_the_current_rows(
         changes in any::<[bool; 2]>(), outer in outer(), condition in any::<bool>(), epochs in epochs(),
     ) {
         let make = || -> Box<dyn Operator> { Box::new(UpdatingJoin::new(&shape(outer, changes, condition), [None; 2])) };
@@ -299,7 +299,7 @@ fn rows(rows: &[(i64, i64)]) -> RecordBatch {
 }
 
 #[test]
-fn a_group_that_stays_as_it_is_gives_nothing_and_one_that_changes_two_rows() {
+fn only_changed_groups_emit_an_update() {
     let mut instances = Instances::new(|| group(true, false, None), vec![vec![0]], 1);
     instances.batch(0, &batch(&[((Some(1), Some(5)), INSERT)], true));
     instances.end_epoch();
@@ -321,7 +321,7 @@ fn a_group_that_stays_as_it_is_gives_nothing_and_one_that_changes_two_rows() {
 }
 
 #[test]
-fn groups_of_which_nothing_is_heard_go_after_their_time_and_begin_anew() {
+fn idle_groups_expire_and_restart_empty() {
     let mut instances = Instances::new(|| group(false, false, Some(10_000)), vec![vec![0]], 2);
     let mut at = |second: i64, values: &[(i64, i64)], restart: bool| {
         instances.clock(1_000_000 + second * 1_000);
@@ -342,7 +342,7 @@ fn groups_of_which_nothing_is_heard_go_after_their_time_and_begin_anew() {
 }
 
 #[test]
-fn first_rows_are_given_once_until_their_key_is_forgotten() {
+fn a_first_row_is_emitted_once_until_its_key_expires() {
     let make = || -> Box<dyn Operator> {
         Box::new(FirstRows::new(
             &input(false),
@@ -370,7 +370,7 @@ fn first_rows_are_given_once_until_their_key_is_forgotten() {
 }
 
 #[test]
-fn rows_of_a_join_are_forgotten_with_their_pairs_or_silently() {
+fn expired_join_rows_retract_their_pairs_unless_append_only() {
     for outer in [JoinKind::Inner, JoinKind::Left] {
         let make = || -> Box<dyn Operator> {
             let mut shape = shape(outer, [false; 2], false);
@@ -433,7 +433,7 @@ fn the_last_row_of_each_key_replaces_the_one_before_and_may_be_deleted() {
 }
 
 #[test]
-fn rows_that_are_left_come_at_the_end() {
+fn final_rows_are_emitted_at_the_end() {
     let make = || -> Box<dyn Operator> { Box::new(FinalRows::new(input(false), vec![0])) };
     let mut instances = Instances::new(make, vec![vec![0]], 2);
     let row = |value: i64, operation: i8| ((Some(1), Some(value)), operation);
@@ -461,7 +461,7 @@ fn rows_that_are_left_come_at_the_end() {
 
 /// State from a version that emitted only at the end of the input is first emitted in full, and then as changes.
 #[test]
-fn state_of_steps_that_answered_at_the_end_is_taken_over() {
+fn state_of_operators_that_emitted_only_at_the_end_is_restored() {
     let names: Vec<&str> = RESULTS.to_vec();
     let old_group = || -> Box<dyn Operator> {
         let schema = schema(&names, false);

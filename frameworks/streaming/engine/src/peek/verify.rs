@@ -35,7 +35,7 @@ pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), 
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
         let corrected = reasons
-            .filter(|(reason, (_, place))| correct_one(declaration, reason, place))
+            .filter(|(reason, (_, location))| correct_one(declaration, reason, location))
             .count();
         if corrected == 0 {
             break;
@@ -47,8 +47,8 @@ pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), 
             *disorder = *seen;
         }
     }
-    for (reason, (count, place)) in trial.rejected {
-        let comment = format!("Rejected records: {count}, the first at {place}: {reason}");
+    for (reason, (count, location)) in trial.rejected {
+        let comment = format!("Rejected records: {count}, the first at {location}: {reason}");
         declaration.comments.push(comment);
     }
     if trial.is_partial {
@@ -60,7 +60,7 @@ pub(super) fn correct(path: &Path, declaration: &mut Declaration) -> Result<(), 
 }
 
 /// Tries to remove the cause of a rejection. Returns true if it changed the declaration.
-fn correct_one(declaration: &mut Declaration, reason: &str, place: &str) -> bool {
+fn correct_one(declaration: &mut Declaration, reason: &str, location: &str) -> bool {
     let has = |key: &str, value: &str| declaration.options.contains(&(key, value.to_owned()));
     let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
     let kind = RejectionKind::of(reason);
@@ -74,7 +74,7 @@ fn correct_one(declaration: &mut Declaration, reason: &str, place: &str) -> bool
             _ => "VARCHAR",
         };
         *column = InferredColumn {
-            comment: Some(format!("the value at {place} is not a {}", column.data_type)),
+            comment: Some(format!("the value at {location} is not a {}", column.data_type)),
             ..InferredColumn::new(&column.name, wider)
         };
         return true;

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_and_buckets_are_places_and_nothing_else_is() {
+    fn only_paths_and_buckets_are_locations() {
         let bucket = |name: &str, prefix: &str| StoreLocation::Bucket {
             name: name.to_owned(),
             prefix: prefix.into(),

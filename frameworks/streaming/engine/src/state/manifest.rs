@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_worker_that_is_ahead_only_what_it_had_at_the_epoch_is_in_the_snapshot() {
+    fn a_snapshot_omits_the_later_parts_of_a_faster_worker() {
         let mut gathering = SnapshotCollector::new("job", 1, 2, 0);
         gathering.report(report(0, 1, true));
         gathering.report(report(1, 1, true));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_reported_before_or_by_nobody_known_changes_nothing() {
+    fn stale_reports_and_unknown_workers_are_ignored() {
         let mut gathering = SnapshotCollector::new("job", 1, 1, 5);
         assert_eq!(gathering.report(report(0, 5, true)), None);
         assert_eq!(gathering.report(report(7, 6, true)), None);

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_refuses_the_state_of_a_later_planner() {
+    fn a_release_rejects_the_state_of_a_later_planner() {
         let older = serde_json::from_str::<Manifest>(FORMAT_2).unwrap_err().to_string();
         let this = decode(
             FORMAT_2

@@ -210,7 +210,7 @@ mod tests {
 
     /// Without the stored watermark, a worker that restores key groups would emit their windows again.
     #[test]
-    fn what_is_said_of_all_groups_is_read_by_everybody_who_takes_over_any() {
+    fn a_common_block_reaches_every_new_owner() {
         let mut writer = Writer::new(false, 1, 1_000..3_000);
         writer.for_owners(|bytes| bytes.push(1));
         writer.block(1_500, |bytes| bytes.push(2));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_bytes_are_told() {
+    fn corrupt_parts_are_detected() {
         let mut writer = Writer::new(false, 1, 0..KEY_GROUPS);
         writer.block(1, |bytes| bytes.extend_from_slice(&[9; 100]));
         let (bytes, _) = writer.finish();

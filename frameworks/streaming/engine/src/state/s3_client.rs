@@ -161,7 +161,7 @@ mod tests {
 
     /// The upload is larger than the socket buffers, and takes longer than its timeout of 1 s.
     #[tokio::test]
-    async fn an_upload_times_out_only_when_it_stands_still() {
+    async fn an_upload_times_out_only_when_it_stalls() {
         const MIB: usize = 1 << 20;
         let _ = rustls::crypto::ring::default_provider().install_default();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

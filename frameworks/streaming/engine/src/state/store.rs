@@ -99,13 +99,13 @@ impl fmt::Debug for Store {
 
 impl Store {
     /// Opens the store at a [`StoreLocation`].
-    pub fn open(place: &str) -> Result<Store, StoreError> {
-        let place: StoreLocation = place.parse()?;
+    pub fn open(location: &str) -> Result<Store, StoreError> {
+        let location: StoreLocation = location.parse()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Store {
             runtime: runtime.map_err(StoreError::Runtime)?,
-            objects: place.open()?,
-            directory: match place {
+            objects: location.open()?,
+            directory: match location {
                 StoreLocation::Directory(path) => Some(path),
                 StoreLocation::Bucket { .. } => None,
             },
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_manifest_names_is_removed_and_what_is_being_written_is_not() {
+    fn a_sweep_removes_only_old_unreferenced_objects() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path().to_str().unwrap()).unwrap();
         let write = |job, attempt, epoch| store.write(job, attempt, 0, &written(epoch, true, 1)).unwrap();

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_found_under_another_name_and_not_taken_for_a_new_one() {
+    fn a_renamed_file_keeps_its_identity() {
         let dir = tempfile::tempdir().unwrap();
         let (now, before) = (dir.path().join("a:/b.log"), dir.path().join("a:/b.log.1"));
         fs::create_dir(now.parent().unwrap()).unwrap();

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_find_what_is_there_now() {
+    fn patterns_match_existing_files() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_str().unwrap().to_owned();
         for path in [
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_with_a_reason() {
+    fn invalid_patterns_are_rejected_with_a_reason() {
         for (text, hint) in [
             ("access.log", "absolute"),
             ("/a/../b", "`..`"),

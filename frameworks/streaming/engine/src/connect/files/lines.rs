@@ -32,10 +32,10 @@ const UNKNOWN_LINE_COUNT: u64 = u64::MAX;
 
 /// Encodes a position: the offset, the skipping flag and the line count, all in decompressed terms, and the fingerprint
 /// of a followed file.
-fn encode_position(mark: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
-    let mut bytes = mark.offset.to_le_bytes().to_vec();
-    bytes.push(u8::from(mark.skipping));
-    let newlines = mark.newlines.or(fingerprint.map(|_| UNKNOWN_LINE_COUNT));
+fn encode_position(cursor: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
+    let mut bytes = cursor.offset.to_le_bytes().to_vec();
+    bytes.push(u8::from(cursor.skipping));
+    let newlines = cursor.newlines.or(fingerprint.map(|_| UNKNOWN_LINE_COUNT));
     bytes.extend(newlines.iter().flat_map(|newlines| newlines.to_le_bytes()));
     bytes.extend(fingerprint.into_iter().flat_map(Fingerprint::to_bytes));
     bytes
@@ -56,12 +56,12 @@ fn decode_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> 
             (Some(u64::from_le_bytes(*newlines)), fingerprint)
         }
     };
-    let mark = LinePosition {
+    let cursor = LinePosition {
         offset: u64::from_le_bytes(*offset),
         skipping: *skipping == 1,
         newlines: newlines.filter(|newlines| *newlines != UNKNOWN_LINE_COUNT),
     };
-    Some((mark, fingerprint))
+    Some((cursor, fingerprint))
 }
 
 /// The fingerprint in a stored position, if it has one.
@@ -213,26 +213,26 @@ impl FileLines {
 
     /// Opens the file, and seeks to the next line.
     fn reopen(&mut self) -> Result<(), ConnectError> {
-        let mut mark = self.reader.lines.mark();
+        let mut cursor = self.reader.lines.mark();
         let Some(mut input) = self.find()? else {
             return self.handle_vanished();
         };
         if matches!(input, Input::Array(_)) {
-            mark.newlines = None;
+            cursor.newlines = None;
         }
         if self.is_truncated(&input) {
             (self.input, self.needs_truncation_check) = (Some(input), true);
             return Ok(());
         }
-        if mark.offset > 0 {
-            self.read_head(&mut input, mark)?;
+        if cursor.offset > 0 {
+            self.read_head(&mut input, cursor)?;
             match self.find()? {
                 Some(reopened) => input = reopened,
                 None => return self.handle_vanished(),
             }
         }
-        input.skip_to(mark.offset).map_err(|error| self.read_error(error))?;
-        self.reader.lines.seek(mark);
+        input.skip_to(cursor.offset).map_err(|error| self.read_error(error))?;
+        self.reader.lines.seek(cursor);
         self.input = Some(input);
         self.needs_truncation_check = true;
         if self.fingerprint.is_none() {
@@ -241,7 +241,7 @@ impl FileLines {
                     .and_then(|file| file.metadata().ok())
                     .map_or(0, |metadata| metadata.len())
             };
-            self.update_fingerprint(if mark.offset > 0 { mark.offset } else { length() });
+            self.update_fingerprint(if cursor.offset > 0 { cursor.offset } else { length() });
         }
         Ok(())
     }
@@ -298,11 +298,11 @@ impl FileLines {
         Ok(())
     }
 
-    /// Reads the header and detects the line ending, for a file that is resumed at `mark`.
-    fn read_head(&mut self, input: &mut Input, mark: LinePosition) -> Result<(), ConnectError> {
+    /// Reads the header and detects the line ending, for a file that is resumed at `cursor`.
+    fn read_head(&mut self, input: &mut Input, cursor: LinePosition) -> Result<(), ConnectError> {
         self.reader.lines.seek(LinePosition::BEGINNING);
         let read = self.read_first_lines(input);
-        self.reader.lines.seek(mark);
+        self.reader.lines.seek(cursor);
         read
     }
 
@@ -334,12 +334,12 @@ impl FileLines {
         let mut remaining = rows_max;
         loop {
             let path = &self.source_file.path;
-            let location = |mark| format!("{}:{mark}", path.display());
-            let taken = match self.reader.take(remaining, location, result) {
-                Ok(taken) => taken,
+            let location = |cursor| format!("{}:{cursor}", path.display());
+            let decoded = match self.reader.take(remaining, location, result) {
+                Ok(decoded) => decoded,
                 Err(decode_error) => return Err(self.header_error(decode_error)),
             };
-            remaining -= taken;
+            remaining -= decoded;
             if remaining == 0 || result.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
@@ -425,12 +425,12 @@ impl FileLines {
     }
 
     fn switch_to_copy(&mut self, file: File) -> Result<(), ConnectError> {
-        let (mut input, mark) = (Input::Plain(file), self.reader.lines.mark());
-        if mark.offset > 0 {
-            self.read_head(&mut input, mark)?;
+        let (mut input, cursor) = (Input::Plain(file), self.reader.lines.mark());
+        if cursor.offset > 0 {
+            self.read_head(&mut input, cursor)?;
         }
-        input.skip_to(mark.offset).map_err(|error| self.read_error(error))?;
-        self.reader.lines.seek(mark);
+        input.skip_to(cursor.offset).map_err(|error| self.read_error(error))?;
+        self.reader.lines.seek(cursor);
         (self.input, self.is_reading_copy) = (Some(input), true);
         Ok(())
     }
@@ -438,7 +438,7 @@ impl FileLines {
     fn end(&mut self, result: &mut ReadResult) -> Result<Progress, ConnectError> {
         self.reader.lines.end();
         let path = &self.source_file.path;
-        let location = |mark| format!("{}:{mark}", path.display());
+        let location = |cursor| format!("{}:{cursor}", path.display());
         // The buffered rest may be several lines; see [`Lines`](crate::format::Lines).
         loop {
             match self.reader.read(ROWS_MAX, location, result) {
@@ -463,9 +463,9 @@ impl FileLines {
         if let Some(Input::Plain(file)) = &mut self.input
             && (1..RELEASE_BYTES_MAX).contains(&self.reader.lines.partial().len())
         {
-            let mark = self.reader.lines.mark();
-            file.seek(SeekFrom::Start(mark.offset))?;
-            self.reader.lines.seek(mark);
+            let cursor = self.reader.lines.mark();
+            file.seek(SeekFrom::Start(cursor.offset))?;
+            self.reader.lines.seek(cursor);
             self.reader.lines.rest();
         }
         Ok(())

@@ -409,14 +409,14 @@ mod tests {
     }
 
     #[test]
-    fn times_that_nanoseconds_do_not_reach_are_read_whatever_the_case_of_their_name() {
+    fn int96_timestamps_beyond_the_nanosecond_range_are_read() {
         let batch = read(&old_times(), &schema(&[("n", DataType::Int64), ("at", EVENT_TIME)])).unwrap();
         let times = batch.column(1).as_primitive::<TimestampMillisecondType>();
         assert_eq!(times.values(), &[FOR_EVER, -135_140 * 86_400_000]);
     }
 
     #[test]
-    fn columns_that_are_not_there_or_of_another_kind_are_told() {
+    fn missing_or_mistyped_columns_are_reported() {
         for (columns, reason) in [
             (
                 &[("id", DataType::Int64)][..],

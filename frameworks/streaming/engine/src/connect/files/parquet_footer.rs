@@ -222,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_footer_stops_the_walk(mut bytes in prop::collection::vec(prop_oneof![Just(0x1c), Just(0x19), any::<u8>()], 0..200)) {
+        fn footer_repair_never_panics(mut bytes in prop::collection::vec(prop_oneof![Just(0x1c), Just(0x19), any::<u8>()], 0..200)) {
             let mut walk = FooterRepair { bytes: &mut bytes, offset: 0 };
             let ended = walk.skip_struct(&mut Vec::new());
             prop_assert!(ended.is_none() || walk.bytes[walk.offset - 1] == 0);

@@ -109,7 +109,7 @@ fn append(path: &Path, text: &str) {
 }
 
 #[test]
-fn a_rotated_log_is_read_on_by_a_later_attempt_though_its_name_no_longer_matches() {
+fn a_later_attempt_resumes_a_rotated_log_that_no_longer_matches() {
     let dir = tempfile::tempdir().unwrap();
     let (now, before) = (dir.path().join("a.log"), dir.path().join("a.log.1"));
     let path = format!("{}/*.log", dir.path().display());
@@ -129,7 +129,7 @@ fn a_rotated_log_is_read_on_by_a_later_attempt_though_its_name_no_longer_matches
 }
 
 #[test]
-fn a_renamed_file_is_let_go_ten_seconds_after_it_last_grew() {
+fn a_renamed_file_is_closed_after_ten_idle_seconds() {
     let dir = tempfile::tempdir().unwrap();
     let [stays, goes, gone] = ["a.log", "b.log", "b.old"].map(|name| dir.path().join(name));
     append(&stays, &line(1));
@@ -210,7 +210,7 @@ fn a_log_that_is_copied_and_truncated_is_read_once() {
 }
 
 #[test]
-fn a_copy_is_waited_for_while_it_is_made_and_what_only_begins_alike_is_read() {
+fn a_copy_in_progress_is_awaited_and_a_similar_file_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let (log, copy) = (dir.path().join("a.csv"), dir.path().join("a.csv.1"));
     let pattern = format!("{}/*", dir.path().display());
@@ -243,7 +243,7 @@ fn a_log_that_was_truncated_and_is_longer_again_is_read_from_its_start() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_told_and_not_taken_for_the_end() {
+fn missing_input_is_reported_and_does_not_end_the_source() {
     let dir = tempfile::tempdir().unwrap();
     let inner = dir.path().join("in");
     let path = format!("{}/*", inner.display());
@@ -270,7 +270,7 @@ fn what_is_not_there_yet_is_told_and_not_taken_for_the_end() {
 }
 
 #[test]
-fn a_compressed_file_with_a_header_goes_on_where_it_was_left() {
+fn a_compressed_file_with_a_header_resumes_at_its_position() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.csv.gz");
     let mut compressed = GzEncoder::new(File::create(&path).unwrap(), Compression::fast());
@@ -389,7 +389,7 @@ fn seen(directory: &Path) -> (Vec<String>, usize) {
 }
 
 #[test]
-fn rows_are_seen_when_their_epoch_counts_and_those_of_no_snapshot_never() {
+fn only_committed_rows_become_visible() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("made/for/it");
     let csv = [("format", "csv"), ("null", "-")];
@@ -414,7 +414,7 @@ fn rows_are_seen_when_their_epoch_counts_and_those_of_no_snapshot_never() {
 }
 
 #[test]
-fn a_file_that_goes_on_over_epochs_ends_where_the_last_snapshot_has_its_end() {
+fn a_multi_epoch_file_is_truncated_to_the_last_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let rolling = [("format", "csv"), ("roll_ms", "3600000"), ("partition_by", "word")];
     let mut first = sink(dir.path(), 1, &rolling);
@@ -498,7 +498,7 @@ fn a_full_disk_is_waited_for_and_no_row_is_lost_or_doubled_by_it() {
 }
 
 #[test]
-fn parquet_is_read_as_it_was_written_and_what_is_none_is_a_trouble() {
+fn parquet_round_trips_and_other_content_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let mut sink = sink(dir.path(), 1, &[("format", "parquet")]);
     sink.write(&batch(&(0..3_000).collect::<Vec<_>>())).unwrap();
@@ -574,7 +574,7 @@ fn a_carriage_return_within_lines_is_text_and_skipping_all_lines_is_reported() {
 }
 
 #[test]
-fn a_stray_quote_costs_no_row_and_the_line_of_a_rejected_one_is_told() {
+fn a_stray_quote_loses_no_row_and_rejections_have_line_numbers() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pipes.csv");
     fs::write(
@@ -628,7 +628,7 @@ fn files_are_read_as_other_programs_save_them() {
 }
 
 #[test]
-fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_come() {
+fn a_mismatching_file_fails_only_a_bounded_job() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.csv");
     for (bytes, why) in [
@@ -673,7 +673,7 @@ fn read_until(reader: &mut Reader, expected: &[i64]) {
 }
 
 #[test]
-fn a_followed_file_that_is_not_there_is_told_and_no_error() {
+fn a_missing_followed_file_is_reported_without_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.log");
     let mut reader = Reader::new(&[("path", path.to_str().unwrap())], BTreeMap::new());

@@ -87,7 +87,7 @@ fn bids_are_those_of_the_definition_in_every_split() {
 }
 
 #[test]
-fn a_split_goes_on_behind_its_position() {
+fn a_split_resumes_at_its_position() {
     let pairs = [("kind", "bids"), ("rows", "10000"), ("splits", "2")];
     let mut source = open(&bids(), &pairs, Waker::none());
     let whole = numbers(&read_split(source.as_mut(), "1", None), "auction");
@@ -103,7 +103,7 @@ fn a_split_goes_on_behind_its_position() {
 }
 
 #[test]
-fn only_what_the_schema_has_is_made() {
+fn only_declared_columns_are_generated() {
     let schema = schema(&[("price", DataType::Int64)]);
     let mut source = open(&schema, &[("kind", "bids"), ("rows", "5")], Waker::none());
     let batches = read_split(source.as_mut(), "0", None);
@@ -138,7 +138,7 @@ fn nexmark(table: &str, columns: &[(&str, DataType)], rows: &str) -> Vec<RecordB
 }
 
 #[test]
-fn nexmark_bids_name_auctions_and_persons_that_are_there_or_come_soon() {
+fn nexmark_bids_refer_to_existing_or_imminent_ids() {
     let bids = nexmark(
         "bid",
         &[
@@ -254,7 +254,7 @@ fn any_schema_can_be_filled() {
 }
 
 #[test]
-fn options_that_are_wrong_are_refused_with_what_would_be_right() {
+fn invalid_options_are_rejected_with_the_accepted_values() {
     for (pairs, key) in [
         (&[("kind", "dreams")][..], "kind"),
         (&[("kind", "bids"), ("splits", "0")], "splits"),

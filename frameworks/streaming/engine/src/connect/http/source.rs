@@ -347,7 +347,7 @@ impl Split for RequestSplit {
             };
         };
         let number = self.read + 1;
-        let location = |mark| format!("request {number}:{mark}");
+        let location = |position| format!("request {number}:{position}");
         let more = current
             .reader
             .read(rows_max, location, result)

@@ -78,7 +78,7 @@ fn read(split: &mut dyn Split, count: usize) -> usize {
 }
 
 #[test]
-fn requests_are_answered_when_they_were_read_and_wrong_ones_at_once() {
+fn requests_are_acknowledged_on_read_and_invalid_ones_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("in");
     let mut split = split(&path, &[("body_bytes_max", "100")]);
@@ -102,7 +102,7 @@ fn requests_are_answered_when_they_were_read_and_wrong_ones_at_once() {
 }
 
 #[test]
-fn where_it_is_asked_for_the_answer_waits_for_a_snapshot_and_who_finds_no_room_is_sent_away() {
+fn acknowledgement_can_wait_for_a_commit_and_a_full_queue_rejects() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("in");
     let pairs = [
@@ -153,7 +153,7 @@ fn serve(stream: &mut BufReader<std::net::TcpStream>, status: &str) -> (Vec<Stri
 }
 
 #[test]
-fn a_batch_is_posted_until_it_is_taken_and_says_to_which_epoch_it_belongs() {
+fn a_batch_is_retried_until_accepted_and_carries_its_epoch() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/in?a=b", listener.local_addr().unwrap());
     let context = SinkContext {

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn few_questions_are_asked() {
+    fn few_lookups_are_needed() {
         let log = vec![1_790_000_000_000; 10_000];
         let (times, questions) = read(&log, 5_000, 1_000, |time| time - 250);
         assert_eq!(times, log[5_000..]);

@@ -229,7 +229,7 @@ impl Connections {
         let peer = &connection.peer;
         match connection
             .reader
-            .read(lines_max, |mark| format!("{peer}:{mark}"), result)
+            .read(lines_max, |position| format!("{peer}:{position}"), result)
         {
             Ok(more) => more,
             Err(decode_error) => {

@@ -90,7 +90,7 @@ fn lines_of_all_connections_are_read_though_they_come_in_pieces() {
 }
 
 #[test]
-fn a_bounded_source_ends_with_its_connection_and_tells_why_there_is_none() {
+fn a_bounded_source_ends_with_its_connection_and_reports_connect_errors() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("out");
     let mut split = split(&path, &[("bounded", "true"), ("format", "csv"), ("header", "true")]);
@@ -128,7 +128,7 @@ fn until_done<T>(mut what: impl FnMut() -> Result<T, ConnectError>) -> T {
 }
 
 #[test]
-fn a_sink_waits_for_whoever_reads_and_goes_on_with_another_connection() {
+fn a_sink_waits_for_a_listener_and_reconnects() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("out");
     let context = SinkContext {

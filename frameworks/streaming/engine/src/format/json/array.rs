@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_without_its_end_is_no_array_yet() {
+    fn an_unclosed_array_is_an_error() {
         assert_eq!(
             lines("[{\"a\":\"]\"},").unwrap_err().kind(),
             io::ErrorKind::UnexpectedEof

@@ -222,7 +222,7 @@ proptest! {
 
     /// The decoder repeatedly relearns the shape from earlier records.
     #[test]
-    fn a_record_is_read_as_if_no_other_had_been_there(records in prop::collection::vec(record(), 1..5), order in prop::collection::vec(0_usize..5, 0..200)) {
+    fn decoding_is_independent_of_earlier_records(records in prop::collection::vec(record(), 1..5), order in prop::collection::vec(0_usize..5, 0..200)) {
         let mut all = decoder(&nullable());
         let mut expected = Vec::new();
         for place in order {
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn what_serde_json_refuses_is_refused(record in broken()) {
+    fn json_that_serde_json_rejects_is_rejected(record in broken()) {
         check(&record);
     }
 
@@ -283,7 +283,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_missing_or_of_another_type_is_told_by_column() {
+fn missing_and_mistyped_values_name_their_column() {
     let schema = schema(&[
         ("at", EVENT_TIME, false),
         ("price", DataType::Decimal128(6, 2), true),
@@ -394,7 +394,7 @@ fn the_case_of_names_does_not_matter_unless_two_columns_differ_by_nothing_else()
 }
 
 #[test]
-fn brackets_without_end_are_refused_before_the_stack_is() {
+fn deep_nesting_is_rejected_before_a_stack_overflow() {
     let schema = nullable();
     for open in ["[", "{\"a\":"] {
         let record = format!("{{\"a\":{}", open.repeat(1_000_000));

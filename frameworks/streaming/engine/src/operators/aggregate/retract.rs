@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_leaves_nothing() {
+    fn retractions_undo_insertions() {
         let steps = [
             (1.0, 1),
             (f64::INFINITY, 1),

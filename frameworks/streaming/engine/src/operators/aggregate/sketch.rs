@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_percentile_is_right_to_one_in_a_hundred(
+        fn a_percentile_is_accurate_to_one_percent(
             values in prop::collection::vec(prop_oneof![-1e6..1e6, Just(0.0), 1e-3..1.0], 1..300),
             fraction in 0.0..=1.0,
             cut in 0..300_usize,

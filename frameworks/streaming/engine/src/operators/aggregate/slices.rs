@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_moment_lies_in_the_windows_of_its_slice(
+        fn a_timestamp_lies_in_the_windows_of_its_slice(
             time in -100_000_i64..100_000,
             size in 1_i64..200,
             slide in 1_i64..200,

@@ -153,7 +153,7 @@ proptest! {
 
     /// Rows are at most 10 ms out of order, and the watermark lags by as much, so none is late.
     #[test]
-    fn windows_have_what_all_rows_at_once_have_whatever_happens_meanwhile(
+    fn windows_match_the_batch_result_across_restarts(
         window in window(),
         text in any::<bool>(),
         steps in prop::collection::vec((prop::collection::vec(row(), 1..12), 0_i64..30, between()), 1..25),
@@ -218,7 +218,7 @@ proptest! {
 
     /// Like the test above, but most rows are pre-aggregated.
     #[test]
-    fn groups_that_were_put_together_first_are_the_same(
+    fn pre_aggregation_gives_the_same_results(
         window in window(),
         text in any::<bool>(),
         keys in prop_oneof![Just(1), Just(3), Just(20)],
@@ -252,7 +252,7 @@ proptest! {
 }
 
 #[test]
-fn many_rows_become_one_for_each_group_on_the_worker_where_they_come() {
+fn the_combiner_emits_one_row_per_group() {
     let mut first = operator(TEN, false, 0).combiner().unwrap().operator;
     let mut output = Output::default();
     let many: Vec<(i64, i64, i64)> = (0..1000).map(|n| (n % 20, n % 5, n)).collect();
@@ -265,7 +265,7 @@ fn many_rows_become_one_for_each_group_on_the_worker_where_they_come() {
 }
 
 #[test]
-fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
+fn the_combiner_is_bypassed_when_keys_rarely_repeat() {
     let mut first = operator(TEN, false, 0).combiner().unwrap().operator;
     let mut output = Output::default();
     let mut emit = |keys: std::ops::Range<i64>| {
@@ -283,7 +283,7 @@ fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
 
 /// Only the owner of a key knows whether its window has fired, so possibly late rows must reach it unchanged.
 #[test]
-fn late_rows_are_told_as_they_came_though_others_were_put_together() {
+fn late_rows_pass_the_combiner_unchanged() {
     let mut combined = Combined::new(|| operator(TEN, false, 0), 1);
     combined.first(0, |first, output| first.batch(0, rows(&[(5, 1, 1), (6, 1, 2)]), output));
     combined.watermark(9);
@@ -313,7 +313,7 @@ const TEN: Window = Window::Tumble {
 };
 
 #[test]
-fn a_row_for_a_window_that_is_out_is_late_and_changes_nothing() {
+fn a_row_for_a_fired_window_is_late() {
     let mut instances = Instances::new(|| operator(TEN, false, 0), vec![vec![1]], 1);
     instances.batch(0, &rows(&[(5, 1, 1)]));
     instances.watermark(8);
@@ -327,7 +327,7 @@ fn a_row_for_a_window_that_is_out_is_late_and_changes_nothing() {
 }
 
 #[test]
-fn with_a_lateness_a_late_row_gives_its_window_again() {
+fn allowed_lateness_refires_a_window() {
     let mut instances = Instances::new(|| operator(TEN, false, 5), vec![vec![1]], 1);
     instances.batch(0, &rows(&[(5, 1, 1), (5, 2, 7)]));
     instances.watermark(13);
@@ -341,7 +341,7 @@ fn with_a_lateness_a_late_row_gives_its_window_again() {
 }
 
 #[test]
-fn with_a_lateness_a_late_row_gives_all_hopping_windows_again_that_are_out() {
+fn allowed_lateness_refires_all_fired_hopping_windows() {
     let hop = Window::Hop {
         time: 0,
         size_ms: 20,
@@ -362,7 +362,7 @@ fn with_a_lateness_a_late_row_gives_all_hopping_windows_again_that_are_out() {
 }
 
 #[test]
-fn a_hopping_window_whose_lateness_is_over_is_not_given_again() {
+fn an_expired_hopping_window_does_not_refire() {
     let hop = Window::Hop {
         time: 0,
         size_ms: 20,
@@ -378,7 +378,7 @@ fn a_hopping_window_whose_lateness_is_over_is_not_given_again() {
 
 /// A restored operator starts with a lower watermark than the one that fired the windows.
 #[test]
-fn what_was_given_out_before_a_restart_is_not_given_out_again() {
+fn results_are_not_repeated_after_a_restart() {
     let mut instances = Instances::new(|| operator(TEN, false, 0), vec![vec![1]], 2);
     let keys: Vec<(i64, i64, i64)> = (0..40).map(|key| (5, key, 1)).collect();
     instances.batch(0, &rows(&keys));
@@ -448,7 +448,7 @@ fn without_a_window_groups_come_at_the_end_and_distinct_rows_at_once() {
 }
 
 #[test]
-fn windows_of_the_wall_clock_are_given_when_their_time_is_over() {
+fn processing_time_windows_fire_at_their_end() {
     let window = Window::Processing { size_ms: 1_000 };
     let mut operator = operator(window, false, 0);
     let mut output = Output::default();

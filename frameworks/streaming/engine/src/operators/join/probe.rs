@@ -35,13 +35,13 @@ pub(super) struct ProbeBatch<'a> {
 #[derive(Debug)]
 pub(super) struct Matcher {
     schema: SchemaRef,
-    left: usize,
+    left_width: usize,
     /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
     keys_to_compare: Vec<(usize, usize)>,
     condition: Option<Expr>,
     /// Each probing row with the next row of its hash chain.
     candidates: Vec<(u32, u32)>,
-    found: Vec<(u32, u32)>,
+    hash_matches: Vec<(u32, u32)>,
 }
 
 impl Matcher {
@@ -52,22 +52,25 @@ impl Matcher {
         keys: [&[usize]; 2],
         condition: Option<Expr>,
     ) -> Matcher {
-        let left = inputs[0].fields().len();
-        let equal = keys[0].iter().zip(keys[1]).map(|(one, other)| (*one, left + other));
+        let left_width = inputs[0].fields().len();
+        let equal = keys[0]
+            .iter()
+            .zip(keys[1])
+            .map(|(left, right)| (*left, left_width + right));
         let is_hash_exact = match keys {
-            [&[one], &[other]] => {
-                let (one, other) = (inputs[0].field(one).data_type(), inputs[1].field(other).data_type());
-                one == other && has_injective_hash(one)
+            [&[left], &[right]] => {
+                let (left, right) = (inputs[0].field(left).data_type(), inputs[1].field(right).data_type());
+                left == right && has_injective_hash(left)
             }
             _ => false,
         };
         Matcher {
-            left,
+            left_width,
             keys_to_compare: equal.filter(|_| !is_hash_exact).collect(),
             condition,
             schema,
             candidates: Vec::new(),
-            found: Vec::new(),
+            hash_matches: Vec::new(),
         }
     }
 
@@ -99,13 +102,13 @@ impl Matcher {
                         min_offset <= offset && offset <= max_offset
                     });
                     if time_bounds {
-                        self.found.push((*probe_row, *row));
+                        self.hash_matches.push((*probe_row, *row));
                     }
                 }
                 *row = other_side.older(*row);
                 other_side.has(*row)
             });
-            if self.found.len() >= ROWS_MAX {
+            if self.hash_matches.len() >= ROWS_MAX {
                 self.emit(probe, other_side, matched, output)?;
             }
         }
@@ -121,23 +124,23 @@ impl Matcher {
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        if self.found.is_empty() {
+        if self.hash_matches.is_empty() {
             return Ok(());
         }
-        let rows = UInt32Array::from_iter_values(self.found.iter().map(|(probe_row, _)| *probe_row));
+        let rows = UInt32Array::from_iter_values(self.hash_matches.iter().map(|(probe_row, _)| *probe_row));
         let probe_columns = probe.batch.columns().iter().map(|column| take(column, &rows, None));
         let mut columns = probe_columns
             .collect::<Result<Vec<_>, _>>()
             .map_err(OperatorError::arrow)?;
-        let build_columns = other_side.columns(self.found.iter().map(|(_, row)| *row));
+        let build_columns = other_side.columns(self.hash_matches.iter().map(|(_, row)| *row));
         if probe.side == LEFT {
             columns.extend(build_columns);
         } else {
             columns.splice(0..0, build_columns);
         }
-        let batch = self.batch(columns, self.found.len())?;
+        let batch = self.batch(columns, self.hash_matches.len())?;
         let mask = self.filter_mask(&batch)?;
-        for (pair, (probe_row, row)) in self.found.drain(..).enumerate() {
+        for (pair, (probe_row, row)) in self.hash_matches.drain(..).enumerate() {
             if mask.as_ref().is_none_or(|mask| mask.value(pair)) {
                 other_side.set_matched(row);
                 if let Some(matched) = matched.get_mut(probe_row as usize) {
@@ -159,8 +162,8 @@ impl Matcher {
     /// Evaluates key equality and the condition. Returns `None` if all pairs pass.
     pub(super) fn filter_mask(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, OperatorError> {
         let mut mask: Option<BooleanArray> = None;
-        for &(one, other) in &self.keys_to_compare {
-            let equal = equal(pairs.column(one), pairs.column(other))?;
+        for &(left, right) in &self.keys_to_compare {
+            let equal = equal(pairs.column(left), pairs.column(right))?;
             mask = Some(match mask {
                 Some(mask) => and(&mask, &equal),
                 None => equal,
@@ -197,8 +200,8 @@ impl Matcher {
             fields.iter().map(column).collect()
         };
         let columns = match side {
-            LEFT => [columns, nulls(&fields[self.left..])].concat(),
-            _ => [nulls(&fields[..self.left]), columns].concat(),
+            LEFT => [columns, nulls(&fields[self.left_width..])].concat(),
+            _ => [nulls(&fields[..self.left_width]), columns].concat(),
         };
         output.emit(self.batch(columns, rows)?);
         Ok(())
@@ -221,23 +224,23 @@ fn has_injective_hash(data_type: &DataType) -> bool {
 }
 
 /// Logical AND of arrays without NULL.
-fn and(one: &BooleanArray, other: &BooleanArray) -> BooleanArray {
-    (one.values() & other.values()).into()
+fn and(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
+    (left.values() & right.values()).into()
 }
 
 /// Compares arrays without NULL, consistently with their hashes.
-fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, OperatorError> {
-    if let (Some(one), Some(other)) = (
-        one.as_primitive_opt::<Float64Type>(),
-        other.as_primitive_opt::<Float64Type>(),
+fn equal(left: &ArrayRef, right: &ArrayRef) -> Result<BooleanArray, OperatorError> {
+    if let (Some(left), Some(right)) = (
+        left.as_primitive_opt::<Float64Type>(),
+        right.as_primitive_opt::<Float64Type>(),
     ) {
         let equal = |row: usize| {
-            let (one, other) = (one.value(row), other.value(row));
-            one == other || (one.is_nan() && other.is_nan())
+            let (left, right) = (left.value(row), right.value(row));
+            left == right || (left.is_nan() && right.is_nan())
         };
-        return Ok(BooleanBuffer::collect_bool(one.len(), equal).into());
+        return Ok(BooleanBuffer::collect_bool(left.len(), equal).into());
     }
-    compare::equal(one, other).map_err(OperatorError::arrow)
+    compare::equal(left, right).map_err(OperatorError::arrow)
 }
 
 /// Splits a batch into the rows without and with NULL in `columns`.

@@ -164,7 +164,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn near_rows_are_paired_as_all_rows_at_once_are_whatever_happens_meanwhile(
+    fn an_interval_join_matches_the_batch_result_across_restarts(
         keys in keys(),
         outer in outer(),
         condition in any::<bool>(),
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn whole_streams_are_paired_as_all_rows_at_once_are_whatever_happens_meanwhile(
+    fn a_stream_join_matches_the_batch_result_across_restarts(
         keys in keys(),
         condition in any::<bool>(),
         steps in steps(),
@@ -195,7 +195,7 @@ proptest! {
     }
 
     #[test]
-    fn rows_of_a_window_are_paired_as_all_rows_at_once_are_whatever_happens_meanwhile(
+    fn a_window_join_matches_the_batch_result_across_restarts(
         keys in keys(),
         outer in outer(),
         condition in any::<bool>(),
@@ -214,7 +214,7 @@ proptest! {
 
     /// The reference is a map of the table's current rows by key.
     #[test]
-    fn rows_of_a_stream_are_given_what_the_table_has_whatever_happens_meanwhile(
+    fn a_lookup_join_sees_the_current_table_across_restarts(
         keys in keys(),
         left in any::<bool>(),
         condition in any::<bool>(),
@@ -270,7 +270,7 @@ fn with_deletes(batch: &RecordBatch, rows: &[Row]) -> RecordBatch {
 }
 
 #[test]
-fn a_table_forgets_the_keys_that_were_deleted() {
+fn a_table_frees_deleted_keys() {
     let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false)).with_deletes(COLUMNS);
     for round in 0..200 {
         let row = |key: i64, ok: bool| Row {
@@ -292,7 +292,7 @@ fn a_table_forgets_the_keys_that_were_deleted() {
 }
 
 #[test]
-fn a_table_forgets_the_rows_that_were_replaced() {
+fn a_table_frees_replaced_rows() {
     let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false));
     let mut output = Output::default();
     for round in 0..100 {
@@ -344,7 +344,7 @@ fn ten_later(outer: JoinKind) -> Instances<impl FnMut() -> Box<dyn Operator>> {
 }
 
 #[test]
-fn a_late_row_finds_the_partners_that_are_still_kept() {
+fn a_late_row_matches_buffered_rows() {
     let mut instances = ten_later(JoinKind::Full);
     instances.batch(0, &rows(&[(0, 1), (5, 1)]));
     instances.watermark(12);
@@ -361,7 +361,7 @@ fn a_late_row_finds_the_partners_that_are_still_kept() {
 }
 
 #[test]
-fn a_row_without_a_partner_is_given_out_once_by_whoever_takes_its_group_over() {
+fn an_unmatched_row_is_emitted_once_after_rescaling() {
     let mut instances = ten_later(JoinKind::Left);
     instances.batch(0, &rows(&[(0, 1), (5, 1), (5, 2)]));
     instances.snapshot(true);
@@ -374,7 +374,7 @@ fn a_row_without_a_partner_is_given_out_once_by_whoever_takes_its_group_over() {
 }
 
 #[test]
-fn a_row_for_a_window_that_is_over_is_dropped() {
+fn a_row_for_a_fired_window_is_dropped() {
     let shape = shape(&[1], JoinKind::Full, false);
     let make = || -> Box<dyn Operator> { Box::new(WindowJoin::new(&shape, [WINDOW; 2])) };
     let mut instances = Instances::new(make, vec![vec![1]; 2], 1);
@@ -389,7 +389,7 @@ fn a_row_for_a_window_that_is_over_is_dropped() {
 }
 
 #[test]
-fn rows_that_are_over_are_forgotten_even_behind_one_that_is_not() {
+fn expired_rows_are_evicted_even_after_a_live_row() {
     let shape = shape(&[1], JoinKind::Inner, false);
     let time_bounds = TimeBounds {
         times: [0, 0],
@@ -450,7 +450,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_row_finds_what_the_table_had_at_its_time(
+    fn a_row_matches_the_version_at_its_event_time(
         outer in prop_oneof![Just(JoinKind::Inner), Just(JoinKind::Left)],
         condition in any::<bool>(),
         steps in prop::collection::vec((any::<bool>(), prop::collection::vec((0_i64..20, 0_i64..4, any::<bool>()), 1..9), 0_i64..10, between()), 1..25),

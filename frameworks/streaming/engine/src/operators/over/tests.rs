@@ -114,7 +114,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn each_row_sees_those_before_it_whatever_happens_meanwhile(
+    fn each_row_sees_its_preceding_rows_across_restarts(
         at_end in any::<bool>(),
         lead in any::<bool>(),
         steps in prop::collection::vec((prop::collection::vec((0_i64..20, 0_i64..4, 0_i64..5), 1..12), 0_i64..10, between()), 1..20),
@@ -190,7 +190,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_frame_has_its_rows_whatever_happens_meanwhile(
+    fn any_frame_has_its_rows_across_restarts(
         (start, end) in (bound(), bound()),
         steps in prop::collection::vec((prop::collection::vec((0_i64..12, 0_i64..2, 0_i64..5), 0..6), 0_i64..8, between()), 1..10),
     ) {
@@ -212,7 +212,7 @@ proptest! {
 }
 
 #[test]
-fn without_a_time_rows_are_taken_as_they_come() {
+fn without_event_time_rows_keep_their_arrival_order() {
     let mut instances = Instances::new(|| operator(Due::Arrival, false), vec![vec![1]], 1);
     let row = |time, value| Row {
         time,

@@ -128,7 +128,7 @@ proptest! {
 
     /// Rows are at most 30 ms out of order, and the watermark lags by as much, so none is late.
     #[test]
-    fn sessions_have_what_all_rows_at_once_have_whatever_happens_meanwhile(
+    fn sessions_match_the_batch_result_across_restarts(
         gap in 1_i64..60,
         steps in prop::collection::vec((prop::collection::vec(row(), 1..12), 0_i64..40, between()), 1..25),
     ) {
@@ -151,7 +151,7 @@ proptest! {
 }
 
 #[test]
-fn a_row_makes_one_session_of_two() {
+fn a_row_merges_two_sessions() {
     let mut instances = instances(10, 1);
     instances.batch(0, &rows(&[(0, 1, 1), (15, 1, 2), (50, 1, 7)]));
     instances.watermark(8);
@@ -167,7 +167,7 @@ fn a_row_makes_one_session_of_two() {
 }
 
 #[test]
-fn a_row_is_late_if_its_session_would_be_over_and_not_if_it_prolongs_one() {
+fn a_row_is_late_unless_its_session_is_still_open() {
     let mut instances = instances(10, 1);
     instances.batch(0, &rows(&[(0, 1, 1), (12, 2, 1)]));
     instances.watermark(21);
@@ -180,7 +180,7 @@ fn a_row_is_late_if_its_session_would_be_over_and_not_if_it_prolongs_one() {
 }
 
 #[test]
-fn what_was_given_out_before_a_restart_is_not_given_out_again() {
+fn results_are_not_repeated_after_a_restart() {
     let mut instances = instances(10, 2);
     let keys: Vec<(i64, i64, i64)> = (0..40).map(|key| (5, key, 1)).collect();
     instances.batch(0, &rows(&keys));
@@ -209,7 +209,7 @@ fn rows_that_are_one_gap_apart_are_one_session_however_far_the_watermark_is_betw
 
 /// Restores a snapshot from a version that treated such rows as two sessions.
 #[test]
-fn sessions_that_were_written_down_apart_are_read_and_prolonged() {
+fn separately_stored_sessions_are_restored_and_extended() {
     let mut instances = Instances::new(
         {
             let mut gaps = [9, 10].into_iter();
@@ -227,7 +227,7 @@ fn sessions_that_were_written_down_apart_are_read_and_prolonged() {
 }
 
 #[test]
-fn keys_without_sessions_are_forgotten() {
+fn keys_without_sessions_are_dropped() {
     let mut operator = operator(10);
     let mut output = Output::default();
     for round in 0..100 {

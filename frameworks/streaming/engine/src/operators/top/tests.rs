@@ -93,7 +93,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn the_first_rows_are_those_of_all_rows_at_once_whatever_happens_meanwhile(
+    fn top_n_matches_the_batch_result_across_restarts(
         n in 0_usize..4,
         windows in any::<bool>(),
         steps in prop::collection::vec((prop::collection::vec(row(), 1..12), 0_i64..2, between()), 1..25),
@@ -125,7 +125,7 @@ fn rows(rows: &[(i64, i64, i64)]) -> RecordBatch {
 }
 
 #[test]
-fn a_row_for_a_window_that_is_over_is_dropped_by_whoever_has_its_group() {
+fn a_row_for_a_fired_window_is_dropped_after_rescaling() {
     let mut instances = Instances::new(|| operator(1, true), vec![vec![2]], 1);
     instances.batch(0, &rows(&[(0, 1, 5), (0, 1, 4)]));
     instances.snapshot(true);
@@ -141,7 +141,7 @@ fn a_row_for_a_window_that_is_over_is_dropped_by_whoever_has_its_group() {
 }
 
 #[test]
-fn the_last_row_of_each_key_is_kept_whoever_goes_on_with_it() {
+fn the_last_row_of_each_key_survives_rescaling() {
     let mut instances = Instances::new(
         || Box::new(TopN::latest(&input_schema(), &[2])) as Box<dyn Operator>,
         vec![vec![2]],

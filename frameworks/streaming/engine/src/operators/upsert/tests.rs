@@ -176,7 +176,7 @@ fn the_state_of_earlier_releases_is_read() {
 }
 
 #[test]
-fn settled_rows_do_not_come_again_after_a_restart() {
+fn final_rows_are_not_repeated_after_a_restart() {
     let make = || Box::new(FinalRows::new(plain(true), vec![0])) as Box<dyn Operator>;
     let mut instances = Instances::new(make, vec![vec![0]], 1);
     instances.batch(0, &batch(&[(1, Some("a"))]));

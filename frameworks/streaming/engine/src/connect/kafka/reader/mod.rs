@@ -350,7 +350,7 @@ impl Reader {
             }
         };
         let mut missing = Vec::new();
-        let mut known = BTreeMap::new();
+        let mut topic_ids = BTreeMap::new();
         if !topics.is_empty() {
             let described = self
                 .connection
@@ -366,14 +366,14 @@ impl Reader {
                             .partitions
                             .iter()
                             .map(|part| format!("{topic}/{}", part.partition));
-                        known.extend(names.map(|name| (name, described.topic_id)));
+                        topic_ids.extend(names.map(|name| (name, described.topic_id)));
                     }
                     Err(error) if is_unknown_topic(&error) => missing.push(topic),
                     Err(error) => return Err(classify_error(format!("failed to describe Kafka topic {topic}"), error)),
                 }
             }
         }
-        self.topic_ids = known;
+        self.topic_ids = topic_ids;
         self.check_topics();
         Ok(missing)
     }
@@ -542,13 +542,13 @@ impl Reader {
         let Some(queue) = state.queues.get_mut(&request.split) else {
             return;
         };
-        let known = self.topic_ids.contains_key(&request.split);
+        let exists = self.topic_ids.contains_key(&request.split);
         match fetch_error {
             FetchError::Retriable(_) => {
                 queue.fetch_error = Some(fetch_error);
                 state.open_requests.push(request);
             }
-            FetchError::Permanent(_) if self.settings.skip_lost && known => {
+            FetchError::Permanent(_) if self.settings.skip_lost && exists => {
                 state
                     .open_requests
                     .push(restart_from_earliest(&request.split, None, RECREATED));
@@ -649,15 +649,15 @@ impl Reader {
                 });
             }
         }
-        for (TopicPartition { topic, partition, .. }, known) in partitions {
+        for (TopicPartition { topic, partition, .. }, progress) in partitions {
             let split = format!("{topic}/{partition}");
             let Some(queue) = state.queues.get_mut(&split).filter(|_| !recreated.contains(&split)) else {
                 continue;
             };
-            if let (Some(position), Some(next)) = (&mut queue.position, known.position) {
+            if let (Some(position), Some(next)) = (&mut queue.position, progress.position) {
                 let has_moved = std::mem::replace(&mut position.next, next) != next;
                 has_progress |= has_moved;
-                if let Some(lag) = known.lag.filter(|_| has_moved || !known.stale) {
+                if let Some(lag) = progress.lag.filter(|_| has_moved || !progress.stale) {
                     queue.record_end(next, lag);
                 }
             }
@@ -693,12 +693,13 @@ impl Reader {
         let partition = TopicPartition::new(&*first.topic, first.partition);
         let split = format!("{}/{}", partition.topic, partition.partition);
         let offset_times: Vec<(i64, i64)> = records.iter().map(|record| (record.offset, record.timestamp)).collect();
-        let mut known = self.append_times.remove(&split);
-        let times = lookup_append_times(&mut known, &offset_times, async |timestamp| {
+        let mut last_append = self.append_times.remove(&split);
+        let times = lookup_append_times(&mut last_append, &offset_times, async |timestamp| {
             self.find_by_time(&partition, timestamp).await
         })
         .await?;
-        self.append_times.extend(known.map(|known| (split, known)));
+        self.append_times
+            .extend(last_append.map(|last_append| (split, last_append)));
         for (record, time) in records.iter_mut().zip(times) {
             record.timestamp = time;
         }
