@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use proffer_settings::Effective;
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{self, Args, Config};
 use crate::logging;

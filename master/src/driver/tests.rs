@@ -345,7 +345,10 @@ fn newcomer(level: u32) -> Introduction {
 
 async fn join(driver: &mut Driver, newcomer: Introduction) -> JoinAnswer {
     let (reply, mut answer) = oneshot::channel();
-    driver.accept(Request::Join { newcomer, reply });
+    driver.accept(Request::Join {
+        new_member: newcomer,
+        reply,
+    });
     settled(driver).await.unwrap();
     answer.try_recv().unwrap()
 }
@@ -413,7 +416,7 @@ async fn a_member_that_comes_back_elsewhere_is_recorded() {
         ..newcomer(2)
     };
     let (reply, mut answer) = oneshot::channel();
-    driver.accept(Request::Introduce { who: moved, reply });
+    driver.accept(Request::Introduce { peer: moved, reply });
     settled(&mut driver).await.unwrap();
     assert_eq!(answer.try_recv().unwrap().leader.as_deref(), Some("here:5050"));
     assert_eq!(driver.master.members()[&77].address, "elsewhere:5050");

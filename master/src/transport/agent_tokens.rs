@@ -39,7 +39,7 @@ impl AgentTokens {
         pass_request: PassRequest,
     ) -> Result<PassAnswer, Status> {
         let body = Some(call::Body::Pass(pass_request.clone()));
-        let call = driver::Request::Access {
+        let call = |reply| driver::Request::Access {
             caller,
             call: Box::new(Call { body }),
             reply,

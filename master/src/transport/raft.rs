@@ -159,10 +159,7 @@ impl Raft for Service {
         let machine = machine_of(&request);
         let new_member = cap_unproven_level(request.into_inner().newcomer, machine);
         check(&new_member)?;
-        let request = |reply| driver::Request::Join {
-            newcomer: new_member,
-            reply,
-        };
+        let request = |reply| driver::Request::Join { new_member, reply };
         let response = status::send(&self.handle, request).await?;
         Ok(Response::new(response))
     }

@@ -22,7 +22,7 @@ fn sentence(model: &Model, kind: &str) -> String {
 #[test]
 fn a_healthy_cluster_has_nothing_to_look_at() {
     let model = healthy(100, 1000);
-    let findings = look(&model, NOW, &[]);
+    let findings = evaluate(&model, NOW, &[]);
     assert_eq!(findings.list, []);
     let said = headline(&model, &findings);
     assert_eq!(said.title, "The cluster is healthy");
@@ -44,7 +44,7 @@ fn the_worst_comes_first_and_similar_things_share_a_line() {
         sentence.starts_with("9 agents are unresponsive, all of them in rack "),
         "{sentence}"
     );
-    let findings = look(&model, NOW, &[]);
+    let findings = evaluate(&model, NOW, &[]);
     assert_eq!(findings.issue_count(), 3, "a note is nothing to look at");
     assert_eq!(
         headline(&model, &findings).title,
@@ -124,7 +124,7 @@ fn agents_are_away_long_before_they_are_unreachable() {
         model.agents[0].since = Some(NOW - least);
         assert_eq!(kinds(&model), ["agent-away"]);
         model.agents[1].state = state;
-        let said = headline(&model, &look(&model, NOW, &[]));
+        let said = headline(&model, &evaluate(&model, NOW, &[]));
         assert_eq!(said.title, "All agents are unresponsive");
         assert!(said.line.starts_with("0 of 2 agents are connected"), "{said:?}");
     }
@@ -194,14 +194,14 @@ fn services_and_jobs_are_told_of_when_it_has_lasted() {
 #[test]
 fn what_is_known_is_left_out_and_counted() {
     let model = troubled(400, 4000);
-    let all = look(&model, NOW, &[]);
+    let all = evaluate(&model, NOW, &[]);
     let known: Vec<IgnoreRule> = ["agent-away", "framework-away=etl", "drain-slow=other"]
         .map(|text| text.parse().unwrap())
         .into();
-    let rest = look(&model, NOW, &known);
+    let rest = evaluate(&model, NOW, &known);
     assert_eq!((rest.list.len(), rest.ignored), (all.list.len() - 2, 10));
     let one: IgnoreRule = format!("agent-away={}", all.list[0].names[0]).parse().unwrap();
-    let rest = look(&model, NOW, &[one]);
+    let rest = evaluate(&model, NOW, &[one]);
     assert!(rest.list[0].sentence.starts_with("8 agents"), "{:?}", rest.list[0]);
     assert!(
         "nothing"
