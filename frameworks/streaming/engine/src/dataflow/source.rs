@@ -372,13 +372,13 @@ impl SourceVertex {
         for split in &mut self.splits {
             split.is_dirty |= split.checkpoint().position != split.stored_position;
         }
-        let is_dirty: Vec<_> = self.splits.iter_mut().filter(|split| base || split.is_dirty).collect();
-        if is_dirty.is_empty() && !base {
+        let dirty: Vec<_> = self.splits.iter_mut().filter(|split| base || split.is_dirty).collect();
+        if dirty.is_empty() && !base {
             return;
         }
         let epoch = writer.epoch();
         writer.common(|bytes| {
-            for split in is_dirty {
+            for split in dirty {
                 let checkpoint = split.checkpoint();
                 checkpoint.encode(&split.name, bytes);
                 split.stored_position.clone_from(&checkpoint.position);

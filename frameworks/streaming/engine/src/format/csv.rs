@@ -162,7 +162,7 @@ impl Fields {
 
     /// The content of a field, and whether it was quoted.
     fn get<'a>(&'a self, record: &'a [u8], index: usize) -> Option<(&'a [u8], bool)> {
-        self.ranges.get(index).map(|index| match index {
+        self.ranges.get(index).map(|range| match range {
             FieldRange::Plain(range) => (&record[range.clone()], false),
             FieldRange::Unquoted(range) => (&self.unquoted[range.clone()], true),
         })

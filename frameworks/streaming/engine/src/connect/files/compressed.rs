@@ -71,11 +71,11 @@ impl CompressedLogs {
             None => {
                 let mut size = [0; 4];
                 File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
-                let log_signature = log_signature(path, metadata, u32::from_le_bytes(size));
+                let signature = log_signature(path, metadata, u32::from_le_bytes(size));
                 let is_copy = self
                     .uncompressed
                     .values()
-                    .any(|uncompressed| *uncompressed == log_signature);
+                    .any(|uncompressed| *uncompressed == signature);
                 self.classified.insert(split.to_owned(), is_copy);
                 is_copy
             }

@@ -84,9 +84,9 @@ impl Accumulator for ExactSum {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let (other, added) = downcast::<ExactSum>(accumulator).sums[from];
+        let (added_count, added) = downcast::<ExactSum>(accumulator).sums[from];
         let (count, sum) = &mut self.sums[slot];
-        *count += other;
+        *count += added_count;
         *sum = sum.wrapping_add(added);
     }
 

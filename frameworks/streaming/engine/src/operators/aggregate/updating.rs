@@ -235,8 +235,8 @@ impl UpdatingAggregate {
         let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
         let mut live = Vec::new();
         for slots in all.chunks(ROWS_MAX) {
-            let mask = self.update_times(slots);
-            live.extend(slots.iter().zip(mask).filter(|(_, updated_at)| *updated_at != DELETED));
+            let times = self.update_times(slots);
+            live.extend(slots.iter().zip(times).filter(|(_, updated_at)| *updated_at != DELETED));
         }
         let mut pane = Pane::new(&self.spec);
         pane.merge(&self.pane, live.iter().map(|(slot, _)| **slot as usize));

@@ -458,8 +458,8 @@ impl Side {
         let mut rows: Vec<(u16, &[u8], i32, u32)> = Vec::new();
         let group = |slot: u32| key::group(groups.hash(slot as usize));
         if writer.is_base() {
-            let visit = self.rows.all().map(|number| self.rows.row(number));
-            rows.extend(visit.map(|row| (group(row.slot), &*row.bytes, row.count, row.arrived_at)));
+            let stored = self.rows.all().map(|number| self.rows.row(number));
+            rows.extend(stored.map(|row| (group(row.slot), &*row.bytes, row.count, row.arrived_at)));
         } else {
             for (slot, bytes, delta, arrived_at) in &unwritten {
                 let count = match is_absolute {
