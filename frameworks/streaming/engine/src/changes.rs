@@ -88,13 +88,13 @@ mod tests {
             (with(&schema), without(&schema)),
             (Arc::clone(&schema), Arc::clone(&plain))
         );
-        let made = batch(
+        let changelog = batch(
             &schema,
             vec![Arc::new(Int64Array::from(vec![3, 4]))],
             vec![INSERT, DELETE],
         )
         .unwrap();
-        let (rows, operations) = split(made);
+        let (rows, operations) = split(changelog);
         assert_eq!((rows.schema(), rows.num_rows()), (plain, 2));
         assert_eq!(operations.unwrap().values()[..], [INSERT, DELETE]);
         assert_eq!(split(rows).1, None);

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_do_not_fit_are_refused() {
+    fn mismatched_columns_are_rejected() {
         let two: ArrayRef = Arc::new(Int64Array::from(vec![1, 2]));
         assert!(equal(&two, &two.slice(0, 1)).is_err());
         assert!(less(&two, &Int32Array::from(vec![1, 2])).is_err());

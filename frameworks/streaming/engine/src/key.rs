@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_stay_what_they_are_since_state_on_disk_is_grouped_by_them() {
+    fn hashes_are_stable_across_releases() {
         let columns: [(&str, ArrayRef); 3] = [
             ("n", Arc::new(Int64Array::from(vec![Some(7), None]))),
             ("w", Arc::new(StringArray::from(vec!["a word", "another word"]))),

@@ -21,8 +21,8 @@ impl PlannerVersion {
 
     /// Returns the version with this number, if this build supports it.
     pub fn from_number(number: u32) -> Option<PlannerVersion> {
-        let known = [PlannerVersion::V1, PlannerVersion::V2];
-        known.into_iter().find(|version| version.number() == number)
+        let supported = [PlannerVersion::V1, PlannerVersion::V2];
+        supported.into_iter().find(|version| version.number() == number)
     }
 
     /// The number that `SET planner_version` takes.

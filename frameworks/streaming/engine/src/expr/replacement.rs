@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_no_group_has_is_refused_unless_there_are_no_groups() {
+    fn unknown_group_is_rejected_unless_the_pattern_has_no_groups() {
         let check = |pattern: &str, by: &str| Replacement::check(by, &Regex::new(pattern).unwrap());
         assert!(
             check("(a)", "$2")

@@ -51,34 +51,34 @@ const EQUIVALENTS: &[(&str, &str)] = &[
 const SUGGESTIONS_MAX: usize = 5;
 
 /// Returns the equivalent of an unknown function, or the most similar names.
-pub(super) fn functions<'a>(name: &str, known: Vec<&'a str>) -> Vec<&'a str> {
+pub(super) fn functions<'a>(name: &str, names: Vec<&'a str>) -> Vec<&'a str> {
     if let Some((_, equivalent)) = EQUIVALENTS.iter().find(|(foreign, _)| *foreign == name) {
         return vec![equivalent];
     }
-    let mut similar: Vec<(usize, &str)> = known
+    let mut similar: Vec<(usize, &str)> = names
         .into_iter()
-        .filter_map(|known| Some((distance(known, name)?, known)))
+        .filter_map(|candidate| Some((distance(candidate, name)?, candidate)))
         .collect();
     similar.sort_unstable();
     similar
         .into_iter()
         .take(SUGGESTIONS_MAX)
-        .map(|(_, known)| known)
+        .map(|(_, candidate)| candidate)
         .collect()
 }
 
 /// Returns a distance between two names, or `None` if they are too different.
-fn distance(known: &str, name: &str) -> Option<usize> {
+fn distance(candidate: &str, name: &str) -> Option<usize> {
     const NAME_BYTES_MAX: usize = 40;
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let edit_distance = edit_distance(known.as_bytes(), name.as_bytes());
+    let edit_distance = edit_distance(candidate.as_bytes(), name.as_bytes());
     let parts = |text: &str| text.split('_').map(str::to_owned).collect::<Vec<_>>();
     let shared = parts(name)
         .iter()
-        .any(|part| part.len() > 2 && parts(known).contains(part));
-    let is_prefix = known.starts_with(name) || name.starts_with(known);
+        .any(|part| part.len() > 2 && parts(candidate).contains(part));
+    let is_prefix = candidate.starts_with(name) || name.starts_with(candidate);
     match edit_distance <= 1 + name.len() / 5 {
         true => Some(edit_distance),
         false => (shared || is_prefix).then_some(NAME_BYTES_MAX + edit_distance),
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn only_similar_names_are_suggested() {
-        let known = crate::expr::function_names;
+        let names = crate::expr::function_names;
         for (name, expected) in [
             ("LOWERCASE", &["LOWER"][..]),
             ("SUBSTRNG", &["SUBSTRING"]),
@@ -113,12 +113,12 @@ mod tests {
             ("SOUNDEX", &[]),
         ] {
             assert_eq!(
-                functions(name, known()).iter().take(1).copied().collect::<Vec<_>>(),
+                functions(name, names()).iter().take(1).copied().collect::<Vec<_>>(),
                 expected,
                 "{name}"
             );
         }
-        assert!(functions("REGEXP", known()).len() <= SUGGESTIONS_MAX);
-        assert!(functions(&"A".repeat(1 << 20), known()).is_empty());
+        assert!(functions("REGEXP", names()).len() <= SUGGESTIONS_MAX);
+        assert!(functions(&"A".repeat(1 << 20), names()).is_empty());
     }
 }

@@ -22,7 +22,8 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
         return Some(right.clone());
     }
     // A DATE coerces to the TIMESTAMP of its midnight.
-    let is_date_and_timestamp = |one: &DataType, other: &DataType| *one == DataType::Date32 && *other == EVENT_TIME;
+    let is_date_and_timestamp =
+        |date: &DataType, timestamp: &DataType| *date == DataType::Date32 && *timestamp == EVENT_TIME;
     if is_date_and_timestamp(left, right) || is_date_and_timestamp(right, left) {
         return Some(EVENT_TIME);
     }
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_the_larger_type_in_common_and_others_none() {
+    fn numeric_types_coerce_to_the_wider_one() {
         use DataType::{Boolean, Decimal128, Float64, Int32, Int64, Null, Utf8};
         for (left, right, common) in [
             (Int32, Int64, Some(Int64)),

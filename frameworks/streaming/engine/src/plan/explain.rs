@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_shown_from_its_sinks_to_its_sources_and_what_is_shared_once() {
+    fn explain_starts_at_sinks_and_shows_shared_nodes_once() {
         let bid = schema(&[
             ("auction", DataType::Int64),
             ("extra", DataType::Utf8),

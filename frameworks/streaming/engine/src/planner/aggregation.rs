@@ -10,11 +10,11 @@ use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{
     AGGREGATES, Bounds, NUMBER, OVERS, Relation, Shape, WINDOW_START, Windows, last_millisecond, uses, window_end,
-    window_start,
+    window_fields, window_start,
 };
 use super::select::is_sort_column;
 use super::volatile::equals_ignoring_identity;
-use crate::batch::{DataType, EVENT_TIME, Field, Schema};
+use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Aggregate, Kind, Window};
 
@@ -243,7 +243,7 @@ impl Planner {
         let mut fields: Vec<Field> = key_fields.collect();
         let bounds = fields.len();
         if windowed.is_ok() {
-            fields.extend(["window_start", "window_end"].map(|name| Field::new(name, EVENT_TIME, false)));
+            fields.extend(window_fields());
         }
         let first = fields.len();
         fields.extend(

@@ -11,9 +11,11 @@ use super::column_pruning::trim;
 use super::column_type::is_storable;
 use super::error::PlanError;
 use super::parse::{Declaration, Setting, Statement, find, validated_name};
-use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_millisecond};
+use super::relation::{
+    Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, append_fields, is_last_millisecond, window_fields,
+};
 use super::{flink_options, version};
-use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
+use crate::batch::{Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, type_name};
 use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
@@ -441,9 +443,7 @@ impl Planner {
         }
         let schema = self.schema(relation.node);
         let (start, end) = (schema.fields().len(), schema.fields().len() + 1);
-        let mut fields: Vec<_> = schema.fields().iter().cloned().collect();
-        fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
-        let schema = Arc::new(Schema::new(fields));
+        let schema = append_fields(&schema, window_fields());
         let event_time = self.nodes[relation.node].event_time;
         let kind = Kind::Assign(pending.window);
         relation.node = self.push(

@@ -1,16 +1,14 @@
 //! Variable-length windows: CUMULATE, and calendar windows in a time zone.
 
-use std::sync::Arc;
-
 use sqlparser::ast::{Expr as Ast, FunctionArg, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
 use super::literal::{Length, interval_length};
-use super::relation::{Bounds, Relation, Shape, Windows};
+use super::relation::{Bounds, Relation, Shape, Windows, append_fields};
 use super::window::{STEPS_MAX, WindowArguments, time_column};
-use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::batch::{EVENT_TIME, Field};
 use crate::expr::{CallError, Expr, Unit, Value, Zone};
 use crate::plan::Kind;
 
@@ -46,13 +44,8 @@ impl Planner {
             }
             let (start, ends) = time.cumulate_windows(size_ms, step_ms);
             let (node, indices) = self.materialize(relation.node, &[start, ends], scope)?;
-            let mut fields: Vec<_> = self.schema(node).fields().iter().cloned().collect();
-            fields.push(Arc::new(Field::new("window_end", EVENT_TIME, true)));
-            let (end, schema, event_time) = (
-                fields.len() - 1,
-                Arc::new(Schema::new(fields)),
-                self.nodes[node].event_time,
-            );
+            let schema = append_fields(&self.schema(node), [Field::new("window_end", EVENT_TIME, true)]);
+            let (end, event_time) = (schema.fields().len() - 1, self.nodes[node].event_time);
             let kind = Kind::Unnest {
                 column: indices[1],
                 kept: (0..end).collect(),

@@ -1,6 +1,8 @@
 //! Changelog planning: decides which nodes emit updates and retractions, and rejects the script unless all downstream
 //! nodes and sinks accept them.
 //!
+//! The old plan is translated node by node to a new one; a parameter `old` is an index into the old plan.
+//!
 //! A node over bounded sources emits its rows once, at the end, unless a sink asks for every change.
 
 mod upserts;

@@ -11,7 +11,7 @@ use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
 use super::column_type::{data_type, is_storable};
 use super::error::{AtPosition, PlanError};
 use super::parse::{ColumnKind, Declaration, Setting, find, validated_name};
-use super::relation::{Column, Relation, Windows};
+use super::relation::{Column, Relation, Windows, append_fields};
 use super::{flink_options, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, type_name};
@@ -84,13 +84,8 @@ impl Planner {
             let time = all_columns[index].expr.clone();
             let column = time.as_column().unwrap_or_else(|| {
                 // A computed event time is evaluated in the source, which generates the watermarks.
-                let mut fields: Vec<_> = output.fields().iter().cloned().collect();
-                fields.push(Arc::new(Field::new(
-                    &all_columns[index].name,
-                    EVENT_TIME,
-                    time.nullable(),
-                )));
-                output = Arc::new(Schema::new(fields));
+                let field = Field::new(&all_columns[index].name, EVENT_TIME, time.nullable());
+                output = append_fields(&output, [field]);
                 spec.computed.push((all_columns[index].name.clone(), time.clone()));
                 let column = output.fields().len() - 1;
                 for other in &mut all_columns {

@@ -9,13 +9,14 @@ use super::decorrelation::{self, Usage};
 use super::error::{AtPosition, PlanError};
 use super::join::Joined;
 use super::join_order::{Constraint, FromItem};
-use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, append_fields, uses, window_end, window_start};
 use super::scalar_subquery::find_subqueries;
 use super::select::{Ctes, row_number_limit, unquoted_name};
 use super::table_factor::{Alias, Rows, TableRef, join_kind_and_constraint};
 use super::unnest::UnnestClause;
 use super::volatile::is_volatile;
 use super::{relation, subquery_predicate, window};
+use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Descending, JoinKind, Kind};
 
@@ -353,10 +354,7 @@ impl Planner {
             .any(|column| uses(&column.expr, |column| column == NUMBER));
         let mut schema = self.schema(input);
         if number {
-            let mut fields: Vec<_> = schema.fields().iter().cloned().collect();
-            let field = crate::batch::Field::new("row_number", crate::batch::DataType::Int64, false);
-            fields.push(std::sync::Arc::new(field));
-            schema = std::sync::Arc::new(crate::batch::Schema::new(fields));
+            schema = append_fields(&schema, [Field::new("row_number", DataType::Int64, false)]);
         }
         let kind = Kind::TopN {
             partition: partition.to_vec(),

@@ -5,7 +5,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
 use super::error::{PlanError, listed};
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use crate::expr::{Expr, Function, Value};
 use crate::plan::{Descending, Window};
 
@@ -172,6 +172,16 @@ impl Relation {
 /// Replaces each column reference by the expression at its index in `columns`.
 pub(super) fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
     expr.transform(&mut |subexpr| columns.get(subexpr.as_column()?).cloned())
+}
+
+pub(super) fn window_fields() -> [Field; 2] {
+    ["window_start", "window_end"].map(|name| Field::new(name, EVENT_TIME, false))
+}
+
+/// Returns a schema with further fields at its end.
+pub(super) fn append_fields(schema: &Schema, extra: impl IntoIterator<Item = Field>) -> SchemaRef {
+    let existing = schema.fields().iter().map(|field| Field::clone(field));
+    SchemaRef::new(Schema::new(existing.chain(extra).collect::<Vec<_>>()))
 }
 
 pub(super) fn window_start() -> Expr {

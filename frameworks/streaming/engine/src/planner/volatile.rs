@@ -5,14 +5,12 @@
 //! - `RAND(n)` and `UUID(n)` carry the call's position in the script, so that only copies of one call are equal.
 //! - `NOW(column)` returns the column. It is still the processing time for windows, OVER and FOR SYSTEM_TIME AS OF.
 
-use std::sync::Arc;
-
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
 use super::error::PlanError;
-use super::relation::{Column, Relation, Windows};
-use crate::batch::{Field, Schema, SchemaRef};
+use super::relation::{Column, Relation, Windows, append_fields};
+use crate::batch::{Field, SchemaRef};
 use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{SourceSpec, Window};
 
@@ -103,9 +101,7 @@ fn stored_reference(call: &Expr, column: Expr) -> Expr {
 pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, columns: &mut [Column]) {
     for call in distinct_calls(columns.iter().map(|column| &column.expr)) {
         let name = call.to_string();
-        let mut fields = output.fields().to_vec();
-        fields.push(Arc::new(Field::new(&name, call.data_type().clone(), call.nullable())));
-        *output = Arc::new(Schema::new(fields));
+        *output = append_fields(output, [Field::new(&name, call.data_type().clone(), call.nullable())]);
         let value = stored_reference(&call, Expr::column(output, output.fields().len() - 1));
         for column in &mut *columns {
             column.expr = column

@@ -58,7 +58,7 @@ pub(super) fn stateful<U>(
     time_requirement: TimeRequirement,
     make: OperatorFactory,
 ) -> Stream<U> {
-    let place = nodes.borrow_mut().add(Node {
+    let step_output = nodes.borrow_mut().add(Node {
         kind,
         name: None,
         inputs,
@@ -70,7 +70,7 @@ pub(super) fn stateful<U>(
             time_requirement,
         },
     });
-    Stream::at(nodes, place)
+    Stream::at(nodes, step_output)
 }
 
 impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {

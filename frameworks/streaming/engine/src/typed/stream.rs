@@ -61,11 +61,11 @@ impl<T: Record> Stream<T> {
     /// Maps each record to a new one.
     pub fn map<U: Record>(self, mut make: impl FnMut(&T) -> U + 'static) -> Stream<U> {
         self.stateless("map", false, |step| {
-            let each = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
+            let apply = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
                 rows.push(&make(row));
                 Ok(())
             };
-            Box::new(Each::new(step, each))
+            Box::new(Each::new(step, apply))
         })
     }
 
@@ -82,11 +82,11 @@ impl<T: Record> Stream<T> {
     /// Maps each record to any number of records: `make` returns an `Option`, a `Vec` or any other iterable.
     pub fn flat_map<U: Record, I: IntoIterator<Item = U>>(self, mut make: impl FnMut(&T) -> I + 'static) -> Stream<U> {
         self.stateless("flat_map", false, |step| {
-            let each = move |row: &T, rows: &mut Rows<U>, output: &mut Output| {
+            let apply = move |row: &T, rows: &mut Rows<U>, output: &mut Output| {
                 make(row).into_iter().for_each(|record| rows.emit(&record, 0, output));
                 Ok(())
             };
-            Box::new(Each::new(step, each))
+            Box::new(Each::new(step, apply))
         })
     }
 
@@ -94,11 +94,11 @@ impl<T: Record> Stream<T> {
     /// letters](super::Flow::dead_letters), with the error as the reason.
     pub fn try_map<U: Record, E: fmt::Display>(self, mut make: impl FnMut(&T) -> Result<U, E> + 'static) -> Stream<U> {
         self.stateless("try_map", true, |step| {
-            let each = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
+            let apply = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
                 rows.push(&make(row).map_err(|error| error.to_string())?);
                 Ok(())
             };
-            Box::new(Each::new(step, each))
+            Box::new(Each::new(step, apply))
         })
     }
 

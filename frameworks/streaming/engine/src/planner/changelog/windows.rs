@@ -1,13 +1,11 @@
 //! Windowed nodes over an unbounded changelog. No watermark closes such a window, so its bounds become ordinary keys of
 //! a node that accepts retractions.
 
-use std::sync::Arc;
-
 use super::ChangelogPlanner;
-use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, Node, Window};
 use crate::planner::builder::all;
+use crate::planner::relation::{append_fields, window_fields};
 
 impl ChangelogPlanner<'_> {
     /// Returns the equivalent node without a window, and its inputs in the new plan. `None` if there is no such node.
@@ -93,12 +91,10 @@ impl ChangelogPlanner<'_> {
     }
 
     fn add_window_assignment(&mut self, aggregate: &Node, window: Window) -> usize {
-        let mut fields = self.plan.nodes[aggregate.inputs[0]].schema.fields().to_vec();
-        fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
         self.add_widening(&Node {
             name: format!("{}.windows", aggregate.name),
             inputs: aggregate.inputs.clone(),
-            schema: Arc::new(Schema::new(fields)),
+            schema: append_fields(&self.plan.nodes[aggregate.inputs[0]].schema, window_fields()),
             event_time: None,
             kind: Kind::Assign(window),
         })

@@ -25,6 +25,14 @@ pub(super) struct Item {
 }
 
 impl Item {
+    fn new(name: String, expr: Expr, span: Span, hidden: bool) -> Item {
+        Item {
+            name,
+            expr,
+            span,
+            hidden,
+        }
+    }
     pub(super) fn column(self) -> Column {
         Column {
             hidden: self.hidden,
@@ -75,12 +83,12 @@ impl SelectList {
         }
         if let Some(qualify) = &select.qualify {
             binder.columns = &columns;
-            items.push(Item {
-                name: QUALIFY.to_owned(),
-                expr: binder.condition(qualify)?,
-                span: qualify.span(),
-                hidden: true,
-            });
+            items.push(Item::new(
+                QUALIFY.to_owned(),
+                binder.condition(qualify)?,
+                qualify.span(),
+                true,
+            ));
             binder.columns = &relation.columns;
         }
         binder.ranking = None;
@@ -122,12 +130,8 @@ impl SelectList {
                 }
                 let existing = self.items.iter().position(|item| item.expr == *subexpr);
                 let index = existing.unwrap_or_else(|| {
-                    self.items.push(Item {
-                        name: unique_name(name, &self.items),
-                        expr: subexpr.clone(),
-                        span,
-                        hidden: false,
-                    });
+                    let name = unique_name(name, &self.items);
+                    self.items.push(Item::new(name, subexpr.clone(), span, false));
                     self.items.len() - 1
                 });
                 // A key is NULL in the sets that leave it out.
@@ -148,12 +152,8 @@ impl SelectList {
         }
         if self.items.is_empty() {
             // A union needs a column.
-            self.items.push(Item {
-                name: "one".to_owned(),
-                expr: Expr::literal(Value::Int(1)),
-                span,
-                hidden: false,
-            });
+            let constant = Expr::literal(Value::Int(1));
+            self.items.push(Item::new("one".to_owned(), constant, span, false));
         }
         outer
     }
@@ -199,14 +199,7 @@ fn bind_sort_keys(
     let all = distinct_on.iter().chain(order.iter().map(|by| &by.expr));
     // A result column takes precedence over an input column of the same name.
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
-    let item = |ast: &Ast| {
-        Ok(Item {
-            name: sort_column_name(ast),
-            expr: binder.bind(ast)?,
-            span: ast.span(),
-            hidden: true,
-        })
-    };
+    let item = |ast: &Ast| Ok(Item::new(sort_column_name(ast), binder.bind(ast)?, ast.span(), true));
     // After DISTINCT, only selected expressions can be sort keys.
     let is_allowed = |item: &Item| {
         select.distinct != Some(Distinct::Distinct) || result.iter().any(|column| column.expr == item.expr)
@@ -248,12 +241,8 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
                 .is_some_and(|name| name.eq_ignore_ascii_case(&unquoted_name(table))),
         };
         let count_before = items.len();
-        items.extend(relation.visible().filter(is_in_table).map(|column| Item {
-            name: column.name.clone(),
-            expr: column.expr.clone(),
-            span,
-            hidden: false,
-        }));
+        let item = |column: &Column| Item::new(column.name.clone(), column.expr.clone(), span, false);
+        items.extend(relation.visible().filter(is_in_table).map(item));
         match items.len() > count_before {
             true => Ok(()),
             false => plan_err!(span, "* matches no columns; check the table name and the FROM clause"),
@@ -288,12 +277,7 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
         };
         let span = ast.span();
         let span = if span == Span::empty() { item.span() } else { span };
-        items.push(Item {
-            name,
-            expr,
-            span,
-            hidden: false,
-        });
+        items.push(Item::new(name, expr, span, false));
     }
     Ok(items)
 }
