@@ -187,16 +187,12 @@ fn check_offers(leader: &LeaderState) -> Result<(), String> {
             ));
         }
     }
-    let by_agent: usize = leader
-        .agents
+    let (agents, frameworks) = (leader.agents.keys(), leader.frameworks.keys());
+    let by_agent = agents.iter().map(|slot| leader.agent_usage[*slot].offers.len());
+    let by_framework = frameworks
         .iter()
-        .map(|(slot, _)| leader.agent_usage[slot].offers.len())
-        .sum();
-    let by_framework: usize = leader
-        .frameworks
-        .iter()
-        .map(|(slot, _)| leader.framework_allocations[slot].offers.len())
-        .sum();
+        .map(|slot| leader.framework_allocations[*slot].offers.len());
+    let (by_agent, by_framework): (usize, usize) = (by_agent.sum(), by_framework.sum());
     if by_agent != leader.offers.len() || by_framework != leader.offers.len() {
         return Err("an ended offer is still listed".to_owned());
     }

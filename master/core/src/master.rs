@@ -279,7 +279,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::FrameworkAway(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),
             Timer::Trust(framework) => offer_hoarding::start_trial(leader, step, framework),
-            Timer::Gang(gang) => gangs::on_deadline(leader, step, gang),
+            Timer::Gang(gang) => gangs::cancel_unplaced(leader, step, gang),
             Timer::GangScan => gangs::request_full_scan(leader),
             Timer::Revocable => revocable::request_scan(leader),
             Timer::Preemption(agent) => revocable::on_deadline(leader, step, agent),

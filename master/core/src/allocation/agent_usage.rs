@@ -13,7 +13,7 @@ use proffer_proto::resources::Resources;
 
 use crate::allocation::{Allocation, revocable};
 use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
-use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
+use crate::state::slots::AgentSlot;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AgentUsage {
@@ -42,32 +42,6 @@ pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &
         usage.has_overlap = has_overlap;
     }
     refresh(allocation, slot);
-}
-
-/// Like `hold`, and charges the resources to the framework role, if any.
-pub(crate) fn hold_for(
-    allocation: &mut Allocation,
-    slot: AgentSlot,
-    framework_role: Option<FrameworkRoleSlot>,
-    resources: &Resources,
-) {
-    if let Some(framework_role) = framework_role {
-        allocation.allocator.charge(framework_role, resources);
-    }
-    hold(allocation, slot, resources);
-}
-
-/// Reverses `hold_for`.
-pub(crate) fn release_for(
-    allocation: &mut Allocation,
-    slot: AgentSlot,
-    framework_role: Option<FrameworkRoleSlot>,
-    resources: &Resources,
-) {
-    if let Some(framework_role) = framework_role {
-        allocation.allocator.credit(framework_role, resources);
-    }
-    release(allocation, slot, resources);
 }
 
 /// Updates the agent's free resources in the allocator.

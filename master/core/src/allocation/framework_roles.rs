@@ -83,11 +83,7 @@ pub(crate) fn get_or_create(allocation: &mut Allocation, slot: FrameworkSlot, ro
 /// Sends the preferences of all the framework's roles to the allocator.
 pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSlot) {
     for (role, framework_role) in &allocation.base.frameworks[slot].framework_roles {
-        let preferences = offer_preferences::build(
-            &allocation.base.frameworks[slot],
-            &allocation.framework_allocations[slot],
-            role,
-        );
+        let preferences = offer_preferences::for_role(allocation, slot, role);
         allocation.allocator.put_framework_role(*framework_role, preferences);
     }
 }
@@ -110,7 +106,11 @@ pub(crate) fn revive(allocation: &mut Allocation, framework_role: FrameworkRoleS
     allocation.allocator.revive(framework_role);
 }
 
-/// Stops charging resources to a framework role although they are not free yet.
+pub(crate) fn charge(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) {
+    allocation.allocator.charge(framework_role, resources);
+}
+
+/// Stops charging resources to a framework role. It does not free them on their agent.
 pub(crate) fn uncharge(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) {
     allocation.allocator.credit(framework_role, resources);
 }

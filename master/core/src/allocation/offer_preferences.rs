@@ -11,8 +11,6 @@ use proffer_proto::v1::{self, scheduler};
 
 use crate::allocation::Allocation;
 use crate::allocation::allocator::{Constraints, OfferPreferences, Quantities};
-use crate::allocation::framework_roles::FrameworkAllocation;
-use crate::state::framework::Framework;
 use crate::state::slots::FrameworkSlot;
 
 /// The validated options of SUBSCRIBE and UPDATE_FRAMEWORK other than `FrameworkInfo`. They are not in the registry,
@@ -68,15 +66,7 @@ pub(crate) fn minimum_offer_size(filters: &v1::OfferFilters) -> Result<Option<Ve
 
 /// Returns the preferences of one role of a framework.
 pub(super) fn for_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) -> OfferPreferences {
-    build(
-        &allocation.frameworks[slot],
-        &allocation.framework_allocations[slot],
-        role,
-    )
-}
-
-/// Like `for_role`, for a framework that is already borrowed.
-pub(super) fn build(framework: &Framework, allocation: &FrameworkAllocation, role: &str) -> OfferPreferences {
+    let (framework, state) = (&allocation.frameworks[slot], &allocation.framework_allocations[slot]);
     let filters = framework.info.offer_filters.get(role);
     OfferPreferences {
         role: role.to_owned(),
@@ -85,7 +75,7 @@ pub(super) fn build(framework: &Framework, allocation: &FrameworkAllocation, rol
         regions: framework.has(Capability::RegionAware),
         revocable: framework.has(Capability::RevocableResources),
         no_refinement: framework.uses_mesos_api() && !framework.has(Capability::ReservationRefinement),
-        constraints: allocation.options.constraints.get(role).cloned(),
-        demand: allocation.demand.as_ref().map(|demand| demand.shapes_for(role)),
+        constraints: state.options.constraints.get(role).cloned(),
+        demand: state.demand.as_ref().map(|demand| demand.shapes_for(role)),
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending:
     }
     match pending {
         Pending::Convert(agent, conversion) => {
-            operations::on_dropped(leader, step, agent, *conversion);
+            operations::on_dropped(leader, step, *conversion);
             agents::on_proposal_dropped(leader, step, agent);
         }
         Pending::Roles(..) => roles::run_deferred(leader, step),

@@ -201,19 +201,12 @@ pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
     if cluster.draining.is_empty() {
         return;
     }
-    for (
-        slot,
-        Draining {
-            shutdown_sent,
-            retry_pending,
-        },
-    ) in cluster.draining.clone()
-    {
+    for (slot, mut draining) in cluster.draining.clone() {
         let Some(agent) = cluster.agents.get(slot) else {
             cluster.draining.remove(&slot);
             continue;
         };
-        if retry_pending || agent.in_flight {
+        if draining.retry_pending || agent.in_flight {
             continue;
         }
         if agent.drain_state.drain.is_some_and(|drain| drain.drained()) {
@@ -226,18 +219,12 @@ pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
             continue;
         };
         if !agent.executors.is_empty() {
-            if !shutdown_sent {
-                agent
-                    .executors
-                    .keys()
-                    .for_each(|key| shut_down_executor(step, connection, key));
-                cluster.draining.insert(
-                    slot,
-                    Draining {
-                        shutdown_sent: true,
-                        retry_pending,
-                    },
-                );
+            if !draining.shutdown_sent {
+                for key in agent.executors.keys() {
+                    shut_down_executor(step, connection, key);
+                }
+                draining.shutdown_sent = true;
+                cluster.draining.insert(slot, draining);
             }
             continue;
         }

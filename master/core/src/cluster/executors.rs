@@ -38,7 +38,10 @@ pub(crate) fn launch(
 }
 
 fn insert(cluster: &mut Cluster, agent: AgentSlot, key: Key, executor: Executor) {
-    agent_usage::hold_for(cluster, agent, executor.framework_role, &executor.resources);
+    if let Some(framework_role) = executor.framework_role {
+        framework_roles::charge(cluster, framework_role, &executor.resources);
+    }
+    agent_usage::hold(cluster, agent, &executor.resources);
     cluster.agents[agent].executors.insert(key, executor);
 }
 
@@ -46,7 +49,10 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     let Some(executor) = cluster.agents[agent].executors.remove(key) else {
         return;
     };
-    agent_usage::release_for(cluster, agent, executor.framework_role, &executor.resources);
+    if let Some(framework_role) = executor.framework_role {
+        framework_roles::uncharge(cluster, framework_role, &executor.resources);
+    }
+    agent_usage::release(cluster, agent, &executor.resources);
 }
 
 pub(crate) fn on_exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {

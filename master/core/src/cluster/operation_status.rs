@@ -230,44 +230,33 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
 /// Handles RECONCILE_OPERATIONS for the named operations, or for all if none is named.
 pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: FrameworkSlot, call: &ReconcileOperations) {
     let id = &cluster.frameworks[framework].id;
-    let committed = |agent: &Agent, wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
-        let operations = agent.layout.operations.iter();
-        let owned = operations.filter(|operation| {
-            operation.framework_id == *id && wanted.is_none_or(|wanted| operation.info.id.as_ref() == Some(wanted))
-        });
-        owned.map(|operation| status(agent, operation)).collect()
-    };
-    let on_all_agents = |wanted| {
-        cluster
-            .agents
-            .iter()
-            .flat_map(move |(_, agent)| committed(agent, wanted))
-    };
-    let uncommitted = |wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
-        let parked = cluster.parked.values().filter(|parked| parked.is_owned_by(framework));
-        let operations = parked.flat_map(|parked| parked.operations.iter().map(|id| (parked.agent, id)));
-        operations
-            .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == *id))
-            .map(|(agent, id)| {
-                new_status(
-                    id,
-                    OperationState::OperationPending,
-                    Some(cluster.agents[agent].id.clone()),
-                )
-            })
-            .collect()
+    // Returns the statuses of the framework's operations with this id, or of all of them.
+    let find = |wanted: Option<&v1::OperationId>| {
+        let mut found = Vec::new();
+        for agent in cluster.agents.values() {
+            for operation in &agent.layout.operations {
+                if operation.framework_id == *id && (wanted.is_none() || operation.info.id.as_ref() == wanted) {
+                    found.push(status(agent, operation));
+                }
+            }
+        }
+        for parked in cluster.parked.values().filter(|parked| parked.is_owned_by(framework)) {
+            let agent_id = &cluster.agents[parked.agent].id;
+            let ids = parked
+                .operations
+                .iter()
+                .filter(|id| wanted.is_none_or(|wanted| wanted == *id));
+            found.extend(ids.map(|id| new_status(id, OperationState::OperationPending, Some(agent_id.clone()))));
+        }
+        found
     };
     let mut statuses = Vec::new();
     if call.operations.is_empty() {
-        statuses.extend(on_all_agents(None));
-        statuses.extend(uncommitted(None));
+        statuses = find(None);
     }
     for requested in &call.operations {
-        let wanted = Some(&requested.operation_id);
-        let previous = statuses.len();
-        statuses.extend(on_all_agents(wanted));
-        statuses.extend(uncommitted(wanted));
-        if statuses.len() == previous {
+        let found = find(Some(&requested.operation_id));
+        if found.is_empty() {
             let gone = requested
                 .agent_id
                 .as_ref()
@@ -279,6 +268,7 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
             };
             statuses.push(new_status(&requested.operation_id, state, requested.agent_id.clone()));
         }
+        statuses.extend(found);
     }
     for status in statuses {
         send::event(cluster, step, framework, scheduler_events::operation(status));
@@ -296,27 +286,19 @@ pub(crate) fn is_used(cluster: &Cluster, framework: FrameworkSlot, id: &v1::Oper
 
 /// Returns all operations, for the operator API.
 pub(crate) fn list(allocation: &Allocation) -> Vec<v1::Operation> {
-    let agent_operations = |agent: &Agent| -> Vec<v1::Operation> {
-        let operations = agent.layout.operations.iter();
-        operations
-            .map(|operation| {
-                let status = status(agent, operation);
-                v1::Operation {
-                    framework_id: Some(operation.framework_id.clone()),
-                    agent_id: Some(agent.id.clone()),
-                    info: operation.info.clone(),
-                    latest_status: status.clone(),
-                    statuses: vec![status],
-                    uuid: v1::Uuid {
-                        value: operation.uuid.to_vec(),
-                    },
-                }
-            })
-            .collect()
-    };
-    allocation
-        .agents
-        .iter()
-        .flat_map(|(_, agent)| agent_operations(agent))
-        .collect()
+    let mut operations = Vec::new();
+    for agent in allocation.agents.values() {
+        for operation in &agent.layout.operations {
+            let (status, value) = (status(agent, operation), operation.uuid.to_vec());
+            operations.push(v1::Operation {
+                framework_id: Some(operation.framework_id.clone()),
+                agent_id: Some(agent.id.clone()),
+                info: operation.info.clone(),
+                latest_status: status.clone(),
+                statuses: vec![status],
+                uuid: v1::Uuid { value },
+            });
+        }
+    }
+    operations
 }

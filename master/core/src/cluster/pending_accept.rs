@@ -60,15 +60,30 @@ impl PendingAccept {
     pub(crate) fn ids(&self) -> Vec<v1::OperationId> {
         self.operations.iter().filter_map(|(_, next)| next.id.clone()).collect()
     }
+
+    /// Reports an operation of this call that was not applied.
+    pub(crate) fn report(
+        &self,
+        cluster: &Cluster,
+        step: &mut Step<'_>,
+        operation: &Operation,
+        state: OperationState,
+        message: &str,
+    ) {
+        let (framework, agent) = (self.launcher.framework, Some(self.launcher.agent));
+        operation_status::report_not_applied(cluster, step, framework, agent, operation, state, message.to_owned());
+    }
 }
+
+pub(crate) const AGENT_DISCONNECTED: &str = "the agent disconnected while the call was waiting";
 
 /// Drops the remaining tasks and operations of an ACCEPT.
 pub(crate) fn abandon(cluster: &Cluster, step: &mut Step<'_>, pending_accept: &PendingAccept, message: &str) {
-    let (slot, agent) = (pending_accept.launcher.framework, pending_accept.launcher.agent);
+    let slot = pending_accept.launcher.framework;
     for (_, operation) in &pending_accept.operations {
         let (reason, state) = (Reason::AgentDisconnected, OperationState::OperationDropped);
         drop_tasks(cluster, step, slot, std::slice::from_ref(operation), reason, message);
-        operation_status::report_not_applied(cluster, step, slot, Some(agent), operation, state, message.to_owned());
+        pending_accept.report(cluster, step, operation, state, message);
     }
 }
 
@@ -114,12 +129,7 @@ pub(crate) fn abandon_queued(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
         match deferred {
             Deferred::Continue(Continuation::Accept(parked, mut pending_accept)) => {
                 if release(cluster, parked, &mut pending_accept) {
-                    abandon(
-                        cluster,
-                        step,
-                        &pending_accept,
-                        "the agent disconnected while the call was waiting",
-                    );
+                    abandon(cluster, step, &pending_accept, AGENT_DISCONNECTED);
                 }
             }
             other => cluster.agent_queues.push(slot, other),

@@ -139,7 +139,7 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
         Proposal::SetDeadline(framework) | Proposal::Remove(framework, _) => {
             frameworks::on_proposal_dropped(cluster, step, framework);
         }
-        Proposal::SetMaintenance(_) => maintenance::on_dropped(cluster, step),
+        Proposal::SetMaintenance(_) => maintenance::run_deferred(cluster, step),
         Proposal::NoFollowUp => {}
     }
 }

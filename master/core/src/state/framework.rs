@@ -16,7 +16,7 @@ use crate::state::time::Timestamp;
 use crate::state::workloads::Workloads;
 
 /// A framework that is in the registry.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Framework {
     pub(crate) id: v1::FrameworkId,
     pub(crate) info: v1::FrameworkInfo,
@@ -59,6 +59,12 @@ pub(crate) enum Phase {
     },
 }
 
+impl Default for Phase {
+    fn default() -> Self {
+        Phase::Away { recovered: false }
+    }
+}
+
 /// One role of one framework.
 #[derive(Debug, Clone)]
 pub(crate) struct FrameworkRole {
@@ -80,21 +86,8 @@ impl Framework {
             id,
             info,
             phase: Phase::Away { recovered },
-            caller: None,
-            dialect: Dialect::default(),
-            removing: false,
-            in_flight: false,
-            framework_roles: BTreeMap::new(),
-            tasks: TaskIndex::default(),
-            completed: CompletedTasks::default(),
-            is_lagging: false,
             registered,
-            reregistered: None,
-            disconnected_at: Timestamp::default(),
-            absence_recorded: false,
-            reports_idle_at: Timestamp::default(),
-            workloads: Arc::default(),
-            takes_requests: false,
+            ..Framework::default()
         }
     }
 

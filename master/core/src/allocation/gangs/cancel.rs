@@ -9,12 +9,8 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-pub(crate) fn on_deadline(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
-    cancel_unplaced(allocation, step, number);
-}
-
 /// Cancels the gang for lack of capacity.
-pub(super) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
+pub(crate) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let Some(gang) = allocation.gangs.waiting.get(&number) else {
         return;
     };

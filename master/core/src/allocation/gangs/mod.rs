@@ -34,7 +34,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 pub(crate) use backfill::{BackfillLease, check_backfill_task};
-pub(crate) use cancel::{cancel_for_framework, kill_member, leave_roles, on_deadline};
+pub(crate) use cancel::{cancel_for_framework, cancel_unplaced, kill_member, leave_roles};
 pub(crate) use placement::leave_agent;
 pub(crate) use schedule::{request_full_scan, review};
 pub(crate) use startup::{forget_framework, task_state_changed};

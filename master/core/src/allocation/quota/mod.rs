@@ -44,19 +44,19 @@ impl RecoveredCapacity {
 
 /// Loads quotas and weights from the registry after an election.
 pub(crate) fn recover(allocation: &mut Allocation, step: &mut Step<'_>) {
-    let mut recovered_capacity = RecoveredCapacity::default();
+    let mut recovered = RecoveredCapacity::default();
     for (slot, agent) in allocation.agents.iter() {
         if agent.phase == Phase::Recovered {
             let amounts = usage::plain(&agent.total);
             for (name, amount) in &amounts {
-                let sum = recovered_capacity.sum.entry(name.clone()).or_default();
+                let sum = recovered.sum.entry(name.clone()).or_default();
                 *sum = sum.saturating_add(*amount);
             }
-            recovered_capacity.agents.insert(slot, amounts);
+            recovered.agents.insert(slot, amounts);
         }
     }
-    recovered_capacity.subtracted = recovered_capacity.sum.clone();
-    allocation.recovered_capacity = recovered_capacity;
+    recovered.subtracted = recovered.sum.clone();
+    allocation.recovered_capacity = recovered;
     for weight in step.registry.roles.weights() {
         allocation.allocator.set_weight(&weight.role, Some(weight.thousandths));
     }
@@ -67,14 +67,14 @@ pub(crate) fn recover(allocation: &mut Allocation, step: &mut Step<'_>) {
 
 /// Records that an agent has reregistered or is lost.
 pub(crate) fn agent_resolved(allocation: &mut Allocation, slot: AgentSlot) {
-    let recovered_capacity = &mut allocation.recovered_capacity;
-    for (name, amount) in recovered_capacity.agents.remove(&slot).into_iter().flatten() {
-        if let Some(sum) = recovered_capacity.sum.get_mut(&name) {
+    let recovered = &mut allocation.recovered_capacity;
+    for (name, amount) in recovered.agents.remove(&slot).into_iter().flatten() {
+        if let Some(sum) = recovered.sum.get_mut(&name) {
             *sum = sum.saturating_sub(amount);
         }
     }
-    if recovered_capacity.agents.is_empty() {
-        recovered_capacity.sum.clear();
+    if recovered.agents.is_empty() {
+        recovered.sum.clear();
     }
 }
 
@@ -110,9 +110,9 @@ pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &st
 }
 
 fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
-    let recovered_capacity = &allocation.recovered_capacity.subtracted;
+    let recovered = &allocation.recovered_capacity.subtracted;
     let limit = |(name, limit): (&String, &u64)| {
-        let unaccounted = recovered_capacity.get(name).copied().unwrap_or_default();
+        let unaccounted = recovered.get(name).copied().unwrap_or_default();
         (
             name.clone(),
             Scalar::from_thousandths(limit.saturating_sub(unaccounted)),

@@ -112,12 +112,7 @@ pub(crate) fn accept(
 /// Runs the remaining operations of an ACCEPT, whose resources are free, until one has to wait.
 pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
     if leader.agents[pending_accept.launcher.agent].connection().is_none() {
-        return pending_accept::abandon(
-            leader,
-            step,
-            &pending_accept,
-            "the agent disconnected while the call was waiting",
-        );
+        return pending_accept::abandon(leader, step, &pending_accept, pending_accept::AGENT_DISCONNECTED);
     }
     while let Some((index, operation)) = pending_accept.operations.pop_front() {
         if operations::is_conversion(&operation) {

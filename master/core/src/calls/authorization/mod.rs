@@ -188,31 +188,20 @@ fn affected_roles(call: &Call) -> Vec<String> {
     };
     let roles_in = |resources: &[Resource]| [reserved(resources), legacy_roles(resources)].concat();
     let mut roles = Vec::new();
-    if let Some(update) = &call.update_quota {
-        roles.extend(update.quota_configs.iter().map(|config| config.role.clone()));
-    }
-    if let Some(set) = &call.set_quota {
-        roles.push(set.quota_request.role().to_owned());
-    }
-    if let Some(remove) = &call.remove_quota {
-        roles.push(remove.role.clone());
-    }
-    if let Some(update) = &call.update_weights {
-        roles.extend(update.weight_infos.iter().map(|weight| weight.role().to_owned()));
-    }
-    if let Some(reserve) = &call.reserve_resources {
-        roles.extend(roles_in(&reserve.resources));
-        roles.extend(roles_in(&reserve.source));
-    }
-    if let Some(unreserve) = &call.unreserve_resources {
-        roles.extend(roles_in(&unreserve.resources));
-    }
-    if let Some(create) = &call.create_volumes {
-        roles.extend(roles_in(&create.volumes));
-    }
-    if let Some(destroy) = &call.destroy_volumes {
-        roles.extend(roles_in(&destroy.volumes));
-    }
+    let configs = call.update_quota.iter().flat_map(|update| &update.quota_configs);
+    roles.extend(configs.map(|config| config.role.clone()));
+    roles.extend(call.set_quota.iter().map(|set| set.quota_request.role().to_owned()));
+    roles.extend(call.remove_quota.iter().map(|remove| remove.role.clone()));
+    let weights = call.update_weights.iter().flat_map(|update| &update.weight_infos);
+    roles.extend(weights.map(|weight| weight.role().to_owned()));
+    let lists = [
+        call.reserve_resources.as_ref().map(|reserve| &reserve.resources),
+        call.reserve_resources.as_ref().map(|reserve| &reserve.source),
+        call.unreserve_resources.as_ref().map(|unreserve| &unreserve.resources),
+        call.create_volumes.as_ref().map(|create| &create.volumes),
+        call.destroy_volumes.as_ref().map(|destroy| &destroy.volumes),
+    ];
+    roles.extend(lists.into_iter().flatten().flat_map(|list| roles_in(list)));
     if let Some(grow) = &call.grow_volume {
         roles.extend(roles_in(&[grow.volume.clone(), grow.addition.clone()]));
     }

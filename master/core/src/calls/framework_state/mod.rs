@@ -63,13 +63,25 @@ pub(crate) fn call(
         Ok(checked) => checked,
         Err(rejection) => return step.effects.answer(request, Answer::Rejected(rejection)),
     };
+    let to_write = |namespace, key, value, expected_version| registry::WriteState {
+        namespace,
+        key,
+        value,
+        expected_version,
+    };
     match body {
         call::Body::Get(get) => read::enqueue(leader, step, read::Read::Get(request, namespace, get)),
         call::Body::List(list) => {
             read::enqueue(leader, step, read::Read::List(request, caller.clone(), namespace, list))
         }
-        call::Body::Put(put) => write::put(leader, step, request, namespace, put),
-        call::Body::Delete(delete) => write::delete(leader, step, request, namespace, delete),
+        call::Body::Put(put) => {
+            let change = to_write(namespace, put.key, Some(put.value), put.expected_version);
+            write::propose_write(leader, step, request, change);
+        }
+        call::Body::Delete(delete) => {
+            let change = to_write(namespace, delete.key, None, delete.expected_version);
+            write::propose_write(leader, step, request, change);
+        }
     }
 }
 

@@ -63,39 +63,7 @@ impl PendingWrites {
     }
 }
 
-pub(super) fn put(
-    leader: &mut LeaderState,
-    step: &mut Step<'_>,
-    request: RequestId,
-    namespace: String,
-    put: wire::Put,
-) {
-    let write = WriteState {
-        namespace,
-        key: put.key,
-        value: Some(put.value),
-        expected_version: put.expected_version,
-    };
-    propose_write(leader, step, request, write);
-}
-
-pub(super) fn delete(
-    leader: &mut LeaderState,
-    step: &mut Step<'_>,
-    request: RequestId,
-    namespace: String,
-    delete: wire::Delete,
-) {
-    let write = WriteState {
-        namespace,
-        key: delete.key,
-        value: None,
-        expected_version: delete.expected_version,
-    };
-    propose_write(leader, step, request, write);
-}
-
-fn propose_write(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
+pub(super) fn propose_write(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
     if let Err(reason) = feature_level::check(step, "writing framework state") {
         return step.effects.answer(request, Answer::Refused(reason));
     }

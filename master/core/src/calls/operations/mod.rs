@@ -104,8 +104,7 @@ pub(crate) fn propose_conversions(
             }
             Err(rejection) => {
                 let message = rejection.within(format!("accept.operations[{index}]")).to_string();
-                let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationError);
-                operation_status::report_not_applied(leader, step, framework, Some(slot), &operation, state, message);
+                pending_accept.report(leader, step, &operation, OperationState::OperationError, &message);
             }
         }
     }
@@ -114,9 +113,8 @@ pub(crate) fn propose_conversions(
         resource_layout::apply_conversions(&leader.agents[slot], step, &all).filter(|_| !batch.is_empty())
     else {
         for operation in &batch {
-            let message = "the agent's recorded layout does not contain the operation's resources".to_owned();
-            let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
-            operation_status::report_not_applied(leader, step, framework, Some(slot), operation, state, message);
+            let message = "the agent's recorded layout does not contain the operation's resources";
+            pending_accept.report(leader, step, operation, OperationState::OperationDropped, message);
         }
         return Some(pending_accept);
     };
@@ -258,7 +256,7 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
 }
 
 /// Handles a dropped layout, which changes nothing. The caller responds to the request and resumes the agent's queue.
-pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, pending: PendingConversion) {
+pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: PendingConversion) {
     match pending {
         PendingConversion::Accept {
             parked,
@@ -269,16 +267,7 @@ pub(crate) fn on_dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Ag
             if pending_accept::release(leader, parked, &mut pending_accept) {
                 let message = "the masters failed to commit the operation";
                 for operation in &batch {
-                    let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
-                    operation_status::report_not_applied(
-                        leader,
-                        step,
-                        framework,
-                        Some(slot),
-                        operation,
-                        state,
-                        message.to_owned(),
-                    );
+                    pending_accept.report(leader, step, operation, OperationState::OperationDropped, message);
                 }
                 pending_accept::abandon(leader, step, &pending_accept, message);
             }

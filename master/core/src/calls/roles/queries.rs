@@ -15,9 +15,7 @@ use crate::state::registry::Roles;
 use crate::state::slots::FrameworkRoleSlot;
 
 fn amounts_to_wire(amounts: &BTreeMap<String, u64>) -> BTreeMap<String, value::Scalar> {
-    let scalar = |amount: u64| value::Scalar {
-        value: Scalar::from_thousandths(amount).as_f64(),
-    };
+    let scalar = |amount: u64| value::Scalar::from(Scalar::from_thousandths(amount));
     amounts
         .iter()
         .map(|(name, amount)| (name.clone(), scalar(*amount)))
@@ -64,9 +62,7 @@ fn to_legacy_info(quota: &wire::Quota) -> QuotaInfo {
     let guarantee = |(name, amount): (&String, &u64)| v1::Resource {
         name: name.clone(),
         r#type: value::Type::Scalar as i32,
-        scalar: Some(value::Scalar {
-            value: Scalar::from_thousandths(*amount).as_f64(),
-        }),
+        scalar: Some(Scalar::from_thousandths(*amount).into()),
         ..v1::Resource::default()
     };
     QuotaInfo {

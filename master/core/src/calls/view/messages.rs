@@ -125,7 +125,7 @@ fn usage_resources(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [R
 fn build_framework(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
     let framework = &allocation.frameworks[slot];
     let usage = RoleUsage::for_framework(allocation, slot, framework, held);
-    let framework_allocation = &allocation.framework_allocations[slot];
+    let state = &allocation.framework_allocations[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {
         framework_info: framework.info.clone(),
@@ -134,14 +134,14 @@ fn build_framework(allocation: &Allocation, slot: FrameworkSlot, held: Resources
         recovered: framework.phase == framework::Phase::Away { recovered: true },
         registered_time: Some(framework.registered.to_wire()),
         reregistered_time: framework.reregistered.map(Timestamp::to_wire),
-        offers: framework_allocation
+        offers: state
             .offers
             .iter()
             .map(|number| offers::to_wire(allocation, *number, &allocation.offers[number]))
             .collect(),
         allocated_resources: usage.allocated.to_wire(),
         offered_resources: usage.offered.to_wire(),
-        offer_constraints: framework_allocation.options.raw_constraints.clone(),
+        offer_constraints: state.options.raw_constraints.clone(),
         takes_requests: framework.takes_requests.then_some(true),
         ..get_frameworks::Framework::default()
     }

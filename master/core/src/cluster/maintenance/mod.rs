@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use proffer_proto::registry as wire;
 
 pub(crate) use machines::display_name;
-pub(crate) use schedule::{MaintenanceRequest, handle_request, on_committed, on_dropped, status};
+pub(crate) use schedule::{MaintenanceRequest, handle_request, on_committed, run_deferred, status};
 
 use crate::allocation::evacuation;
 use crate::cluster::{Cluster, agents};

@@ -173,17 +173,12 @@ pub(super) fn window_of(plan: &wire::Maintenance, hostname: &str, address: &str)
 
 pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, request: RequestId) {
     step.effects.answer(request, Answer::Accepted);
-    cluster.maintenance.in_flight = false;
     apply_to_all_agents(cluster, step);
     run_deferred(cluster, step);
 }
 
-pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>) {
+pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>) {
     cluster.maintenance.in_flight = false;
-    run_deferred(cluster, step);
-}
-
-fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>) {
     while !cluster.maintenance.in_flight
         && let Some((waiting, request)) = cluster.maintenance.queue.pop_front()
     {

@@ -62,10 +62,7 @@ impl RoleTree {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let had_quota = self.nodes[node]
-            .quota_state
-            .as_ref()
-            .is_some_and(|quota_state| quota_state.set);
+        let had_quota = self.nodes[node].quota_state.as_ref().is_some_and(|state| state.set);
         if quota.is_none() && !had_quota {
             return;
         }
@@ -78,9 +75,9 @@ impl RoleTree {
             node.quota_state.get_or_insert_default();
         });
         let set = quota.is_some();
-        if let Some(quota_state) = &mut self.nodes[node].quota_state {
-            quota_state.set = set;
-            (quota_state.guarantees, quota_state.limits) = quota.unwrap_or_default();
+        if let Some(state) = &mut self.nodes[node].quota_state {
+            state.set = set;
+            (state.guarantees, state.limits) = quota.unwrap_or_default();
         }
         self.consumed_changed(node, true);
         self.relax_limit(node);
@@ -118,10 +115,7 @@ impl RoleTree {
 
     /// Returns the headroom: the amounts that must stay free to meet every guarantee.
     pub(crate) fn required(&self) -> Option<&ResourceVector> {
-        self.nodes[self.root]
-            .quota_state
-            .as_ref()
-            .map(|quota_state| &quota_state.need)
+        self.nodes[self.root].quota_state.as_ref().map(|state| &state.need)
     }
 
     /// Returns the active framework roles under an unmet guarantee.
@@ -137,11 +131,9 @@ impl RoleTree {
     /// Returns the unmet guarantees that the framework role is entitled to.
     pub(crate) fn entitled(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
         let mut entitled = ResourceVector::default();
-        for quota_state in self
-            .quota_states(framework_role)
-            .filter(|(_, quota_state)| quota_state.has_own_need)
-        {
-            entitled.add(&quota_state.1.own_need);
+        let states = self.quota_states(framework_role);
+        for (_, state) in states.filter(|(_, state)| state.has_own_need) {
+            entitled.add(&state.own_need);
         }
         entitled
     }
@@ -149,14 +141,14 @@ impl RoleTree {
     /// Returns true if the framework role's role or an ancestor has a guarantee for this resource kind.
     pub(crate) fn is_guaranteed(&self, framework_role: FrameworkRoleSlot, kind: usize) -> bool {
         self.quota_states(framework_role)
-            .any(|(_, quota_state)| quota_state.guarantees.get(kind) > 0)
+            .any(|(_, state)| state.guarantees.get(kind) > 0)
     }
 
     /// Returns the room under the framework role's limits, for the first `kinds` resource kinds.
     pub(crate) fn remaining_limit(&self, framework_role: FrameworkRoleSlot, kinds: usize) -> ResourceVector {
         let mut remaining = ResourceVector::filled(kinds, u64::MAX);
-        for (node, quota_state) in self.quota_states(framework_role) {
-            for (kind, limit) in &quota_state.limits {
+        for (node, state) in self.quota_states(framework_role) {
+            for (kind, limit) in &state.limits {
                 let amount = remaining.at(*kind);
                 *amount = (*amount).min(limit.saturating_sub(node.consumed.get(*kind)));
             }
@@ -166,21 +158,16 @@ impl RoleTree {
 
     /// Returns the role on the path whose limit leaves the least of a resource kind. A tie goes to the outermost role.
     pub(crate) fn tightest_limit(&self, framework_role: FrameworkRoleSlot, kind: usize) -> Option<String> {
-        let remaining = |(node, quota_state): &(&Node, &QuotaState)| quota_state.remaining_limit(&node.consumed, kind);
+        let remaining = |(node, state): &(&Node, &QuotaState)| state.remaining_limit(&node.consumed, kind);
         let limited = self
             .quota_states(framework_role)
             .filter(|entry| remaining(entry).is_some());
         let tightest = limited.min_by_key(|entry| (remaining(entry), entry.0.depth))?;
-        let mut names: Vec<&str> = self.names(tightest.0).collect();
+        let path = self.path(self.leaf(framework_role)?);
+        let ancestors = path.filter(|node| node.depth <= tightest.0.depth);
+        let mut names: Vec<&str> = ancestors.map(|node| node.name.as_str()).collect();
         names.reverse();
         Some(names.join("/"))
-    }
-
-    fn names<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a str> {
-        let parent_of = |node: &&'a Node| node.parent.map(|parent| &self.nodes[parent]);
-        let path = std::iter::successors(Some(node), parent_of);
-        path.take_while(|node| node.parent.is_some())
-            .map(|node| node.name.as_str())
     }
 
     fn quota_states(&self, framework_role: FrameworkRoleSlot) -> impl Iterator<Item = (&Node, &QuotaState)> {
@@ -192,8 +179,8 @@ impl RoleTree {
     pub(crate) fn mark_limited(&mut self, framework_role: FrameworkRoleSlot) {
         let Some(leaf) = self.leaf(framework_role) else { return };
         self.update_path(leaf, |node| {
-            if let Some(quota_state) = node.quota_state.as_deref_mut() {
-                quota_state.limited |= !quota_state.limits.is_empty();
+            if let Some(state) = node.quota_state.as_deref_mut() {
+                state.limited |= !state.limits.is_empty();
             }
         });
     }
@@ -231,26 +218,24 @@ impl RoleTree {
 
     fn recompute(&mut self, slot: NodeSlot, decreased: bool) {
         let node = &mut self.nodes[slot];
-        let Some(quota_state) = node.quota_state.as_deref_mut() else {
+        let Some(state) = node.quota_state.as_deref_mut() else {
             return;
         };
-        let (need, own_need) = quota_state.recompute(&node.consumed);
-        let exhausted = quota_state.is_exhausted(&node.consumed);
-        let should_relax = decreased && (quota_state.limited || quota_state.exhausted);
+        let (need, own_need) = state.recompute(&node.consumed);
+        let exhausted = state.is_exhausted(&node.consumed);
+        let should_relax = decreased && (state.limited || state.exhausted);
         let has_own_need = !own_need.is_zero();
-        let flags_changed = has_own_need != quota_state.has_own_need || exhausted != quota_state.exhausted;
-        self.headroom_grew |= own_need
-            .iter()
-            .any(|(kind, amount)| amount > quota_state.own_need.get(kind));
-        quota_state.has_own_need = has_own_need;
-        quota_state.exhausted = exhausted;
-        quota_state.own_need = own_need;
+        let flags_changed = has_own_need != state.has_own_need || exhausted != state.exhausted;
+        self.headroom_grew |= own_need.iter().any(|(kind, amount)| amount > state.own_need.get(kind));
+        state.has_own_need = has_own_need;
+        state.exhausted = exhausted;
+        state.own_need = own_need;
         let parent = node.parent;
-        if quota_state.need != need {
-            let old_need = std::mem::replace(&mut quota_state.need, need.clone());
-            if let Some(parent_of) = parent.and_then(|parent| self.nodes[parent].quota_state.as_deref_mut()) {
-                parent_of.children_need.add(&need);
-                parent_of.children_need.subtract(&old_need);
+        if state.need != need {
+            let old_need = std::mem::replace(&mut state.need, need.clone());
+            if let Some(parent_state) = parent.and_then(|parent| self.nodes[parent].quota_state.as_deref_mut()) {
+                parent_state.children_need.add(&need);
+                parent_state.children_need.subtract(&old_need);
             }
         }
         if flags_changed {
@@ -266,8 +251,8 @@ impl RoleTree {
     }
 
     fn relax_limit(&mut self, slot: NodeSlot) {
-        if let Some(quota_state) = self.nodes[slot].quota_state.as_deref_mut() {
-            quota_state.limited = false;
+        if let Some(state) = self.nodes[slot].quota_state.as_deref_mut() {
+            state.limited = false;
         }
         let mut framework_roles = std::mem::take(&mut self.relaxed);
         self.collect_active(slot, &mut framework_roles);
@@ -288,23 +273,22 @@ impl RoleTree {
         if self.quotas == 0 {
             return;
         }
-        let any = |predicate: fn(&QuotaState) -> bool| {
-            active
-                && self
-                    .quota_states(framework_role)
-                    .any(|(_, quota_state)| predicate(quota_state))
-        };
-        let (under_guarantee, exhausted) = (
-            any(|quota_state| quota_state.has_own_need),
-            any(|quota_state| quota_state.exhausted),
-        );
+        let (under_guarantee, exhausted) = self.quota_flags(framework_role, active);
         self.under_guarantee.set(framework_role.index(), under_guarantee);
         self.exhausted.set(framework_role.index(), exhausted);
     }
 
+    /// Returns whether an active framework role is under an unmet guarantee, and under an exhausted limit.
+    fn quota_flags(&self, framework_role: FrameworkRoleSlot, active: bool) -> (bool, bool) {
+        let states = self.quota_states(framework_role).filter(|_| active);
+        states.fold((false, false), |(unmet, exhausted), (_, state)| {
+            (unmet || state.has_own_need, exhausted || state.exhausted)
+        })
+    }
+
     pub(super) fn check_quota(&self) -> Result<(), String> {
         for (slot, node) in self.nodes.iter() {
-            let Some(quota_state) = node.quota_state.as_deref() else {
+            let Some(state) = node.quota_state.as_deref() else {
                 continue;
             };
             let mut children_need = ResourceVector::default();
@@ -313,13 +297,13 @@ impl RoleTree {
                     children_need.add(&child.need);
                 }
             }
-            if children_need != quota_state.children_need {
+            if children_need != state.children_need {
                 return Err(format!("the sum of the children's needs of {slot:?} is stale"));
             }
-            if quota_state.recompute(&node.consumed) != (quota_state.need.clone(), quota_state.own_need.clone()) {
+            if state.recompute(&node.consumed) != (state.need.clone(), state.own_need.clone()) {
                 return Err(format!("the unmet guarantee of {slot:?} is stale"));
             }
-            if quota_state.exhausted != quota_state.is_exhausted(&node.consumed) {
+            if state.exhausted != state.is_exhausted(&node.consumed) {
                 return Err(format!("the exhausted flag of {slot:?} is stale"));
             }
         }
@@ -328,16 +312,11 @@ impl RoleTree {
                 continue;
             };
             let active = self.nodes[*leaf].active > 0;
-            let any = |predicate: fn(&QuotaState) -> bool| {
-                active
-                    && self
-                        .quota_states(framework_role)
-                        .any(|(_, quota_state)| predicate(quota_state))
-            };
-            if self.under_guarantee.contains(framework_role.index()) != any(|quota_state| quota_state.has_own_need) {
+            let (under_guarantee, exhausted) = self.quota_flags(framework_role, active);
+            if self.under_guarantee.contains(framework_role.index()) != under_guarantee {
                 return Err(format!("the unmet guarantee flag of {framework_role:?} is stale"));
             }
-            if self.exhausted.contains(framework_role.index()) != any(|quota_state| quota_state.exhausted) {
+            if self.exhausted.contains(framework_role.index()) != exhausted {
                 return Err(format!("the exhausted flag of {framework_role:?} is stale"));
             }
         }
