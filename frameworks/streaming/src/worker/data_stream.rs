@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn a_broken_connection_is_not_end_of_file() {
         let [near, mut far] = pair();
-        let DataStream::Encrypted(near) = is_same_host else {
+        let DataStream::Encrypted(near) = near else {
             unreachable!()
         };
         near.socket.shutdown(Shutdown::Both).unwrap();
