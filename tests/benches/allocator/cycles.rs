@@ -114,7 +114,7 @@ impl Cluster {
                 // Spread evenly, and differently on each agent.
                 if (by * 7 + on * 13) % 1000 < of_thousand {
                     self.allocator
-                        .refuse(claim(by), agent(on), free.clone(), Timestamp(u64::MAX));
+                        .add_filter(claim(by), agent(on), free.clone(), Timestamp(u64::MAX));
                 }
             }
         }

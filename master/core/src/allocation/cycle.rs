@@ -2,7 +2,6 @@
 //!
 //! A policy never offers the resources that it frees. It returns true, and this module offers them.
 
-use crate::allocation::allocator::Decision;
 use crate::allocation::offers::{self, NewOffers};
 use crate::allocation::{Allocation, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
 use crate::state::step::Step;
@@ -49,17 +48,8 @@ fn make_offers(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mu
     let mut decisions = std::mem::take(&mut allocation.decisions);
     allocation.allocator.allocate(&mut decisions);
     for decision in decisions.drain(..) {
-        let Decision {
-            agent, framework_role, ..
-        } = decision;
-        let number = offers::create(
-            allocation,
-            step,
-            framework_role,
-            agent,
-            decision.resources,
-            decision.consumed_priority,
-        );
+        let (recipient, agent, is_trial) = (decision.framework_role, decision.agent, decision.consumed_priority);
+        let number = offers::create(allocation, step, recipient, agent, decision.resources, is_trial);
         offers::announce(allocation, number, &allocation.offers[&number], new_offers);
         optimistic::share(allocation, step, number, new_offers);
     }

@@ -1,4 +1,5 @@
-//! Framework roles: keeps the allocator in sync with each framework's roles, preferences and suppression.
+//! Framework roles: keeps the allocator in sync with each framework's roles, preferences and suppression. A *framework
+//! role* is one framework in one of its roles, the recipient of offers.
 
 use std::collections::BTreeSet;
 

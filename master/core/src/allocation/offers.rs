@@ -10,7 +10,6 @@ use std::time::Duration;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
-use crate::allocation::allocator::Decision;
 use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, agent_usage, evacuation, inverse_offers, offer_hoarding, optimistic, revocable};
 use crate::state::config::PlantedBug;
@@ -98,26 +97,6 @@ pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
         offer_hoarding::on_expired(allocation, step, number);
         rescind(allocation, step, number);
     }
-}
-
-/// Creates a backfill offer of resources that are already charged to the framework role. The caller sends it.
-pub(crate) fn create_backfill(
-    allocation: &mut Allocation,
-    step: &Step<'_>,
-    decision: Decision,
-    backfill: BackfillLease,
-) -> (FrameworkSlot, v1::Offer) {
-    let Decision {
-        agent, framework_role, ..
-    } = decision;
-    let number = create(allocation, step, framework_role, agent, decision.resources, false);
-    if let Some(offer) = allocation.offers.get_mut(&number) {
-        offer.backfill = Some(backfill);
-        // No other framework can wait for a gang's resources.
-        offer.patient_until = None;
-    }
-    let offer = &allocation.offers[&number];
-    (offer.framework, to_wire(allocation, number, offer))
 }
 
 pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
@@ -269,7 +248,7 @@ pub(crate) fn add_filter(
     resources: Resources,
     until: Timestamp,
 ) {
-    allocation.allocator.refuse(framework_role, agent, resources, until);
+    allocation.allocator.add_filter(framework_role, agent, resources, until);
 }
 
 pub(crate) fn expire_filters(allocation: &mut Allocation, now: Timestamp) {

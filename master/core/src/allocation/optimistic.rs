@@ -316,7 +316,7 @@ pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1:
     {
         allocation
             .allocator
-            .refuse(copy.framework_role, copy.agent, copy.resources, until);
+            .add_filter(copy.framework_role, copy.agent, copy.resources, until);
     }
 }
 

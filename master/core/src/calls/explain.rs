@@ -1,4 +1,5 @@
-//! EXPLAIN: the reasons why a framework role is not offered more, per agent.
+//! EXPLAIN: the reasons why a framework role is not offered more, per agent. A *framework role* is one framework in one
+//! of its roles, the recipient of offers.
 //!
 //! The allocator evaluates every agent with the same code that makes offers. After each step everything that can be
 //! offered is offered, so every free resource has a reason. This module adds what the allocator does not know: why an
@@ -176,7 +177,7 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot
         Err(Reason::Limit { role, resource }) => {
             return ((Kind::Limit as i32, Some((role, resource))), detail);
         }
-        Err(Reason::Refused(until)) => {
+        Err(Reason::Filtered(until)) => {
             detail.until = Some(until);
             Kind::Filtered
         }

@@ -28,7 +28,7 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
         {
             return;
         }
-        return reconcile::send_status(leader, step, slot, &call.task_id, call.agent_id.as_ref());
+        return reconcile::send_status(leader, step, slot, &call.task_id, call.agent_id.as_ref(), &mut None);
     };
     let agent = &leader.agents[leader.tasks[task].agent];
     if let Some(requested) = call.agent_id.filter(|requested| *requested != agent.id) {
@@ -39,12 +39,12 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     step.effects.answer(request, Answer::Accepted);
     let is_unreachable = matches!(agent.phase, Phase::Unreachable { .. });
     if leader.tasks[task].state().is_terminal() {
-        return reconcile::send_status(leader, step, slot, &call.task_id, None);
+        return reconcile::send_status(leader, step, slot, &call.task_id, None, &mut None);
     }
     send::kill(leader, step, task, call.kill_policy);
     if is_unreachable {
         // The kill is delivered when the agent returns. Send the current state now.
-        reconcile::send_status(leader, step, slot, &call.task_id, None);
+        reconcile::send_status(leader, step, slot, &call.task_id, None, &mut None);
     }
 }
 

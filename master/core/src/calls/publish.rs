@@ -1,4 +1,5 @@
-//! PUBLISH: a scheduler publishes its workloads, and whether it handles forwarded requests.
+//! PUBLISH: a scheduler publishes its workloads, and whether it handles forwarded requests. A *workload* (`Subject` in
+//! the API) is a service or job that the scheduler runs.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use proffer_proto::link::master_message::Body as ToAgent;
 use proffer_proto::v1::scheduler::Call;
-use proffer_proto::v1::scheduler::call::{Message, Shutdown, Type};
+use proffer_proto::v1::scheduler::call::Type;
 use proffer_proto::{Rejection, link, v1};
 
 use crate::allocation::{framework_roles, inverse_offers};

@@ -73,19 +73,9 @@ fn staging_status(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: 
     }
 }
 
-/// Sends the status of one task.
+/// Sends the status of one task. `recovering` caches, across a batch, whether some agent has not reregistered since the
+/// election.
 pub(crate) fn send_status(
-    cluster: &Cluster,
-    step: &mut Step<'_>,
-    slot: FrameworkSlot,
-    task_id: &v1::TaskId,
-    agent_id: Option<&v1::AgentId>,
-) {
-    send_status_in_batch(cluster, step, slot, task_id, agent_id, &mut None);
-}
-
-/// Like [`send_status`]. `recovering` caches, across a batch, whether some agent has not reregistered since the election.
-pub(crate) fn send_status_in_batch(
     cluster: &Cluster,
     step: &mut Step<'_>,
     slot: FrameworkSlot,

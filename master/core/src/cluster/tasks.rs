@@ -117,8 +117,8 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
 }
 
 /// Reconciles the master's tasks with the authoritative list from a registering agent. If the agent was unreachable
-/// before an election, frameworks may consider tasks unreachable that this master does not know. `unknown_frameworks` holds
-/// unknown frameworks that have executors on the agent.
+/// before an election, frameworks may consider tasks unreachable that this master does not know. `unknown_frameworks`
+/// holds unknown frameworks that have executors on the agent.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

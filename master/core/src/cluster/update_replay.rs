@@ -136,7 +136,7 @@ fn send_batch(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     {
         budget -= 1;
         let agent_id = task.agent_id.as_ref();
-        reconcile::send_status_in_batch(cluster, step, slot, &task.task_id, agent_id, &mut recovering);
+        reconcile::send_status(cluster, step, slot, &task.task_id, agent_id, &mut recovering);
     }
     if budget > 0
         && let Some(cursor) = &mut replay.implicit

@@ -1,4 +1,5 @@
-//! Feature gating by registry level, for rolling upgrades.
+//! Feature gating by registry level, for rolling upgrades. The *registry level* is the format version of the replicated
+//! state. It rises once all masters support it.
 
 use crate::state::step::Step;
 
@@ -7,8 +8,8 @@ pub(crate) fn check(step: &Step<'_>, feature: &str) -> Result<(), String> {
     check_at(step, 2, feature)
 }
 
-/// Fails unless both this master and the registry are at level `required`. `feature` is the start of the error message, such
-/// as "setting quotas".
+/// Fails unless both this master and the registry are at level `required`. `feature` is the start of the error message,
+/// such as "setting quotas".
 pub(crate) fn check_at(step: &Step<'_>, required: u32, feature: &str) -> Result<(), String> {
     let (supported, level) = (step.config.level, step.registry.level());
     if supported < required {

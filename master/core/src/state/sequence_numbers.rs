@@ -1,4 +1,5 @@
-//! Sequence numbers, which restart in each incarnation of a leader.
+//! Sequence numbers, which restart in each incarnation of a leader. An *incarnation* is one leadership term of a
+//! master, and the prefix of the ids that it creates.
 
 /// Identifies an offer, or a copy of an optimistic offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

@@ -1,4 +1,5 @@
-//! The context of one step, which is passed to every handler.
+//! The context of one step, which is passed to every handler. A *step* is one call of `Master::step`, which handles one
+//! input.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Change, Event};

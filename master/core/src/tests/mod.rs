@@ -669,8 +669,8 @@ impl World {
         }
     }
 
-    /// `f1/t1:RUNNING:cpus,1;mem,32[:#1]`, or with the id of the agent that it was launched on, `f1/t1:RUNNING:cpus,1:@a9`,
-    /// or with what the agent knows of it, `f1/t1:RUNNING:cpus,1:healthy`
+    /// `f1/t1:RUNNING:cpus,1;mem,32[:#1]`, or with the id of the agent that it was launched on,
+    /// `f1/t1:RUNNING:cpus,1:@a9`, or with what the agent knows of it, `f1/t1:RUNNING:cpus,1:healthy`
     fn listed(&self, agent: &str, text: &str) -> v1::Task {
         let parts: Vec<&str> = text.split(':').collect();
         let (framework, task) = parts[0].split_once('/').expect("f1/t1");

@@ -48,7 +48,8 @@ fn teams(lines: &[&str]) -> World {
     world
 }
 
-/// A shared scheduler with the task `of-a` in the role `a`, and `of-b` in `b`. Each role also has a group on an executor.
+/// A shared scheduler with the task `of-a` in the role `a`, and `of-b` in `b`. Each role also has a group on an
+/// executor.
 fn shared() -> World {
     let mut world = teams(&[
         "as services",

@@ -1,7 +1,7 @@
 //! The raft member and its inputs.
 //!
-//! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`PendingWrites`]), proposals,
-//! reads, and a membership change. Its outputs are in `ready.rs`.
+//! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`PendingWrites`]),
+//! proposals, reads, and a membership change. Its outputs are in `ready.rs`.
 
 mod membership_change;
 mod ready;

@@ -1,4 +1,5 @@
-//! Contention checks: would another framework use the resources of an offer that is held too long?
+//! Contention checks: would another framework use the resources of an offer that is held too long? A *framework role*
+//! is one framework in one of its roles, the recipient of offers.
 //!
 //! The check is a dry run of the allocator. It counts the offers as free, chooses a framework role, and restores the
 //! previous state.

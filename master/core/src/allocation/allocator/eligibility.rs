@@ -1,5 +1,6 @@
 //! Offer eligibility: which of an agent's free resources a framework role may be offered. Allocation and EXPLAIN share
-//! this code.
+//! this code. A *framework role* is one framework in one of its roles, the recipient of offers. *Plain* resources are
+//! neither reserved nor revocable.
 
 use proffer_proto::resources::{Entry, Resources};
 use proffer_proto::roles::is_below;
@@ -28,7 +29,7 @@ pub(super) enum Grant {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ineligible {
     Reserved,
-    Refused(Timestamp),
+    Filtered(Timestamp),
     TooSmall,
     NoShapeFits,
     Limit,
@@ -201,11 +202,11 @@ impl HierarchicalAllocator {
             if !is_plain(entry) {
                 return (!framework_role.may_use(entry)).then_some(0);
             }
-            let left = bound.as_mut()?;
+            let remaining = bound.as_mut()?;
             let kind = self.kinds.find(entry.name())?;
-            let (bound, amount) = (left.get(kind), entry.thousandths());
+            let (bound, amount) = (remaining.get(kind), entry.thousandths());
             if amount <= bound || !entry.is_indivisible() {
-                left.lower(kind, amount.min(bound));
+                remaining.lower(kind, amount.min(bound));
             }
             Some(bound)
         })
@@ -250,17 +251,17 @@ impl HierarchicalAllocator {
         let amounts = self.amounts(&part);
         Self::check_useful(framework_role, agent_slot, agent, &amounts, eligibility)?;
         let filters = self.filters.for_agent(agent_slot);
-        if filters.refuses(slot, &part) {
-            return Err(Ineligible::Refused(filters.until(slot, &part).unwrap_or_default()));
+        if filters.is_filtered(slot, &part) {
+            return Err(Ineligible::Filtered(filters.until(slot, &part).unwrap_or_default()));
         }
         Ok(Grant::Part(part))
     }
 
     /// Returns the quota limit that leaves the least room for the agent's free resources.
     fn limit(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
-        let left = self.roles.remaining_limit(framework_role, self.kinds.len());
-        let limited_kinds = agent.plain.iter().filter(|(kind, free)| left.get(*kind) < *free);
-        let (kind, _) = limited_kinds.min_by_key(|(kind, _)| (left.get(*kind), *kind))?;
+        let remaining = self.roles.remaining_limit(framework_role, self.kinds.len());
+        let limited_kinds = agent.plain.iter().filter(|(kind, free)| remaining.get(*kind) < *free);
+        let (kind, _) = limited_kinds.min_by_key(|(kind, _)| (remaining.get(*kind), *kind))?;
         Some(Reason::Limit {
             role: self.roles.tightest_limit(framework_role, kind)?,
             resource: self.kinds.name(kind).to_owned(),
@@ -293,7 +294,7 @@ impl HierarchicalAllocator {
             return Err(Reason::Constraints);
         }
         if let Some(until) = self.filters.for_agent(agent_slot).until(slot, &agent.free) {
-            return Err(Reason::Refused(until));
+            return Err(Reason::Filtered(until));
         }
         match self
             .offerable(slot, framework_role, agent_slot, agent, Stage::Fair)
@@ -302,7 +303,7 @@ impl HierarchicalAllocator {
             Ok(Grant::Whole) => Ok(agent.free.clone()),
             Ok(Grant::Part(part)) => Ok(part),
             Err(Ineligible::Reserved) => Err(Reason::Reserved),
-            Err(Ineligible::Refused(until)) => Err(Reason::Refused(until)),
+            Err(Ineligible::Filtered(until)) => Err(Reason::Filtered(until)),
             Err(Ineligible::TooSmall) => Err(Reason::TooSmall),
             Err(Ineligible::NoShapeFits) => Err(Reason::NoShapeFits),
             Err(Ineligible::Headroom) => Err(Reason::Headroom),

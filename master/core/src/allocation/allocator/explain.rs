@@ -1,4 +1,5 @@
-//! Allocator queries for EXPLAIN, in addition to `verdict`.
+//! Allocator queries for EXPLAIN, in addition to `verdict`. A *framework role* is one framework in one of its roles,
+//! the recipient of offers.
 
 use proffer_proto::resources::Resources;
 

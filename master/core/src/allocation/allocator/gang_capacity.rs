@@ -1,4 +1,5 @@
-//! Allocator queries for gang placement: the capacity available to a framework role outside of offers.
+//! Allocator queries for gang placement: the capacity available to a framework role outside of offers. A *framework
+//! role* is one framework in one of its roles, the recipient of offers.
 
 use proffer_proto::resources::Resources;
 

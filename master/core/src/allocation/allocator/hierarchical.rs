@@ -1,4 +1,5 @@
-//! The hierarchical, event-driven allocator.
+//! The hierarchical, event-driven allocator. A *framework role* is one framework in one of its roles, the recipient of
+//! offers.
 //!
 //! An agent is *dirty* if a decision about it may have changed for any framework role: its free resources grew, an
 //! offer filter on it expired, or it became active. A framework role is *awake* if its decisions may have changed for
@@ -67,8 +68,8 @@ pub(super) struct Agent {
     /// Plain resources that are lent, and can be preempted.
     pub(super) lent: ResourceVector,
     /// Framework roles with an offer filter that covers all free resources.
-    refused: BitSet,
-    /// True if `refused` is up to date for `free`.
+    filtered_by: BitSet,
+    /// True if `filtered_by` is up to date for `free`.
     filter_cache_valid: bool,
 }
 
@@ -394,7 +395,7 @@ impl HierarchicalAllocator {
         }
         if !agent.filter_cache_valid {
             let agent_filters = self.filters.for_agent(slot);
-            agent_filters.collect_filtered_roles(&agent.free, &mut agent.refused);
+            agent_filters.collect_filtered_roles(&agent.free, &mut agent.filtered_by);
             agent.filter_cache_valid = true;
         }
         let (gpus, remote, is_plain) = (agent.gpus, agent.remote, agent.is_plain);
@@ -405,7 +406,7 @@ impl HierarchicalAllocator {
         let mut count = 0;
         let mut withheld = false;
         candidates.fill(self.active.words(), |index| {
-            let mut word = self.active.word(index) & !agent.refused.word(index) & filter.word(&self.last, index);
+            let mut word = self.active.word(index) & !agent.filtered_by.word(index) & filter.word(&self.last, index);
             if word == 0 {
                 return 0;
             }
@@ -747,7 +748,7 @@ impl HierarchicalAllocator {
 
     /// Adds an offer filter: the framework role is not offered these resources of the agent, or a subset, before
     /// `until`.
-    pub fn refuse(
+    pub fn add_filter(
         &mut self,
         framework_role: FrameworkRoleSlot,
         agent: AgentSlot,
@@ -758,9 +759,9 @@ impl HierarchicalAllocator {
         if let Some(state) = state
             && resources.contains(&state.free)
         {
-            state.refused.insert(framework_role.index());
+            state.filtered_by.insert(framework_role.index());
         }
-        if self.filters.refuse(framework_role, agent, resources, until) {
+        if self.filters.add_filter(framework_role, agent, resources, until) {
             // An older filter was evicted, so its resources may be offered again.
             self.invalidate_filters(agent);
         }
@@ -771,7 +772,7 @@ impl HierarchicalAllocator {
         let agents = self.filters.remove_framework_role(framework_role);
         for agent in &agents {
             if let Some(agent) = self.agents.get_mut(agent.index()).and_then(Option::as_mut) {
-                agent.refused.remove(framework_role.index());
+                agent.filtered_by.remove(framework_role.index());
             }
         }
         if !agents.is_empty() {
@@ -825,8 +826,8 @@ impl HierarchicalAllocator {
     }
 
     /// Returns true if an offer filter of the framework role covers these resources of the agent.
-    pub fn refuses(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
-        self.filters.for_agent(agent).refuses(framework_role, resources)
+    pub fn is_filtered(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
+        self.filters.for_agent(agent).is_filtered(framework_role, resources)
     }
 
     /// Checks the allocator's internal invariants.
@@ -850,11 +851,11 @@ impl HierarchicalAllocator {
                 available.add(&agent.plain);
                 lent.add(&agent.lent);
             }
-            let mut refused = BitSet::default();
+            let mut filtered_by = BitSet::default();
             self.filters
                 .for_agent(slot)
-                .collect_filtered_roles(&agent.free, &mut refused);
-            if agent.filter_cache_valid && !refused.iter().eq(agent.refused.iter()) {
+                .collect_filtered_roles(&agent.free, &mut filtered_by);
+            if agent.filter_cache_valid && !filtered_by.iter().eq(agent.filtered_by.iter()) {
                 return Err(format!("the cached offer filters of {slot:?} are stale"));
             }
         }

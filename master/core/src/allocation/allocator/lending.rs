@@ -1,4 +1,5 @@
-//! Allocator queries for revocable resources: what can be lent, to whom, and who would preempt it.
+//! Allocator queries for revocable resources: what can be lent, to whom, and who would preempt it. A *framework role*
+//! is one framework in one of its roles, the recipient of offers.
 //!
 //! Like the contention checks, these are dry runs: lent resources are counted as free, framework roles are chosen, and
 //! the state is restored.

@@ -172,7 +172,7 @@ pub enum Reason {
     /// The agent does not satisfy the offer constraints.
     Constraints,
     /// An offer filter applies until this time.
-    Refused(Timestamp),
+    Filtered(Timestamp),
     /// The free resources are below the minimum offer size.
     TooSmall,
     /// No shape of the declared demand fits.

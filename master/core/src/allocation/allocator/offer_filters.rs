@@ -1,4 +1,5 @@
-//! Offer filters and their expiry: the resources that a framework role has declined on an agent.
+//! Offer filters and their expiry: the resources that a framework role has declined on an agent. A *framework role* is
+//! one framework in one of its roles, the recipient of offers.
 //!
 //! Filters are grouped by agent and then by the declined resources. Most framework roles decline the same resources,
 //! because they were offered the same, so one comparison with the free resources covers the whole group.
@@ -88,7 +89,7 @@ impl FilterGroup {
 
 impl AgentFilters {
     /// Returns true if a filter of the framework role covers these resources.
-    pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
+    pub(super) fn is_filtered(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let mut by_framework_role = self
             .groups
             .iter()
@@ -134,7 +135,7 @@ impl AgentFilters {
 
 impl OfferFilters {
     /// Adds a filter. Returns true if an older filter was evicted, so that its resources may be offered again.
-    pub(super) fn refuse(
+    pub(super) fn add_filter(
         &mut self,
         framework_role: FrameworkRoleSlot,
         agent: AgentSlot,
@@ -152,7 +153,7 @@ impl OfferFilters {
         if for_agent.groups.iter().any(covers) {
             return false;
         }
-        let (mut dropped, mut kept, mut first) = (0, 0, None);
+        let (mut dropped, mut retained, mut first) = (0, 0, None);
         for (index, old) in for_agent.groups.iter_mut().enumerate() {
             let Some(expiry) = old.until(framework_role) else {
                 continue;
@@ -162,12 +163,12 @@ impl OfferFilters {
                 dropped += 1;
                 continue;
             }
-            kept += 1;
+            retained += 1;
             if first.is_none_or(|(_, earliest)| expiry < earliest) {
                 first = Some((index, expiry));
             }
         }
-        let evicted = first.filter(|_| kept >= FILTERS_PER_PAIR_MAX);
+        let evicted = first.filter(|_| retained >= FILTERS_PER_PAIR_MAX);
         if let Some((first, _)) = evicted {
             for_agent.groups[first].remove_role(framework_role);
             dropped += 1;
@@ -261,8 +262,13 @@ impl OfferFilters {
     }
 
     #[cfg(test)]
-    pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
-        self.for_agent(agent).refuses(framework_role, resources)
+    pub(super) fn is_filtered(
+        &self,
+        framework_role: FrameworkRoleSlot,
+        agent: AgentSlot,
+        resources: &Resources,
+    ) -> bool {
+        self.for_agent(agent).is_filtered(framework_role, resources)
     }
 
     #[cfg(test)]

@@ -14,7 +14,6 @@ use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 
 use super::{GangNumber, placement};
-use crate::allocation::allocator::Decision;
 use crate::allocation::{Allocation, offers};
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, TaskSlot};
@@ -143,18 +142,19 @@ fn lend_on(
         .find_map(|framework_role| {
             let part = allocation.allocator.usable_part(framework_role, agent, &held);
             let is_acceptable = allocation.allocator.meets_preferences(framework_role, &part)
-                && !allocation.allocator.refuses(framework_role, agent, &part);
+                && !allocation.allocator.is_filtered(framework_role, agent, &part);
             is_acceptable.then_some((framework_role, part))
         });
     if let Some((framework_role, resources)) = chosen {
         allocation.allocator.charge(framework_role, &resources);
-        let decision = Decision {
-            agent,
-            framework_role,
-            resources,
-            consumed_priority: false,
-        };
-        let (framework, offer) = offers::create_backfill(allocation, step, decision, backfill);
+        let number = offers::create(allocation, step, framework_role, agent, resources, false);
+        if let Some(offer) = allocation.offers.get_mut(&number) {
+            offer.backfill = Some(backfill);
+            // No other framework can wait for a gang's resources.
+            offer.patient_until = None;
+        }
+        let offer = &allocation.offers[&number];
+        let (framework, offer) = (offer.framework, offers::to_wire(allocation, number, offer));
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));
     }
     placement::place_on_agent(allocation, agent, true, step.now);

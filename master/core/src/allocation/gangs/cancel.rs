@@ -1,4 +1,5 @@
-//! Cancels a waiting gang when its deadline passes, a member is killed or the framework disconnects.
+//! Cancels a waiting gang when its deadline passes, a member is killed or the framework disconnects. A *gang* is a set
+//! of tasks that are launched together or not at all.
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};

@@ -24,8 +24,8 @@ pub(super) fn occupied_agents(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     agents
 }
 
-/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_occupied` must be true if a gang
-/// may have a placement there.
+/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_occupied` must be true if a
+/// gang may have a placement there.
 pub(super) fn place_on_agent(allocation: &mut Allocation, agent: AgentSlot, is_occupied: bool, now: Timestamp) -> bool {
     let is_full = allocation.allocator.free(agent).is_none_or(Resources::is_empty);
     let mut backfill_lent = backfill::lent_resources(allocation, agent);

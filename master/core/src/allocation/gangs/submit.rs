@@ -130,7 +130,7 @@ fn filter_unused(
         if !unused.is_empty() {
             allocation
                 .allocator
-                .refuse(offer.framework_role, offer.agent, unused, until);
+                .add_filter(offer.framework_role, offer.agent, unused, until);
         }
     }
 }

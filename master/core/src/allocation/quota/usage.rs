@@ -49,7 +49,7 @@ pub(crate) fn capacity(allocation: &Allocation) -> Amounts {
 }
 
 /// Returns the usage of each of these roles, including its descendants.
-pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Usage> {
+pub(crate) fn for_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Usage> {
     if roles.is_empty() {
         return BTreeMap::new();
     }

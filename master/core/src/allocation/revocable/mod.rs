@@ -104,7 +104,7 @@ pub(crate) fn prepare(allocation: &mut Allocation, step: &mut Step<'_>) {
 
 /// The scope of one scan.
 #[derive(Debug)]
-pub(super) struct Scan {
+pub(crate) struct Scan {
     /// The dirty agents, plus all lending agents in a full scan.
     agents: BTreeSet<AgentSlot>,
     /// True for a full scan, which also searches the next batch of agents for idle resources.

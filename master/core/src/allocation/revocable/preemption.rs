@@ -196,8 +196,8 @@ fn find_preemptors(
     promised
 }
 
-/// Returns the part of `reclaimed` that the framework role needs in addition to `already_free`: enough for the shapes of its
-/// declared demand that fit, or everything if it declared none.
+/// Returns the part of `reclaimed` that the framework role needs in addition to `already_free`: enough for the shapes
+/// of its declared demand that fit, or everything if it declared none.
 fn needed_part(
     allocation: &Allocation,
     framework_role: FrameworkRoleSlot,

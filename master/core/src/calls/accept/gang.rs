@@ -1,4 +1,5 @@
-//! Validation of an ACCEPT with a gang. The allocation layer then launches or queues the gang.
+//! Validation of an ACCEPT with a gang. The allocation layer then launches or queues the gang. A *gang* is a set of
+//! tasks that are launched together or not at all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -253,7 +254,12 @@ fn take_ports(info: &mut v1::TaskInfo) -> Result<u64, Rejection> {
     let is_port_count =
         |resource: &v1::Resource| resource.name == "ports" && resource.r#type == value::Type::Scalar as i32;
     let mut ports = 0;
-    for (index, resource) in info.resources.iter().enumerate().filter(|(_, one)| is_port_count(one)) {
+    for (index, resource) in info
+        .resources
+        .iter()
+        .enumerate()
+        .filter(|(_, entry)| is_port_count(entry))
+    {
         let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         let amount = Scalar::from_f64(amount).unwrap_or_default().thousandths();
         if amount == 0 || !amount.is_multiple_of(1000) || amount > 65_536_000 {

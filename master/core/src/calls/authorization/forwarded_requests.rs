@@ -18,7 +18,8 @@ use crate::state::registry::Access;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Checks a request by the rule that control ports use too, and returns an event with the caller's name and permissions.
+/// Checks a request by the rule that control ports use too, and returns an event with the caller's name and
+/// permissions.
 pub(crate) fn authorize_ask(
     leader: &LeaderState,
     step: &Step<'_>,

@@ -74,6 +74,12 @@ pub enum AuthError {
     Forbidden(String),
 }
 
+impl AuthError {
+    fn missing(caller: &Caller, right: Right) -> Self {
+        AuthError::Forbidden(required_permission::refusal(caller.name(), right, None))
+    }
+}
+
 impl From<AuthError> for Answer {
     fn from(refusal: AuthError) -> Self {
         match refusal {
@@ -90,13 +96,7 @@ impl From<AuthError> for Answer {
 /// The caller is unauthenticated or lacks the permission.
 pub fn permit(access: &RegistryAccess, caller: &Caller, required: RequiredPermission) -> Result<(), AuthError> {
     let permissions = Permissions::of(access, caller);
-    let deny = |right| {
-        Err(AuthError::Forbidden(required_permission::refusal(
-            caller.name(),
-            right,
-            None,
-        )))
-    };
+    let deny = |right| Err(AuthError::missing(caller, right));
     match (required, permissions) {
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
         (_, Permissions::None) => Err(AuthError::Unauthenticated),

@@ -96,7 +96,8 @@ fn is_granted(registry: &Registry, permissions: Permissions<'_>, right: Right, n
         || permissions.may_all(right)
 }
 
-/// A task token has no expiry. It is valid while its framework exists and the framework's principal may write the namespace.
+/// A task token has no expiry. It is valid while its framework exists and the framework's principal may write the
+/// namespace.
 fn is_in_scope(registry: &Registry, scope: &TaskScope, namespace: &str, keys: Keys<'_>) -> bool {
     let Some(framework) = registry.frameworks.get(&scope.framework) else {
         return false;

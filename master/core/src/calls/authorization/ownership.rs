@@ -129,7 +129,7 @@ pub(super) fn check_subscribe(
     let Some(slot) = leader.framework_ids.get(id) else {
         // A Mesos scheduler may choose its id. With that of a forgotten framework, it would get scoped tokens for its
         // sandboxes.
-        let is_reserved = is_of_this_cluster(leader, id) && !registry.is_completed(id);
+        let is_reserved = has_cluster_prefix(leader, id) && !registry.is_completed(id);
         return match is_reserved && !is_handed_over {
             true => Err(unknown()),
             false => Ok(()),
@@ -217,6 +217,6 @@ fn may_run_all(leader: &LeaderState, principal: &Principal, framework: &Framewor
 }
 
 /// Returns true if an id has the prefix that this cluster's masters generate.
-fn is_of_this_cluster(leader: &LeaderState, id: &FrameworkId) -> bool {
+fn has_cluster_prefix(leader: &LeaderState, id: &FrameworkId) -> bool {
     id.value.split('-').next() == leader.incarnation.split('-').next()
 }

@@ -7,9 +7,9 @@ use proffer_proto::access::{PassAnswer, PassRequest, Right};
 use proffer_proto::v1::{AgentId, FrameworkId};
 use proffer_proto::{Rejection, registry as wire};
 
+use super::forbidden;
 use super::ownership::{Denial, Target};
 use super::permissions::{ALL, Permissions};
-use super::{forbidden, required_permission};
 use crate::calls::LeaderState;
 use crate::cluster::frameworks;
 use crate::state::agent::{Agent, Phase};
@@ -75,11 +75,7 @@ fn is_granted_everywhere(registry: &Registry, caller: &Caller, request: &PassReq
     match (request.right, request.right()) {
         (None, _) => Ok(true),
         (_, Right::Operate) if permissions.has(Right::Operate) => Ok(true),
-        (_, Right::Operate) => Err(Answer::Forbidden(required_permission::refusal(
-            caller.name(),
-            Right::Operate,
-            None,
-        ))),
+        (_, Right::Operate) => Err(super::AuthError::missing(caller, Right::Operate).into()),
         (_, right @ (Right::List | Right::Read | Right::Exec)) => Ok(permissions.may_all(right)),
         (Some(_), _) => {
             let accepted = "LIST, READ, EXEC or OPERATE";

@@ -30,7 +30,7 @@ fn weight_to_wire(thousandths: u64) -> f64 {
 pub(crate) fn get_quota(allocation: &Allocation, roles: &Roles) -> GetQuota {
     let quotas = || roles.quotas();
     let names: BTreeSet<&str> = quotas().map(|quota| quota.role.as_str()).collect();
-    let mut used = usage::of_roles(allocation, &names);
+    let mut used = usage::for_roles(allocation, &names);
     let usage = |quota: &wire::Quota| {
         let used = used.remove(quota.role.as_str()).unwrap_or_default();
         QuotaUsage {
@@ -98,7 +98,7 @@ pub(crate) fn list<'a>(
     held: impl Fn(FrameworkRoleSlot) -> &'a Resources,
 ) -> Vec<v1::Role> {
     let mut roles: BTreeMap<&str, RoleSummary<'_>> = BTreeMap::new();
-    for role in registry.named() {
+    for role in registry.configured() {
         roles.entry(role).or_default();
     }
     for (slot, framework) in allocation.frameworks.iter() {

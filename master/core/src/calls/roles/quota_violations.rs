@@ -234,7 +234,7 @@ fn check_usage(
     if roles.is_empty() {
         return;
     }
-    let used = usage::of_roles(leader, &roles);
+    let used = usage::for_roles(leader, &roles);
     for (requested, resource, limit) in lowered {
         let role = &requested.quota.role;
         let in_use = used.get(role.as_str()).map_or(0, |usage| usage.consumed(resource));

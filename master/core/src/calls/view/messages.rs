@@ -88,17 +88,10 @@ fn build_agent(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get
 
 /// Returns the measured usage per role. An older agent reports only the total.
 fn measured_usage(usage: &link::Usage) -> Vec<Resource> {
-    let role = |role_usage: &link::RoleUsage| {
-        usage_resources(
-            &role_usage.role,
-            role_usage.cpus,
-            role_usage.mem_bytes,
-            role_usage.disk_bytes,
-        )
-    };
+    let for_role = |used: &link::RoleUsage| usage_resources(&used.role, used.cpus, used.mem_bytes, used.disk_bytes);
     match usage.roles.is_empty() {
         true => usage_resources("", usage.cpus, usage.mem_bytes, usage.disk_bytes).into(),
-        false => usage.roles.iter().flat_map(role).collect(),
+        false => usage.roles.iter().flat_map(for_role).collect(),
     }
 }
 

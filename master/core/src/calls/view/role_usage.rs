@@ -22,11 +22,7 @@ impl RoleUsage {
     /// `held` is the allocation of the agent's tasks.
     pub(super) fn for_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
         let usage = &allocation.agent_usage[slot];
-        let mut sums = RoleUsage::new(
-            allocation,
-            usage.offers.iter().map(|offer| &allocation.offers[offer]),
-            held,
-        );
+        let mut sums = RoleUsage::new(allocation, allocation.offers_on(slot), held);
         let parked = usage.parked.iter().filter_map(|number| allocation.parked.get(number));
         for (resources, owner) in parked.map(|parked| (parked.resources.clone(), parked.owner)) {
             sums.offered += match owner {

@@ -62,23 +62,16 @@ pub(crate) fn register(
     cluster.connections.insert(connection, None);
     // Some clients send an empty id instead of none.
     register.agent.id = register.agent.id.filter(|id| !id.value.is_empty());
-    match check(&register) {
-        Ok(()) => {
-            let registration = Registration {
-                connection,
-                register,
-                from,
-            };
-            dispatch(cluster, step, Box::new(registration));
-        }
-        Err(rejection) => reject(
-            cluster,
-            step,
-            connection,
-            rejection.within("register").to_string(),
-            false,
-        ),
+    if let Err(rejection) = check(&register) {
+        let message = rejection.within("register").to_string();
+        return reject(cluster, step, connection, message, false);
     }
+    let registration = Registration {
+        connection,
+        register,
+        from,
+    };
+    dispatch(cluster, step, Box::new(registration));
 }
 
 fn check(register: &link::Register) -> Result<(), Rejection> {

@@ -57,18 +57,18 @@ impl Access {
         spent: Vec<wire::SpentToken>,
         revoked: Vec<String>,
     ) -> Self {
-        let mut known = Access {
+        let mut stored = Access {
             closed: access.is_some_and(|access| access.closed()),
             ..Access::default()
         };
-        principals.into_iter().for_each(|principal| known.put(principal));
+        principals.into_iter().for_each(|principal| stored.put(principal));
         for token in spent {
-            known.spent.insert(token.id.to_vec(), token);
+            stored.spent.insert(token.id.to_vec(), token);
         }
         for credential in revoked {
-            known.revoked.insert(credential, ());
+            stored.revoked.insert(credential, ());
         }
-        known
+        stored
     }
 
     /// Returns `None` if authentication is not required.
@@ -220,8 +220,8 @@ mod tests {
         assert_eq!(uses("b", 0), Some(0), "it is revoked");
         assert_eq!(uses("b", 9), Some(0));
         access.spend(&use_of("c", 1, 1001 + RETENTION_MS));
-        let known: Vec<_> = access.all_spent().map(|token| &token.id[..]).collect();
-        assert_eq!(known, [b"c"]);
+        let stored: Vec<_> = access.all_spent().map(|token| &token.id[..]).collect();
+        assert_eq!(stored, [b"c"]);
     }
 
     #[test]

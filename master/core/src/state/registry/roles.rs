@@ -47,7 +47,7 @@ impl Roles {
     }
 
     /// Iterates over the roles with a quota or a weight. A role with both appears twice.
-    pub(crate) fn named(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn configured(&self) -> impl Iterator<Item = &str> {
         let quotas = self.quotas.iter().map(|(role, _)| role.as_str());
         quotas.chain(self.weights.iter().map(|(role, _)| role.as_str()))
     }

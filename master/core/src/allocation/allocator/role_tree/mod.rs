@@ -1,4 +1,5 @@
-//! The role tree: hierarchical weighted fair sharing, like the DRF sorter of Mesos.
+//! The role tree: hierarchical weighted fair sharing, like the DRF sorter of Mesos. A *framework role* is one framework
+//! in one of its roles, the recipient of offers.
 //!
 //! Every node except the root has a rank among its siblings. Under DRF, the rank is the subtree's dominant share
 //! divided by its weight. Under strict priority, the weight is compared first. The leaves are framework roles. A role's
@@ -336,8 +337,8 @@ impl RoleTree {
         }
     }
 
-    /// Returns the first of the `count` candidates, in rank order, that `predicate` accepts. Calls `predicate` at most once
-    /// for each.
+    /// Returns the first of the `count` candidates, in rank order, that `predicate` accepts. Calls `predicate` at most
+    /// once for each.
     pub(super) fn first(
         &self,
         candidates: &BitSet,

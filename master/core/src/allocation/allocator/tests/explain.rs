@@ -27,9 +27,9 @@ fn every_reason_is_told() {
     allocator.set_framework_role_active(framework_role(0), false);
     assert_eq!(why(&allocator, 0), Err(Reason::FrameworkRoleInactive));
     allocator.set_framework_role_active(framework_role(0), true);
-    allocator.refuse(framework_role(0), agent(0), resources("cpus:2;mem:64"), Timestamp(5));
-    allocator.refuse(framework_role(0), agent(0), resources("cpus:3;mem:64"), Timestamp(4));
-    assert_eq!(why(&allocator, 0), Err(Reason::Refused(Timestamp(5))));
+    allocator.add_filter(framework_role(0), agent(0), resources("cpus:2;mem:64"), Timestamp(5));
+    allocator.add_filter(framework_role(0), agent(0), resources("cpus:3;mem:64"), Timestamp(4));
+    assert_eq!(why(&allocator, 0), Err(Reason::Filtered(Timestamp(5))));
     allocator.revive(framework_role(0));
     assert_eq!(decide(&mut allocator), ["0@0 cpus:2;mem:64"]);
     assert_eq!(why(&allocator, 0), Err(Reason::NothingFree));

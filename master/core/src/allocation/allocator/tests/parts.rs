@@ -26,7 +26,7 @@ fn an_idle_allocation_looks_at_nothing() {
     for decision in decisions.drain(..) {
         allocator.credit(decision.framework_role, &decision.resources);
         allocator.set_free(decision.agent, decision.resources.clone());
-        allocator.refuse(
+        allocator.add_filter(
             decision.framework_role,
             decision.agent,
             decision.resources,
@@ -176,15 +176,16 @@ fn few_candidates_come_in_the_order_of_a_walk() {
 #[test]
 fn refusals_end_in_order_and_are_bounded() {
     let mut filters = OfferFilters::default();
-    let refused = |filters: &OfferFilters, text: &str| filters.refuses(framework_role(1), agent(1), &resources(text));
-    filters.refuse(framework_role(1), agent(1), resources("cpus:2;mem:64"), Timestamp(10));
-    filters.refuse(framework_role(1), agent(1), resources("cpus:1"), Timestamp(20));
+    let refused =
+        |filters: &OfferFilters, text: &str| filters.is_filtered(framework_role(1), agent(1), &resources(text));
+    filters.add_filter(framework_role(1), agent(1), resources("cpus:2;mem:64"), Timestamp(10));
+    filters.add_filter(framework_role(1), agent(1), resources("cpus:1"), Timestamp(20));
     // The previous filter covers this one and lasts longer.
-    filters.refuse(framework_role(1), agent(1), resources("cpus:1"), Timestamp(15));
+    filters.add_filter(framework_role(1), agent(1), resources("cpus:1"), Timestamp(15));
     assert!(refused(&filters, "cpus:2"));
     assert!(!refused(&filters, "cpus:3"));
-    assert!(!filters.refuses(framework_role(2), agent(1), &resources("cpus:1")));
-    assert!(!filters.refuses(framework_role(1), agent(2), &resources("cpus:1")));
+    assert!(!filters.is_filtered(framework_role(2), agent(1), &resources("cpus:1")));
+    assert!(!filters.is_filtered(framework_role(1), agent(2), &resources("cpus:1")));
     assert_eq!(filters.next_expiry(), Some(Timestamp(10)));
     assert_eq!(filters.expire(Timestamp(9)), []);
     assert_eq!(filters.expire(Timestamp(10)), [agent(1)]);
@@ -192,7 +193,7 @@ fn refusals_end_in_order_and_are_bounded() {
     assert!(!refused(&filters, "cpus:2"));
     assert!(refused(&filters, "cpus:1"));
     for count in 1..=100u64 {
-        filters.refuse(
+        filters.add_filter(
             framework_role(1),
             agent(1),
             resources(&format!("x{count}:1")),
@@ -206,7 +207,7 @@ fn refusals_end_in_order_and_are_bounded() {
     assert_eq!((filters.next_expiry(), filters.len()), (None, 0));
     for count in 1..=100u64 {
         let larger = format!("cpus:{count}");
-        filters.refuse(framework_role(1), agent(1), resources(&larger), Timestamp(1000 + count));
+        filters.add_filter(framework_role(1), agent(1), resources(&larger), Timestamp(1000 + count));
     }
     assert_eq!(filters.len(), 1, "what covers the others replaces them");
 }

@@ -32,7 +32,7 @@ fn an_agent_is_cut_to_fit_a_limit_and_ports_are_counted() {
     assert_eq!(decide(&mut allocator), ["0@0 cpus:1"]);
     // More room under the limit also applies to agents that did not change.
     release(&mut allocator, 0, 0, "cpus:4;disk:9;mem:64;ports:[1-2]");
-    allocator.refuse(
+    allocator.add_filter(
         framework_role(0),
         agent(0),
         resources("cpus:4;disk:9;mem:64;ports:[1-2]"),

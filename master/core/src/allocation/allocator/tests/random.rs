@@ -183,7 +183,7 @@ impl Pair {
             let until = Timestamp(self.now.0 + u64::from(what % 16) + 1);
             let (on, by) = (ended.agent.index() as u32, ended.framework_role.index() as u32);
             self.ours
-                .refuse(ended.framework_role, ended.agent, ended.resources.clone(), until);
+                .add_filter(ended.framework_role, ended.agent, ended.resources.clone(), until);
             self.twin.refused.push((by, on, ended.resources, until));
         }
     }
