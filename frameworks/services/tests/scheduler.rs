@@ -739,7 +739,7 @@ async fn a_fenced_scheduler_changes_and_launches_nothing() {
         } else {
             let refused = services.remote().change("web", Change::Scale(2), None).await;
             let refused = format!("{:?}", refused.unwrap_err());
-            assert!(refused.contains("Overtaken") || refused == "Ended", "{refused}");
+            assert!(refused.contains("Fenced") || refused == "Ended", "{refused}");
         }
         let ended = tokio::time::timeout(Duration::from_secs(20), services.wait()).await;
         assert!(
