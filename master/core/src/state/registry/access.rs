@@ -28,8 +28,8 @@ pub struct Access {
 }
 
 /// Returns a join token's record after one more use or a revocation, or `None` if the token may not be used.
-pub fn spend(access: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
-    let mut token = access.unwrap_or_else(|| wire::SpentToken {
+pub fn spend(stored: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
+    let mut token = stored.unwrap_or_else(|| wire::SpentToken {
         id: spend.id.clone(),
         ends_ms: spend.ends_ms,
         ..wire::SpentToken::default()
