@@ -17,20 +17,20 @@ use crate::{shell, until};
 /// Each step is a failpoint and a hit count. The container joins a network of three plugins and the default network,
 /// and leaves them in reverse order.
 const STEPS: [(Failpoint, u64); 14] = [
-    (NOTED, 1),
+    (RECORDED, 1),
     // The earlier hits are the version queries of the plugins.
     (PLUGIN_STARTED, 6),
-    (PLUGIN_ENDED, 1),
-    (PLUGIN_ENDED, 3),
-    (NOTED, 2),
-    (NOTED, 3),
+    (PLUGIN_FINISHED, 1),
+    (PLUGIN_FINISHED, 3),
+    (RECORDED, 2),
+    (RECORDED, 3),
     (LINKED, 1),
     (JOINED, 1),
-    (LEAVING, 1),
-    (LEFT, 1),
-    (PLUGIN_ENDED, 4),
-    (PLUGIN_ENDED, 6),
-    (LEFT, 2),
+    (DISCONNECTING, 1),
+    (DISCONNECTED, 1),
+    (PLUGIN_FINISHED, 4),
+    (PLUGIN_FINISHED, 6),
+    (DISCONNECTED, 2),
     (FILES_REMOVED, 1),
 ];
 
