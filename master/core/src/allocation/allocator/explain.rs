@@ -3,9 +3,9 @@
 
 use proffer_proto::resources::Resources;
 
+use super::FrameworkRoleSlot;
 use super::hierarchical::HierarchicalAllocator;
 use super::resource_vector::ResourceVector;
-use super::{FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
     pub(super) fn amounts(&self, resources: &Resources) -> ResourceVector {
