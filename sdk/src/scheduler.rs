@@ -246,15 +246,15 @@ impl Options {
 
     /// Sets how long to hold offers back while waiting for reconciliation. A scheduler that stores its tasks itself can
     /// set this to zero.
-    pub fn reconcile_timeout(mut self, patience: Duration) -> Self {
-        self.reconcile_patience = patience;
+    pub fn reconcile_timeout(mut self, timeout: Duration) -> Self {
+        self.reconcile_patience = timeout;
         self
     }
 
     /// The former name of [`reconcile_timeout`](Self::reconcile_timeout).
     #[deprecated(note = "renamed to `reconcile_timeout`")]
-    pub fn reconcile_patience(self, patience: Duration) -> Self {
-        self.reconcile_timeout(patience)
+    pub fn reconcile_patience(self, timeout: Duration) -> Self {
+        self.reconcile_timeout(timeout)
     }
 
     /// Adds tasks that an earlier process launched.

@@ -511,8 +511,8 @@ async fn offers_wait_until_all_tasks_of_an_earlier_process_are_known() {
 
 #[tokio::test]
 async fn offers_do_not_wait_for_ever_and_not_where_nobody_wants_that() {
-    for patience in [Duration::from_millis(50), Duration::ZERO] {
-        let (master, mut running) = taking_over(|options| options.reconcile_timeout(patience)).await;
+    for timeout in [Duration::from_millis(50), Duration::ZERO] {
+        let (master, mut running) = taking_over(|options| options.reconcile_timeout(timeout)).await;
         master.offers(vec![testing::offer("o1", "a1", 1.0, 64.0, 31000..=31000)]);
         running.hears("offers 1").await;
         master.recover(false);

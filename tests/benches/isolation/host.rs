@@ -107,7 +107,7 @@ impl Host {
         }
         let mut spec = self.spec(id, &["/bin/true"], 1000);
         // Remove the previous container's writable layer.
-        let _ = std::fs::remove_dir_all(spec.sandbox.join(ImageRoot::OWN));
+        let _ = std::fs::remove_dir_all(spec.sandbox.join(ImageRoot::LAYER_DIRECTORY));
         let ids = serde_json::json!({"first": 500_000, "count": 65_536});
         let image = serde_json::json!({"directory": layers, "layers": ["a"], "working_directory": "/", "ids": ids});
         spec.image = serde_json::from_value(image).ok()?;
