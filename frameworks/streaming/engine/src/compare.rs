@@ -85,36 +85,36 @@ impl<'a> Pair<'a> {
         is_compatible.then_some(Pair { left, right, rows })
     }
 
-    fn compare_with_nulls(&self, test: Operator) -> Option<BooleanArray> {
+    fn compare_with_nulls(&self, operator: Operator) -> Option<BooleanArray> {
         let (left, right) = (self.left.nulls(self.rows), self.right.nulls(self.rows));
         Some(BooleanArray::new(
-            self.test(test)?,
+            self.test(operator)?,
             NullBuffer::union(left.as_ref(), right.as_ref()),
         ))
     }
 
     /// The result is arbitrary for NULL rows. Returns `None` for a type that is not compared here.
-    fn test(&self, test: Operator) -> Option<BooleanBuffer> {
+    fn test(&self, operator: Operator) -> Option<BooleanBuffer> {
         let (left, right) = (self.left.array, self.right.array);
-        Some(match (left.data_type(), test) {
-            (DataType::Int32 | DataType::Date32, _) => self.numbers::<i32>(test),
+        Some(match (left.data_type(), operator) {
+            (DataType::Int32 | DataType::Date32, _) => self.numbers::<i32>(operator),
             (DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_) | DataType::Duration(_), _) => {
-                self.numbers::<i64>(test)
+                self.numbers::<i64>(operator)
             }
             // Arrow compares floats for equality by their bits.
-            (DataType::Float64, Operator::Equal) => self.numbers::<i64>(test),
-            (DataType::Decimal128(..), _) => self.numbers::<i128>(test),
+            (DataType::Float64, Operator::Equal) => self.numbers::<i64>(operator),
+            (DataType::Decimal128(..), _) => self.numbers::<i128>(operator),
             (DataType::Boolean, _) => {
                 let (left, right) = (left.as_boolean(), right.as_boolean());
-                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(operator, |row| left.value(row), |row| right.value(row))
             }
             (DataType::Utf8, _) => {
                 let (left, right) = (left.as_string::<i32>(), right.as_string::<i32>());
-                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(operator, |row| left.value(row), |row| right.value(row))
             }
             (DataType::Binary, _) => {
                 let (left, right) = (left.as_binary::<i32>(), right.as_binary::<i32>());
-                self.compare_rows(test, |row| left.value(row), |row| right.value(row))
+                self.compare_rows(operator, |row| left.value(row), |row| right.value(row))
             }
             _ => return None,
         })
@@ -130,12 +130,12 @@ impl<'a> Pair<'a> {
 
     fn compare_rows<T: Ord>(
         &self,
-        test: Operator,
+        operator: Operator,
         left: impl Fn(usize) -> T,
         right: impl Fn(usize) -> T,
     ) -> BooleanBuffer {
         let values = |row| (left(self.left.index(row)), right(self.right.index(row)));
-        match test {
+        match operator {
             Operator::Equal => {
                 BooleanBuffer::collect_bool(self.rows, |row| matches!(values(row), (left, right) if left == right))
             }
@@ -145,15 +145,15 @@ impl<'a> Pair<'a> {
         }
     }
 
-    fn numbers<T: ArrowNativeType + Ord>(&self, test: Operator) -> BooleanBuffer {
-        match test {
+    fn numbers<T: ArrowNativeType + Ord>(&self, operator: Operator) -> BooleanBuffer {
+        match operator {
             Operator::Equal => self.compare_chunks(|left: T, right| left == right),
             Operator::Less => self.compare_chunks(|left: T, right| left < right),
         }
     }
 
     /// Tests 64 rows at a time, in a loop without branches.
-    fn compare_chunks<T: ArrowNativeType>(&self, test: impl Fn(T, T) -> bool) -> BooleanBuffer {
+    fn compare_chunks<T: ArrowNativeType>(&self, operator: impl Fn(T, T) -> bool) -> BooleanBuffer {
         let (left, right) = (self.left.array.to_data(), self.right.array.to_data());
         let (left, right) = (left.buffer::<T>(0), right.buffer::<T>(0));
         let repeated = |side: Side<'_>, values: &[T]| side.is_scalar.then(|| [values[0]; 64]);
@@ -166,7 +166,7 @@ impl<'a> Pair<'a> {
             let right = right_scalar
                 .as_ref()
                 .map_or_else(|| &right[rows.clone()], |all| &all[..rows.len()]);
-            let bit = |word: u64, (left, right): (&T, &T)| word << 1 | u64::from(test(*left, *right));
+            let bit = |word: u64, (left, right): (&T, &T)| word << 1 | u64::from(operator(*left, *right));
             left.iter().zip(right).rev().fold(0, bit).to_le()
         };
         let compare_chunks: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();

@@ -2,9 +2,9 @@
 //!
 //! A short script can expand without bound: CASE, BETWEEN and NULLIF copy an operand, views and predicate pushdown inline
 //! expressions, and constant folding builds large values. So every expression node holds a [`Charge`], which counts it wherever it
-//! is built or cloned. `Clone` cannot fail, so an exhausted budget unwinds the planning thread to [`limited`].
+//! is built or cloned. `Clone` cannot fail, so an exhausted budget unwinds the planning thread to [`with_budget`].
 //!
-//! Outside of [`limited`] nothing is counted.
+//! Outside of [`with_budget`] nothing is counted.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -72,19 +72,19 @@ impl Drop for Charge {
 }
 
 /// Runs `plan` within the budget.
-pub(crate) fn limited<T>(plan: impl FnOnce() -> T) -> Result<T, Exceeded> {
+pub(crate) fn with_budget<T>(plan: impl FnOnce() -> T) -> Result<T, Exceeded> {
     BUDGET.set(Some(Budget {
         live_bytes: 0,
         total_bytes: 0,
         at: Location::new(1, 1),
     }));
     let planned = catch_unwind(AssertUnwindSafe(plan));
-    lift();
+    disable();
     planned.map_err(|payload| *payload.downcast().unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
-/// Stops counting, until the next [`limited`].
-pub(crate) fn lift() {
+/// Stops counting, until the next [`with_budget`].
+pub(crate) fn disable() {
     BUDGET.set(None);
 }
 
@@ -93,7 +93,7 @@ pub(super) fn is_active() -> bool {
     BUDGET.get().is_some()
 }
 
-pub(crate) fn at(location: Location) {
+pub(crate) fn set_position(location: Location) {
     if location.line > 0 {
         update(|budget| budget.at = location);
     }

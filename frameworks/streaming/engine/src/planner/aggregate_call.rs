@@ -10,7 +10,7 @@ use super::aggregate_function::{self, AggregateCall};
 use super::binder::{Binder, is_star};
 use super::call_modifiers::null_treatment;
 use super::error::{AtPosition, PlanError};
-use super::relation::AGGREGATES;
+use super::relation::FIRST_AGGREGATE_COLUMN;
 use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, compat, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
@@ -50,7 +50,7 @@ impl Binder<'_> {
                 name
             };
             let column = Expr::column_of(
-                AGGREGATES + index,
+                FIRST_AGGREGATE_COLUMN + index,
                 &label.to_lowercase(),
                 aggregate.data_type.clone(),
                 aggregate.nullable(),

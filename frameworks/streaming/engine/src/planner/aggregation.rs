@@ -9,8 +9,8 @@ use super::aggregate_function::AggregateCall;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{
-    AGGREGATES, Bounds, NUMBER, OVERS, Relation, Shape, WINDOW_START, Windows, last_millisecond, uses, window_end,
-    window_fields, window_start,
+    Bounds, FIRST_AGGREGATE_COLUMN, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START, Windows,
+    last_millisecond, uses, window_end, window_fields, window_start,
 };
 use super::select::is_sort_column;
 use super::volatile::equals_ignoring_identity;
@@ -52,11 +52,11 @@ impl Grouped {
             }
             let column = subexpr.as_column()?;
             // OVER results and subqueries are resolved later.
-            if column == NUMBER || column >= OVERS {
+            if column == ROW_NUMBER_COLUMN || column >= FIRST_OVER_COLUMN {
                 return Some(subexpr.clone());
             }
             let aggregate = column
-                .checked_sub(AGGREGATES)
+                .checked_sub(FIRST_AGGREGATE_COLUMN)
                 .and_then(|index| self.aggregates.get(index));
             if aggregate.is_none() {
                 ungrouped.get_or_insert_with(|| subexpr.to_string());

@@ -9,8 +9,10 @@ use crate::plan::{self, Kind, OverFunction, Statistic};
 impl Planner {
     /// Converts a column of `node` to the type of a sink column. Numbers may be widened.
     pub(super) fn assignment_cast(&self, node: usize, column: &Column, field: &Field) -> Result<Expr, String> {
-        if *field.data_type() == DataType::Date32 && *column.expr.clone().day().data_type() == DataType::Date32 {
-            return Ok(column.expr.clone().day());
+        if *field.data_type() == DataType::Date32
+            && *column.expr.clone().midnight_to_date().data_type() == DataType::Date32
+        {
+            return Ok(column.expr.clone().midnight_to_date());
         }
         let (from, to) = (column.expr.data_type(), field.data_type());
         let is_to_decimal = matches!(

@@ -11,7 +11,7 @@ use super::aggregate_function::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::{AtPosition, PlanError};
 use super::literal::{Length, interval_length, literal, unknown_unit};
-use super::over::{Overs, requires_over};
+use super::over::{OverCalls, requires_over};
 use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
 use super::window;
@@ -27,7 +27,7 @@ pub(super) struct Binder<'a> {
     /// Collects the ROW_NUMBER ranking. `None` where it is not allowed.
     pub(super) ranking: Option<&'a mut Option<Ranking>>,
     /// Collects OVER calls. `None` where they are not allowed.
-    pub(super) overs: Option<&'a mut Overs>,
+    pub(super) overs: Option<&'a mut OverCalls>,
     /// Collects subqueries to plan later. `None` where they are not allowed.
     pub(super) queries: Option<&'a mut Vec<Subquery>>,
 }
@@ -61,13 +61,13 @@ impl<'a> Binder<'a> {
             Ast::CompoundIdentifier(path) => self.column(path),
             Ast::Nested(inner) => self.bind(inner),
             Ast::Value(value) => {
-                budget::at(value.span.start);
+                budget::set_position(value.span.start);
                 literal(&value.value, value.span)
             }
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
-                    // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::day`].
+                    // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::midnight_to_date`].
                     SqlType::Date if compat::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };
@@ -341,7 +341,7 @@ impl<'a> Binder<'a> {
     /// Resolves a column, or a field of a ROW column.
     fn column(&self, path: &[Ident]) -> Result<Expr, PlanError> {
         if let Some(name) = path.first() {
-            budget::at(name.span.start);
+            budget::set_position(name.span.start);
         }
         let error = match relation::column(self.columns, path) {
             Ok(column) => return Ok(column.expr.clone()),

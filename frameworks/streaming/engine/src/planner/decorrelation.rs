@@ -16,7 +16,7 @@ use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{Column, Relation, inlined, uses};
 use super::select::{Ctes, has_limit, limit, offset, order_by_keys};
-use super::subquery_domain::{Dependent, outer_column};
+use super::subquery_domain::{DependentSubquery, outer_column};
 use super::subquery_lookup::Lookup;
 use super::subquery_predicate::{all_of, conjuncts, numbered};
 use crate::batch::DataType;
@@ -28,7 +28,7 @@ pub(super) const KEY_WINDOW: &str = "subquery keys";
 
 /// How the rows of a subquery are used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Usage {
+pub(super) enum SubqueryUsage {
     Scalar,
     Exists,
     Any(Comparison),
@@ -47,15 +47,15 @@ pub(super) struct Decorrelated {
 
 #[derive(Debug)]
 pub(super) enum Rows {
-    Keyed(Box<Keyed>),
+    Keyed(Box<KeyedRows>),
     /// Planned when the outer rows are known.
-    Dependent(Box<Dependent>),
+    Dependent(Box<DependentSubquery>),
     Lookup(Box<Lookup>),
 }
 
 /// The rows of a subquery for all outer rows.
 #[derive(Debug, Clone)]
-pub(super) struct Keyed {
+pub(super) struct KeyedRows {
     /// Its own columns, then the keys.
     pub(super) relation: Relation,
     /// The number of keys: one for each outer value.
@@ -69,7 +69,7 @@ pub(super) struct Keyed {
 }
 
 impl Decorrelated {
-    fn keyed(rows: Keyed, outer: Vec<Expr>) -> Decorrelated {
+    fn keyed(rows: KeyedRows, outer: Vec<Expr>) -> Decorrelated {
         Decorrelated {
             types: rows.types(),
             rows: Rows::Keyed(Box::new(rows)),
@@ -85,10 +85,10 @@ impl Decorrelated {
     }
 }
 
-impl Keyed {
+impl KeyedRows {
     /// Rows whose last columns are values of a domain.
-    pub(super) fn by_domain(relation: Relation, keys: usize) -> Keyed {
-        Keyed {
+    pub(super) fn by_domain(relation: Relation, keys: usize) -> KeyedRows {
+        KeyedRows {
             relation,
             keys,
             is_null_safe: true,
@@ -135,7 +135,7 @@ impl Planner {
     pub(super) fn decorrelate(
         &mut self,
         query: &Query,
-        usage: Usage,
+        usage: SubqueryUsage,
         outer: &Relation,
         ctes: &Ctes,
         scope: &str,
@@ -149,7 +149,7 @@ impl Planner {
     pub(super) fn decorrelate_rows(
         &mut self,
         query: &Query,
-        usage: Usage,
+        usage: SubqueryUsage,
         outer: &[Column],
         ctes: &Ctes,
         scope: &str,
@@ -181,7 +181,7 @@ impl Planner {
         relation: &Relation,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         match &plan.rows {
             Rows::Keyed(rows) => Ok(rows.as_ref().clone()),
             Rows::Dependent(dependent) => self.plan_over_domain(dependent, relation, outer, scope),
@@ -189,13 +189,13 @@ impl Planner {
         }
     }
 
-    fn uncorrelated(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<Keyed, PlanError> {
+    fn uncorrelated(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<KeyedRows, PlanError> {
         let relation = self.query(query, ctes, scope)?;
         let relation = visible(self.materialize_deferred(relation, scope)?);
-        Ok(Keyed {
+        Ok(KeyedRows {
             is_unique: self.has_one_row(relation.node),
             is_null_safe: false,
-            ..Keyed::by_domain(relation, 0)
+            ..KeyedRows::by_domain(relation, 0)
         })
     }
 
@@ -203,7 +203,7 @@ impl Planner {
     fn by_equalities(
         &mut self,
         query: &Query,
-        usage: Usage,
+        usage: SubqueryUsage,
         outer: &[Column],
         ctes: &Ctes,
         scope: &str,
@@ -223,7 +223,7 @@ impl Planner {
         if keys.is_empty() || (keys.iter().all(is_constant) && !is_version_1) {
             return Ok(None);
         }
-        if usage == Usage::Exists && is_version_1 {
+        if usage == SubqueryUsage::Exists && is_version_1 {
             select.projection.clear();
         }
         let order = order_by_keys(query)?;
@@ -233,8 +233,14 @@ impl Planner {
         rows.is_null_safe = false;
         if is_global {
             // An aggregate without GROUP BY has a row even for a key without rows. Only a scalar subquery can add it after the join.
-            let row = self.empty_row(rows.relation.node).filter(|_| usage == Usage::Scalar);
-            let has_no_domain = is_version_1 && matches!(usage, Usage::Scalar | Usage::Exists | Usage::Lateral);
+            let row = self
+                .empty_row(rows.relation.node)
+                .filter(|_| usage == SubqueryUsage::Scalar);
+            let has_no_domain = is_version_1
+                && matches!(
+                    usage,
+                    SubqueryUsage::Scalar | SubqueryUsage::Exists | SubqueryUsage::Lateral
+                );
             if row.is_none() && !has_no_domain {
                 return Ok(None);
             }
@@ -326,14 +332,14 @@ impl Planner {
         keys: usize,
         is_global: bool,
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         if has_limit(query) {
             relation = self.apply_limit(relation, query, order_by_keys(query)?, keys, scope)?;
         }
-        Ok(Keyed {
+        Ok(KeyedRows {
             is_unique: is_global || limit(query) == Some(1),
-            ..Keyed::by_domain(visible(relation), keys)
+            ..KeyedRows::by_domain(visible(relation), keys)
         })
     }
 
@@ -389,7 +395,7 @@ fn visible(mut relation: Relation) -> Relation {
 
 /// Removes parentheses around a subquery, and clauses that do not affect EXISTS. LIMIT without ORDER BY gets a constant
 /// order.
-fn normalized(query: &Query, usage: Usage) -> Query {
+fn normalized(query: &Query, usage: SubqueryUsage) -> Query {
     if let SetExpr::Query(inner) = &*query.body
         && query.with.is_none()
         && query.order_by.is_none()
@@ -398,7 +404,7 @@ fn normalized(query: &Query, usage: Usage) -> Query {
         return normalized(inner, usage);
     }
     let mut query = query.clone();
-    if usage == Usage::Exists && offset(&query) == Some(0) && (!has_limit(&query) || limit(&query).is_some()) {
+    if usage == SubqueryUsage::Exists && offset(&query) == Some(0) && (!has_limit(&query) || limit(&query).is_some()) {
         (query.order_by, query.limit_clause, query.fetch) = (None, None, None);
     }
     if has_limit(&query) && query.order_by.is_none() {

@@ -5,11 +5,13 @@ use sqlparser::tokenizer::Span;
 
 use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
-use super::decorrelation::{self, Usage};
+use super::decorrelation::{self, SubqueryUsage};
 use super::error::{AtPosition, PlanError};
-use super::join::Joined;
+use super::join::JoinSide;
 use super::join_order::{Constraint, FromItem};
-use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, append_fields, uses, window_end, window_start};
+use super::relation::{
+    Column, ROW_NUMBER_COLUMN, Relation, WINDOW_START, Windows, append_fields, uses, window_end, window_start,
+};
 use super::scalar_subquery::find_subqueries;
 use super::select::{Ctes, row_number_limit, unquoted_name};
 use super::table_factor::{Alias, Rows, TableRef, join_kind_and_constraint};
@@ -149,7 +151,7 @@ impl Planner {
         };
         tables.items.push(FromItem {
             relation: self.aliased(relation, alias)?,
-            outer,
+            join_type: outer,
             constraint,
             follows_comma,
             as_of_time,
@@ -204,16 +206,16 @@ impl Planner {
             return Ok((relation, Vec::new()));
         }
         let outer = subquery_predicate::numbered(&columns_of(&tables.items), 0);
-        let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
+        let mut plan = self.decorrelate_rows(query, SubqueryUsage::Lateral, &outer, ctes, scope)?;
         let mut rows = match plan.rows {
             decorrelation::Rows::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
                 let preceding = self.join_preceding(tables, query.span(), scope)?;
                 let outer = subquery_predicate::numbered(&preceding.columns, 0);
-                plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
-                let joined = Joined::new(preceding.clone());
-                let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
+                plan = self.decorrelate_rows(query, SubqueryUsage::Lateral, &outer, ctes, scope)?;
+                let joined = JoinSide::new(preceding.clone());
+                let values: Vec<Expr> = plan.outer.iter().map(|value| joined.resolve(value)).collect();
                 let rows = self.keyed_rows(&plan, &preceding, &values, scope)?;
                 tables.items.push(FromItem::listed(preceding, query.span()));
                 rows
@@ -351,7 +353,7 @@ impl Planner {
         let number = relation
             .columns
             .iter()
-            .any(|column| uses(&column.expr, |column| column == NUMBER));
+            .any(|column| uses(&column.expr, |column| column == ROW_NUMBER_COLUMN));
         let mut schema = self.schema(input);
         if number {
             schema = append_fields(&schema, [Field::new("row_number", DataType::Int64, false)]);
@@ -367,7 +369,7 @@ impl Planner {
         let last = schema.fields().len() - 1;
         relation.node = self.push(&format!("{scope}.first"), vec![input], schema, event_time, kind)?;
         let schema = self.schema(relation.node);
-        relation.replace(|expr| (expr.as_column() == Some(NUMBER)).then(|| Expr::column(&schema, last)));
+        relation.replace(|expr| (expr.as_column() == Some(ROW_NUMBER_COLUMN)).then(|| Expr::column(&schema, last)));
         relation.primary_key.clear();
         if window.is_none() {
             relation.windows = Windows::None;
@@ -511,10 +513,10 @@ fn split_subquery_conjuncts(condition: Option<Ast>, items: &[FromItem<'_>]) -> (
 /// that move to WHERE.
 fn split_join_conditions(items: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
     // A condition cannot move across a RIGHT or FULL join, which pads the preceding rows with NULLs.
-    let pads_left = |item: &FromItem<'_>| matches!(item.outer, JoinKind::Right | JoinKind::Full);
+    let pads_left = |item: &FromItem<'_>| matches!(item.join_type, JoinKind::Right | JoinKind::Full);
     let first = items.iter().rposition(pads_left).unwrap_or(0);
     let split = |(index, item): (usize, &FromItem<'_>)| {
-        let (JoinKind::Inner, Constraint::On(on)) = (item.outer, &item.constraint) else {
+        let (JoinKind::Inner, Constraint::On(on)) = (item.join_type, &item.constraint) else {
             return None;
         };
         let (plain, queries) = split_subquery_conjuncts(Some((*on).clone()), &items[..=index]);

@@ -10,7 +10,9 @@ use super::aggregation::{Grouped, NamedAggregate};
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
-use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::relation::{
+    self, Column, FIRST_AGGREGATE_COLUMN, Relation, WINDOW_START, Windows, uses, window_end, window_start,
+};
 use super::select::whole_number;
 use super::window;
 use crate::expr::{Expr, Value, compat};
@@ -123,7 +125,7 @@ impl Planner {
             bounds = vec![window_start(), window_end()];
         }
         let keys = |relation: &Relation| match select.group_by {
-            GroupByExpr::All(_) => Ok(selected_keys(select, relation)),
+            GroupByExpr::All(_) => Ok(group_by_all_keys(select, relation)),
             GroupByExpr::Expressions(..) => {
                 let keys = set.keys.iter().filter(|ast| as_window(ast).is_none());
                 keys.map(|ast| key(ast, select, relation))
@@ -201,7 +203,8 @@ impl Planner {
                 constants.push((index, Expr::literal(Value::BigInt((!is_present).into()))));
                 continue;
             }
-            let selects_call = |column: &&Column| !column.hidden && column.expr.as_column() == Some(AGGREGATES + index);
+            let selects_call =
+                |column: &&Column| !column.hidden && column.expr.as_column() == Some(FIRST_AGGREGATE_COLUMN + index);
             let name = selected.iter().find(selects_call).map(|column| column.name.clone());
             named.push((name.unwrap_or_else(|| call.function.name().to_lowercase()), call));
         }
@@ -234,7 +237,7 @@ fn expr_of(item: &SelectItem) -> Option<&Ast> {
 }
 
 /// The keys of GROUP BY ALL: the selected expressions that read columns and have no aggregate.
-fn selected_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
+fn group_by_all_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
     let selected = select.projection.iter().filter_map(expr_of);
     let plain = selected.filter_map(|ast| Binder::new(&relation.columns).bind(ast).ok());
     plain.filter(|key| uses(key, |_| true)).collect()

@@ -18,7 +18,7 @@ const KEYED_BRANCHES_MAX: usize = 8;
 
 /// The result of joining some tables, whose columns are numbered consecutively.
 #[derive(Debug)]
-pub(super) struct Joined {
+pub(super) struct JoinSide {
     pub(super) node: usize,
     /// Each numbered column, as an expression over the node.
     pub(super) exprs: Vec<Expr>,
@@ -26,9 +26,9 @@ pub(super) struct Joined {
     primary_key: Vec<usize>,
 }
 
-impl Joined {
-    pub(super) fn new(relation: Relation) -> Joined {
-        Joined {
+impl JoinSide {
+    pub(super) fn new(relation: Relation) -> JoinSide {
+        JoinSide {
             node: relation.node,
             exprs: relation.columns.into_iter().map(|column| column.expr).collect(),
             windows: relation.windows,
@@ -37,7 +37,7 @@ impl Joined {
     }
 
     /// Rewrites an expression over the numbered columns to one over the node's columns.
-    pub(super) fn over(&self, expr: &Expr) -> Expr {
+    pub(super) fn resolve(&self, expr: &Expr) -> Expr {
         inlined(expr, &self.exprs)
     }
 
@@ -57,7 +57,7 @@ struct JoinCondition {
     /// The residual conditions, over the columns of both sides.
     residual: Vec<Expr>,
     /// True if no pair can match.
-    never_holds: bool,
+    is_always_false: bool,
 }
 
 /// The bounds on the right event time minus the left one.
@@ -71,16 +71,16 @@ impl Planner {
     /// Joins a table to the preceding ones. `on` uses the numbered columns, of which the right side's come last.
     pub(super) fn join(
         &mut self,
-        mut left: Joined,
+        mut left: JoinSide,
         right: Relation,
-        outer: JoinKind,
+        join_type: JoinKind,
         on: Vec<Expr>,
         span: Span,
         scope: &str,
-    ) -> Result<Joined, PlanError> {
-        let mut right = Joined::new(right);
+    ) -> Result<JoinSide, PlanError> {
+        let mut right = JoinSide::new(right);
         let left_count = left.exprs.len();
-        if !is_lookup_join(&left, &right, outer, &on) {
+        if !is_lookup_join(&left, &right, join_type, &on) {
             self.latest_rows(&mut left)?;
             self.latest_rows(&mut right)?;
         }
@@ -89,14 +89,14 @@ impl Planner {
         }
         // Materialize the padded side first. Evaluated after the join, its expressions would see NULLs instead of being
         // NULL.
-        if matches!(outer, JoinKind::Left | JoinKind::Full) {
+        if matches!(join_type, JoinKind::Left | JoinKind::Full) {
             self.materialize_side(&mut right, scope)?;
         }
-        if matches!(outer, JoinKind::Right | JoinKind::Full) {
+        if matches!(join_type, JoinKind::Right | JoinKind::Full) {
             self.materialize_side(&mut left, scope)?;
         }
-        let mut condition = self.analyze_condition(&mut left, &mut right, outer, on, scope)?;
-        if let Some(call) = volatile::copied(&condition.residual).first() {
+        let mut condition = self.analyze_condition(&mut left, &mut right, join_type, on, scope)?;
+        if let Some(call) = volatile::duplicated_calls(&condition.residual).first() {
             return plan_err!(
                 span,
                 "{call} would be evaluated twice in this join condition; select it in a subquery first"
@@ -105,11 +105,11 @@ impl Planner {
         let joined = if right.primary_key.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
             match windows {
-                Some((lhs, rhs)) => self.window_join(&mut left, &mut right, (lhs, rhs), outer, condition, scope)?,
-                None => self.time_join(&mut left, &mut right, outer, condition, span, scope)?,
+                Some((lhs, rhs)) => self.window_join(&mut left, &mut right, (lhs, rhs), join_type, condition, scope)?,
+                None => self.time_join(&mut left, &mut right, join_type, condition, span, scope)?,
             }
         } else {
-            self.table_join(&mut left, &mut right, outer, condition, span, scope)?
+            self.table_join(&mut left, &mut right, join_type, condition, span, scope)?
         };
         let schema = self.schema(joined.0);
         let left_width = self.schema(left.node).fields().len();
@@ -122,7 +122,7 @@ impl Planner {
                 .map(|expr| rebind(&expr.remap(&|column| column + left_width))),
         );
         debug_assert_eq!(exprs.len(), left_count + right.exprs.len());
-        Ok(Joined {
+        Ok(JoinSide {
             node: joined.0,
             exprs,
             windows: joined.1,
@@ -131,7 +131,7 @@ impl Planner {
     }
 
     /// Replaces the upserts of a table by its latest row per key.
-    fn latest_rows(&mut self, side: &mut Joined) -> Result<(), PlanError> {
+    fn latest_rows(&mut self, side: &mut JoinSide) -> Result<(), PlanError> {
         if side.primary_key.is_empty() {
             return Ok(());
         }
@@ -145,12 +145,12 @@ impl Planner {
     /// Plans a join with the table on the left and the stream on the right, by swapping the sides.
     fn join_swapped(
         &mut self,
-        left: Joined,
-        right: Joined,
+        left: JoinSide,
+        right: JoinSide,
         on: Vec<Expr>,
         span: Span,
         scope: &str,
-    ) -> Result<Joined, PlanError> {
+    ) -> Result<JoinSide, PlanError> {
         let (left_width, right_width) = (left.exprs.len(), right.exprs.len());
         let on = on.iter().map(|expr| {
             expr.remap(&|column| {
@@ -174,7 +174,7 @@ impl Planner {
         Ok(joined)
     }
 
-    fn materialize_side(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
+    fn materialize_side(&mut self, side: &mut JoinSide, scope: &str) -> Result<(), PlanError> {
         let (node, indices) = self.materialize(side.node, &side.exprs, scope)?;
         if node != side.node && compat::is_version_1() {
             side.primary_key.clear();
@@ -189,30 +189,33 @@ impl Planner {
     /// side's unmatched rows are kept.
     fn analyze_condition(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
-        outer: JoinKind,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
+        join_type: JoinKind,
         on: Vec<Expr>,
         scope: &str,
     ) -> Result<JoinCondition, PlanError> {
         let left_count = left.exprs.len();
         let is_left = |expr: &Expr| !uses(expr, |column| column >= left_count);
         let is_right = |expr: &Expr| !uses(expr, |column| column < left_count);
-        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.remap(&|column| column - left_count));
+        let resolve_right = |right: &JoinSide, expr: &Expr| right.resolve(&expr.remap(&|column| column - left_count));
         let (mut condition, mut residual) = (JoinCondition::default(), Vec::new());
         let (mut left_exprs, mut right_exprs) = (Vec::new(), Vec::new());
-        condition.never_holds = on.iter().any(join_keys::never_holds);
+        condition.is_always_false = on.iter().any(join_keys::is_always_false);
         for conjunct in on {
             // A random condition is evaluated for each pair.
-            if volatile::is_random(&conjunct) && join_keys::equated(&conjunct).is_none() && !compat::is_version_1() {
+            if volatile::is_random(&conjunct)
+                && join_keys::equality_operands(&conjunct).is_none()
+                && !compat::is_version_1()
+            {
                 residual.push(conjunct);
-            } else if is_left(&conjunct) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
-                left_exprs.push(left.over(&conjunct));
+            } else if is_left(&conjunct) && matches!(join_type, JoinKind::Inner | JoinKind::Right) {
+                left_exprs.push(left.resolve(&conjunct));
             } else if is_right(&conjunct)
-                && matches!(outer, JoinKind::Inner | JoinKind::Left)
+                && matches!(join_type, JoinKind::Inner | JoinKind::Left)
                 && right.primary_key.is_empty()
             {
-                right_exprs.push(over_right(right, &conjunct));
+                right_exprs.push(resolve_right(right, &conjunct));
             } else {
                 match equi_keys(left, right, &conjunct) {
                     Some(keys) => condition.keys.extend(keys),
@@ -227,7 +230,7 @@ impl Planner {
     }
 
     /// Rewrites residual conditions over the join's output.
-    fn rewrite_residual(&self, left: &Joined, right: &Joined, residual: &[Expr]) -> Vec<Expr> {
+    fn rewrite_residual(&self, left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Vec<Expr> {
         let (left_count, left_width) = (left.exprs.len(), self.schema(left.node).fields().len());
         let rewritten = residual.iter().map(|conjunct| {
             conjunct.transform(&mut |expr| {
@@ -244,8 +247,8 @@ impl Planner {
     /// Materializes the keys as columns on both sides.
     fn materialize_keys(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
         keys: &[(Expr, Expr)],
         scope: &str,
     ) -> Result<(Vec<usize>, Vec<usize>), PlanError> {
@@ -257,19 +260,24 @@ impl Planner {
     }
 
     /// Returns the join's schema. Columns of a padded side become nullable.
-    fn join_schema(&self, left: &Joined, right: &Joined, outer: JoinKind) -> Arc<Schema> {
-        let side = |side: &Joined, is_padded: bool| {
+    fn join_schema(&self, left: &JoinSide, right: &JoinSide, join_type: JoinKind) -> Arc<Schema> {
+        let side = |side: &JoinSide, is_padded: bool| {
             let schema = self.schema(side.node);
             let field = |field: &Arc<Field>| field.as_ref().clone().with_nullable(is_padded || field.is_nullable());
             schema.fields().iter().map(field).collect::<Vec<Field>>()
         };
-        let mut fields = side(left, matches!(outer, JoinKind::Right | JoinKind::Full));
-        fields.extend(side(right, matches!(outer, JoinKind::Left | JoinKind::Full)));
+        let mut fields = side(left, matches!(join_type, JoinKind::Right | JoinKind::Full));
+        fields.extend(side(right, matches!(join_type, JoinKind::Left | JoinKind::Full)));
         Arc::new(Schema::new(fields))
     }
 
     /// Returns the window bounds of both sides if the condition equates them, and removes those keys.
-    fn same_window(&self, left: &Joined, right: &Joined, condition: &mut JoinCondition) -> Option<(Bounds, Bounds)> {
+    fn same_window(
+        &self,
+        left: &JoinSide,
+        right: &JoinSide,
+        condition: &mut JoinCondition,
+    ) -> Option<(Bounds, Bounds)> {
         let (lhs, rhs) = (left.bounds()?, right.bounds()?);
         let pair = |is_left: &dyn Fn(&Expr) -> bool, is_right: &dyn Fn(&Expr) -> bool| {
             condition
@@ -297,10 +305,10 @@ impl Planner {
 
     fn window_join(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
         (lhs, rhs): (Bounds, Bounds),
-        outer: JoinKind,
+        join_type: JoinKind,
         condition: JoinCondition,
         scope: &str,
     ) -> Result<(usize, Windows), PlanError> {
@@ -309,9 +317,9 @@ impl Planner {
         left.node = node;
         let (node, right_start) = self.window_start(right.node, rhs, scope)?;
         right.node = node;
-        let schema = self.join_schema(left, right, outer);
+        let schema = self.join_schema(left, right, join_type);
         let left_width = self.schema(left.node).fields().len();
-        let windows = match outer {
+        let windows = match join_type {
             JoinKind::Inner | JoinKind::Left => Windows::Columns(Bounds {
                 start: Some(left_start),
                 ..lhs
@@ -332,7 +340,7 @@ impl Planner {
             right_keys,
             left_window: (left_start, lhs.end),
             right_window: (right_start, rhs.end),
-            outer,
+            outer: join_type,
             condition: all(self.rewrite_residual(left, right, &condition.residual)),
         };
         let inputs = vec![left.node, right.node];
@@ -342,9 +350,9 @@ impl Planner {
 
     fn table_join(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
-        outer: JoinKind,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
+        join_type: JoinKind,
         mut condition: JoinCondition,
         span: Span,
         scope: &str,
@@ -375,10 +383,13 @@ impl Planner {
         let kind = Kind::TableJoin {
             left_keys,
             right_keys,
-            outer,
+            outer: join_type,
             condition: all(residual),
         };
-        let (schema, event_time) = (self.join_schema(left, right, outer), self.nodes[left.node].event_time);
+        let (schema, event_time) = (
+            self.join_schema(left, right, join_type),
+            self.nodes[left.node].event_time,
+        );
         let inputs = vec![left.node, right.node];
         let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
         Ok((node, left.windows.clone()))
@@ -387,15 +398,15 @@ impl Planner {
     /// Plans a temporal join, which uses the table's version at the event time of each stream row.
     pub(super) fn version_join(
         &mut self,
-        mut left: Joined,
+        mut left: JoinSide,
         right: Relation,
-        outer: JoinKind,
+        join_type: JoinKind,
         on: Vec<Expr>,
         (time, span): (&Expr, Span),
         scope: &str,
-    ) -> Result<Joined, PlanError> {
+    ) -> Result<JoinSide, PlanError> {
         let event_time = self.nodes[left.node].event_time;
-        if event_time.is_none() || left.over(time).as_column() != event_time {
+        if event_time.is_none() || left.resolve(time).as_column() != event_time {
             return plan_err!(
                 span,
                 "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()"
@@ -412,11 +423,11 @@ impl Planner {
             // A TABLE on the left acts as a stream of its rows.
             left.primary_key.clear();
         }
-        let joined = self.join(left, right, outer, on, span, scope)?;
+        let joined = self.join(left, right, join_type, on, span, scope)?;
         let Kind::TableJoin {
             left_keys,
             right_keys,
-            outer,
+            outer: join_type,
             condition,
         } = self.nodes[joined.node].kind.clone()
         else {
@@ -434,7 +445,7 @@ impl Planner {
             right_keys,
             left_time,
             right_time: table_time,
-            outer,
+            outer: join_type,
             condition,
         };
         Ok(joined)
@@ -442,8 +453,8 @@ impl Planner {
 
     fn union_join(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
         branches: &[JoinCondition],
         scope: &str,
     ) -> Result<usize, PlanError> {
@@ -467,8 +478,8 @@ impl Planner {
     /// Returns true if the conditions bound the difference of the event times in both directions.
     fn is_interval(
         &self,
-        left: &Joined,
-        right: &Joined,
+        left: &JoinSide,
+        right: &JoinSide,
         times: (usize, usize),
         mut time_bounds: TimeBounds,
         residual: &[Expr],
@@ -482,13 +493,13 @@ impl Planner {
 
     fn check_keyless(
         &self,
-        left: &Joined,
-        right: &Joined,
+        left: &JoinSide,
+        right: &JoinSide,
         condition: &JoinCondition,
         span: Span,
     ) -> Result<(), PlanError> {
         match (self.growing_source(left.node), self.growing_source(right.node)) {
-            (Some(lhs), Some(rhs)) if !condition.never_holds => plan_err!(
+            (Some(lhs), Some(rhs)) if !condition.is_always_false => plan_err!(
                 span,
                 "cross join of the unbounded sources `{lhs}` and `{rhs}` is not supported; add an \
                      equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side \
@@ -501,9 +512,9 @@ impl Planner {
     /// Plans an interval join if the condition bounds the event times, and a regular join otherwise.
     fn time_join(
         &mut self,
-        left: &mut Joined,
-        right: &mut Joined,
-        outer: JoinKind,
+        left: &mut JoinSide,
+        right: &mut JoinSide,
+        join_type: JoinKind,
         mut condition: JoinCondition,
         span: Span,
         scope: &str,
@@ -524,18 +535,18 @@ impl Planner {
             times.is_some_and(|times| self.is_interval(left, right, times, time_bounds, &condition.residual));
         let is_keyless = condition.keys.is_empty();
         if is_keyless && !is_interval {
-            if outer == JoinKind::Inner
+            if join_type == JoinKind::Inner
                 && let Some(branches) = keyed_branches(left, right, &condition.residual)
             {
                 return Ok((self.union_join(left, right, &branches, scope)?, Windows::None));
             }
             self.check_keyless(left, right, &condition, span)?;
-            condition.keys.push(join_keys::constant(!condition.never_holds));
+            condition.keys.push(join_keys::constant(!condition.is_always_false));
         }
         let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;
         let left_width = self.schema(left.node).fields().len();
         let residual = self.rewrite_residual(left, right, &condition.residual);
-        let schema = self.join_schema(left, right, outer);
+        let schema = self.join_schema(left, right, join_type);
         let inputs = vec![left.node, right.node];
         let name = format!("{scope}.join");
         let mut others = Vec::new();
@@ -556,7 +567,7 @@ impl Planner {
                 );
             }
             let (by_left, by_right) = (Some(left_time), Some(right_time + left_width));
-            let event_time = match outer {
+            let event_time = match join_type {
                 // Keep the event time of the side whose watermark is delayed less.
                 JoinKind::Inner if upper_ms.max(0) > lower_ms.saturating_neg().max(0) => by_right,
                 JoinKind::Inner | JoinKind::Left => by_left,
@@ -570,7 +581,7 @@ impl Planner {
                 right_time,
                 lower_ms,
                 upper_ms,
-                outer,
+                outer: join_type,
                 condition: all(others),
             };
             return Ok((self.push(&name, inputs, schema, event_time, kind)?, Windows::None));
@@ -578,10 +589,10 @@ impl Planner {
         let kind = Kind::Join {
             left_keys,
             right_keys,
-            outer,
+            outer: join_type,
             condition: all(residual),
         };
-        let (event_time, windows) = match self.event_time_side([left.node, right.node], outer, is_keyless) {
+        let (event_time, windows) = match self.event_time_side([left.node, right.node], join_type, is_keyless) {
             None => (None, Windows::None),
             Some(0) => (self.nodes[left.node].event_time, left.windows.clone()),
             Some(_) => {
@@ -599,26 +610,29 @@ impl Planner {
 
     /// Returns the side that keeps its event time because the other is bounded: see [`crate::plan::Step::BoundedJoin`].
     /// If both are bounded and there is a key, neither side counts as the stream.
-    fn event_time_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
+    fn event_time_side(&self, nodes: [usize; 2], join_type: JoinKind, is_keyless: bool) -> Option<usize> {
         let is_bounded = nodes.map(|node| self.is_bounded(node));
         (0..2).filter(|_| !compat::is_version_1()).find(|&side| {
             self.nodes[nodes[side]].event_time.is_some()
                 && is_bounded[1 - side]
                 && (is_keyless || !is_bounded[side])
-                && !outer.is_outer(1 - side)
+                && !join_type.is_outer(1 - side)
         })
     }
 }
 
 /// Returns the key pairs for a condition that equates an expression of each side.
-fn equi_keys(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
+fn equi_keys(left: &JoinSide, right: &JoinSide, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
     let left_count = left.exprs.len();
-    let (lhs, rhs) = join_keys::equated(condition)?;
+    let (lhs, rhs) = join_keys::equality_operands(condition)?;
     let is_split = |(lhs, rhs): &(&Expr, &Expr)| {
         !uses(lhs, |column| column >= left_count) && !uses(rhs, |column| column < left_count)
     };
     let (lhs, rhs) = [(lhs, rhs), (rhs, lhs)].into_iter().find(is_split)?;
-    let (lhs, rhs) = (left.over(lhs), right.over(&rhs.remap(&|column| column - left_count)));
+    let (lhs, rhs) = (
+        left.resolve(lhs),
+        right.resolve(&rhs.remap(&|column| column - left_count)),
+    );
     match condition.as_call()? {
         (Function::Compare(_), _) => Some(vec![(lhs, rhs)]),
         _ if right.primary_key.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),
@@ -627,7 +641,7 @@ fn equi_keys(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Exp
 }
 
 /// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
-fn keyed_branches(left: &Joined, right: &Joined, residual: &[Expr]) -> Option<Vec<JoinCondition>> {
+fn keyed_branches(left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Option<Vec<JoinCondition>> {
     if compat::is_version_1() || residual.iter().any(volatile::is_volatile) {
         return None;
     }
@@ -655,11 +669,11 @@ fn keyed_branches(left: &Joined, right: &Joined, residual: &[Expr]) -> Option<Ve
 }
 
 /// Returns true for a lookup join: a stream joined to a table on its whole primary key.
-fn is_lookup_join(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
+fn is_lookup_join(left: &JoinSide, right: &JoinSide, join_type: JoinKind, on: &[Expr]) -> bool {
     let left_count = left.exprs.len();
     let (table, start, end) = match (left.primary_key.is_empty(), right.primary_key.is_empty()) {
-        (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, left_count, usize::MAX),
-        (false, true) if outer == JoinKind::Inner => (left, 0, left_count),
+        (true, false) if matches!(join_type, JoinKind::Inner | JoinKind::Left) => (right, left_count, usize::MAX),
+        (false, true) if join_type == JoinKind::Inner => (left, 0, left_count),
         _ => return false,
     };
     let is_table_column = |column: usize| (start..end).contains(&column);

@@ -7,7 +7,7 @@ use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, SourceSpec, Window};
 
 /// The two sides of `=` or IS NOT DISTINCT FROM.
-pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
+pub(super) fn equality_operands(condition: &Expr) -> Option<(&Expr, &Expr)> {
     match condition.as_call()? {
         (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [left, right]) => Some((left, right)),
         _ => None,
@@ -45,7 +45,7 @@ pub(super) fn constant(can_match: bool) -> (Expr, Expr) {
     (key(1), key(i32::from(can_match)))
 }
 
-pub(super) fn never_holds(condition: &Expr) -> bool {
+pub(super) fn is_always_false(condition: &Expr) -> bool {
     matches!(condition.as_literal(), Some(Value::Boolean(false) | Value::Null))
 }
 

@@ -14,8 +14,8 @@ use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::disjunction::{branches, factored, implied};
 use super::error::{AtPosition, PlanError};
-use super::join::Joined;
-use super::join_keys::equated;
+use super::join::JoinSide;
+use super::join_keys::equality_operands;
 use super::relation::{self, Column, Relation};
 use super::subquery_predicate::equal;
 use super::volatile::is_random;
@@ -26,7 +26,7 @@ use crate::plan::JoinKind;
 /// A table, and how it is joined to those before it.
 pub(super) struct FromItem<'a> {
     pub(super) relation: Relation,
-    pub(super) outer: JoinKind,
+    pub(super) join_type: JoinKind,
     pub(super) constraint: Constraint<'a>,
     /// True if it follows FROM or a comma, and not JOIN.
     pub(super) follows_comma: bool,
@@ -50,7 +50,7 @@ impl FromItem<'_> {
     pub(super) fn listed(relation: Relation, span: Span) -> Self {
         FromItem {
             relation,
-            outer: JoinKind::Inner,
+            join_type: JoinKind::Inner,
             constraint: Constraint::None,
             follows_comma: true,
             as_of_time: None,
@@ -61,7 +61,7 @@ impl FromItem<'_> {
 
     /// Returns true if its unmatched rows pad the preceding tables with NULLs.
     fn pads_left(&self) -> bool {
-        matches!(self.outer, JoinKind::Right | JoinKind::Full)
+        matches!(self.join_type, JoinKind::Right | JoinKind::Full)
     }
 }
 
@@ -90,7 +90,7 @@ impl Numbering {
             });
         }
         let (start, first) = (self.columns.len(), self.ends.last().copied().unwrap_or(0));
-        let padded = matches!(item.outer, JoinKind::Left | JoinKind::Full);
+        let padded = matches!(item.join_type, JoinKind::Left | JoinKind::Full);
         let columns = (first..).zip(&item.relation.columns).map(|(number, column)| Column {
             expr: numbered(number, column, padded),
             ..column.clone()
@@ -133,7 +133,7 @@ impl Numbering {
             let right = self.find(start..end, name)?;
             let both = [left, right].map(|index| self.columns[index].expr.clone());
             on.push(equal(both[0].clone(), both[1].clone(), name.span)?);
-            match item.outer {
+            match item.join_type {
                 JoinKind::Inner | JoinKind::Left => self.columns[right].hidden = true,
                 JoinKind::Right => self.columns[left].hidden = true,
                 JoinKind::Full if compat::is_version_1() => {}
@@ -230,7 +230,7 @@ impl<'a> JoinOrder<'a> {
     ) -> Result<JoinOrder<'a>, PlanError> {
         // Version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
         let is_version_1 = compat::is_version_1();
-        let fixed_prefix = match is_version_1 && items.iter().any(|item| item.outer != JoinKind::Inner) {
+        let fixed_prefix = match is_version_1 && items.iter().any(|item| item.join_type != JoinKind::Inner) {
             true => items.len(),
             false => items.iter().rposition(FromItem::pads_left).unwrap_or(0),
         };
@@ -238,7 +238,7 @@ impl<'a> JoinOrder<'a> {
         let (mut numbering, mut join_conditions, mut shared) = (Numbering::default(), Vec::new(), Vec::new());
         for (index, item) in items.iter().enumerate() {
             let mut on = simplified(numbering.add(item)?);
-            if !is_version_1 && index > fixed_prefix && item.outer == JoinKind::Inner && item.as_of_time.is_none() {
+            if !is_version_1 && index > fixed_prefix && item.join_type == JoinKind::Inner && item.as_of_time.is_none() {
                 shared.append(&mut on);
             }
             join_conditions.push(on.into_iter().map(|expr| numbering.conjunct(expr)).collect());
@@ -249,7 +249,7 @@ impl<'a> JoinOrder<'a> {
             shared.extend(simplified(filters));
         }
         // A random condition samples the joined rows, so it is applied last.
-        let is_sampling = |expr: &Expr| !is_version_1 && is_random(expr) && equated(expr).is_none();
+        let is_sampling = |expr: &Expr| !is_version_1 && is_random(expr) && equality_operands(expr).is_none();
         let (final_filters, shared): (Vec<Expr>, Vec<Expr>) = shared.into_iter().partition(is_sampling);
         let mut shared_conditions: Vec<Conjunct> = shared.into_iter().map(|expr| numbering.conjunct(expr)).collect();
         if !is_version_1 {
@@ -293,7 +293,10 @@ impl<'a> JoinOrder<'a> {
             if table != first && !can_move {
                 continue;
             }
-            let shared = self.shared_conditions.iter().filter(|_| item.outer == JoinKind::Inner);
+            let shared = self
+                .shared_conditions
+                .iter()
+                .filter(|_| item.join_type == JoinKind::Inner);
             let links = join_conditions
                 .iter()
                 .chain(shared)
@@ -321,7 +324,7 @@ impl<'a> JoinOrder<'a> {
         };
         let compares_times = matches!(conjunct.expr.as_call(), Some((Function::Compare(_), [lhs, _])) if *lhs.data_type() == EVENT_TIME)
             && conjunct.tables.iter().all(|table| self.has_event_time[*table]);
-        let has_key = |branch: &Vec<Expr>| branch.iter().filter_map(equated).any(splits);
+        let has_key = |branch: &Vec<Expr>| branch.iter().filter_map(equality_operands).any(splits);
         match compares_times || branches(&conjunct.expr).iter().all(has_key) {
             true => Link::Key,
             false => Link::Condition,
@@ -335,7 +338,7 @@ impl<'a> JoinOrder<'a> {
             self.output_positions[number] = index;
         }
         let mut on = std::mem::take(&mut self.join_conditions[table]);
-        if table > self.fixed_prefix && item.outer == JoinKind::Inner {
+        if table > self.fixed_prefix && item.join_type == JoinKind::Inner {
             let shared_conditions = std::mem::take(&mut self.shared_conditions).into_iter();
             let (ready, deferred): (Vec<_>, Vec<_>) =
                 shared_conditions.partition(|conjunct| self.is_ready(conjunct, table));
@@ -368,16 +371,16 @@ impl Planner {
         let mut order = JoinOrder::new(items, condition, has_event_time)?;
         let (first, _) = order.take(0, 0);
         let first = self.materialize_deferred(first.relation, scope).at(first.span)?;
-        let mut left = Joined::new(first);
+        let mut left = JoinSide::new(first);
         while let Some(table) = order.next(|node| self.has_one_row(node)) {
             let (item, on) = order.take(table, left.exprs.len());
             let right = self.materialize_deferred(item.relation, scope).at(item.span)?;
             left = match &item.as_of_time {
-                None => self.join(left, right, item.outer, on, item.span, scope)?,
-                Some(time) => self.version_join(left, right, item.outer, on, (time, item.span), scope)?,
+                None => self.join(left, right, item.join_type, on, item.span, scope)?,
+                Some(time) => self.version_join(left, right, item.join_type, on, (time, item.span), scope)?,
             };
         }
-        let over = |expr: &Expr| left.over(&order.to_output_order(expr));
+        let over = |expr: &Expr| left.resolve(&order.to_output_order(expr));
         let filters = order
             .shared_conditions
             .iter()

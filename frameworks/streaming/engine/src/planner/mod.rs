@@ -87,7 +87,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         if matches!(mode, Mode::Accepted | Mode::AtEnd) {
             // A stored job must be able to restart, so the budget does not apply.
             compat::mark_stored_job();
-            budget::lift();
+            budget::disable();
         }
         let script = parse::parse(script)?;
         if let Some(at) = script.explain {
@@ -157,7 +157,7 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -
     let versions = SCOPE.get();
     let work = move || {
         SCOPE.set(versions);
-        let result = budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
+        let result = budget::with_budget(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
         (result, SCOPE.get())
     };
     thread::scope(|scope| {

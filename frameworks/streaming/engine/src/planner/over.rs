@@ -13,7 +13,7 @@ use super::aggregate_function::{self, AggregateCall};
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
-use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
+use super::relation::{self, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
@@ -33,7 +33,7 @@ const NAMES: [&str; 9] = [
 
 /// The OVER calls of a SELECT.
 #[derive(Debug)]
-pub(super) struct Overs {
+pub(super) struct OverCalls {
     /// The definitions of its WINDOW clause.
     pub(super) named: Vec<NamedWindowDefinition>,
     pub(super) calls: Vec<BoundOver>,
@@ -104,7 +104,7 @@ impl Binder<'_> {
         call: &Call,
         spec: &WindowSpec,
         first: Option<&Ranking>,
-        overs: &mut Overs,
+        overs: &mut OverCalls,
     ) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Ranking {
@@ -130,7 +130,12 @@ impl Binder<'_> {
         let mut args = self.bind_arguments(name, call)?;
         let frame = is_aggregate_call.then(|| frame(spec, &mut order, span)).transpose()?;
         let mut column = |(function, arguments, data_type): OverFunctionCall| {
-            let column = Expr::column_of(OVERS + overs.calls.len(), &name.to_lowercase(), data_type.clone(), true);
+            let column = Expr::column_of(
+                FIRST_OVER_COLUMN + overs.calls.len(),
+                &name.to_lowercase(),
+                data_type.clone(),
+                true,
+            );
             overs.calls.push(BoundOver {
                 partition: partition.clone(),
                 order: order.clone(),
@@ -322,7 +327,7 @@ impl Planner {
             exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
         }
         let result = self.overs(relation, &bound, scope)?;
-        relation.replace(|expr| result.get(expr.as_column()?.checked_sub(OVERS)?).cloned());
+        relation.replace(|expr| result.get(expr.as_column()?.checked_sub(FIRST_OVER_COLUMN)?).cloned());
         Ok(())
     }
 
@@ -332,8 +337,8 @@ impl Planner {
         };
         let span = ranking.span;
         relation.replace(|expr| {
-            let is_number = expr.as_column() == Some(NUMBER);
-            is_number.then(|| Expr::column_of(OVERS, "row_number", DataType::Int64, false))
+            let is_number = expr.as_column() == Some(ROW_NUMBER_COLUMN);
+            is_number.then(|| Expr::column_of(FIRST_OVER_COLUMN, "row_number", DataType::Int64, false))
         });
         self.plan_over_calls(relation, vec![BoundOver::number(ranking)], scope)?;
         let has_lookahead = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });

@@ -13,15 +13,15 @@ use crate::plan::{Descending, Window};
 pub(super) const WINDOW_START: usize = 1 << 40;
 pub(super) const WINDOW_END: usize = WINDOW_START + 1;
 /// The placeholder column for a deferred ROW_NUMBER.
-pub(super) const NUMBER: usize = WINDOW_START + 2;
+pub(super) const ROW_NUMBER_COLUMN: usize = WINDOW_START + 2;
 /// The first placeholder column for aggregates.
-pub(super) const AGGREGATES: usize = WINDOW_START + 3;
+pub(super) const FIRST_AGGREGATE_COLUMN: usize = WINDOW_START + 3;
 
 /// The first placeholder column for OVER calls.
-pub(super) const OVERS: usize = 1 << 41;
+pub(super) const FIRST_OVER_COLUMN: usize = 1 << 41;
 
 /// The first placeholder column for subqueries in expressions.
-pub(super) const SUBQUERIES: usize = 1 << 42;
+pub(super) const FIRST_SUBQUERY_COLUMN: usize = 1 << 42;
 
 /// A node and the named columns that are computed from it.
 #[derive(Debug, Clone)]
@@ -208,7 +208,7 @@ pub(super) fn is_last_millisecond(expr: &Expr, end: usize) -> bool {
 }
 
 pub(super) fn number() -> Expr {
-    Expr::column_of(NUMBER, "row_number", DataType::Int64, false)
+    Expr::column_of(ROW_NUMBER_COLUMN, "row_number", DataType::Int64, false)
 }
 
 /// Returns true if an expression references a column that `columns` accepts.

@@ -10,11 +10,11 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::AggregateCall;
 use super::binder::Binder;
 use super::builder::Planner;
-use super::decorrelation::{Decorrelated, Keyed, Usage};
+use super::decorrelation::{Decorrelated, KeyedRows, SubqueryUsage};
 use super::error::{AtPosition, PlanError};
 use super::from::rewrite_along;
-use super::join::Joined;
-use super::relation::{AGGREGATES, Column, Relation, SUBQUERIES, Windows};
+use super::join::JoinSide;
+use super::relation::{Column, FIRST_AGGREGATE_COLUMN, FIRST_SUBQUERY_COLUMN, Relation, Windows};
 use super::select::Ctes;
 use super::subquery_domain::{decode_key, encode_key};
 use super::subquery_predicate::{not, numbered, predicate};
@@ -28,19 +28,19 @@ const DECLARATION: &str = "subquery: ";
 /// A subquery that the binder found and that is not planned yet.
 #[derive(Debug)]
 pub(super) struct Subquery {
-    usage: Usage,
+    usage: SubqueryUsage,
     query: Query,
 }
 
 /// A subquery that is planned but not joined yet.
 #[derive(Debug)]
 pub(super) struct PlannedSubquery {
-    usage: Usage,
+    usage: SubqueryUsage,
     plan: Decorrelated,
     span: Span,
 }
 
-fn declaration(usage: Usage, query: &Query) -> String {
+fn declaration(usage: SubqueryUsage, query: &Query) -> String {
     format!("{DECLARATION}{usage:?} {query}")
 }
 
@@ -69,7 +69,9 @@ fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
         return None;
     };
     match row.as_call()? {
-        (Function::Nested(Nested::Row), [first, arguments @ ..]) if first.as_column() >= Some(SUBQUERIES) => {
+        (Function::Nested(Nested::Row), [first, arguments @ ..])
+            if first.as_column() >= Some(FIRST_SUBQUERY_COLUMN) =>
+        {
             Some((first, arguments))
         }
         _ => None,
@@ -91,7 +93,7 @@ fn collect_innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
 
 impl Binder<'_> {
     pub(super) fn scalar_subquery(&mut self, query: &Query) -> Result<Expr, PlanError> {
-        self.subquery(Usage::Scalar, query, Vec::new())
+        self.subquery(SubqueryUsage::Scalar, query, Vec::new())
     }
 
     /// Binds EXISTS, or IN, ANY or ALL with a subquery.
@@ -108,7 +110,7 @@ impl Binder<'_> {
         if predicate.negated { not(truth) } else { Ok(truth) }
     }
 
-    fn subquery(&mut self, usage: Usage, query: &Query, operands: Vec<Expr>) -> Result<Expr, PlanError> {
+    fn subquery(&mut self, usage: SubqueryUsage, query: &Query, operands: Vec<Expr>) -> Result<Expr, PlanError> {
         let name = declaration(usage, query);
         if let Some(resolved) = self.columns.iter().find(|column| column.hidden && column.name == name) {
             return Ok(match as_placeholder(&resolved.expr) {
@@ -126,7 +128,7 @@ impl Binder<'_> {
         let query = query.clone();
         queries.push(Subquery { usage, query });
         Ok(Expr::null(match usage {
-            Usage::Scalar => DataType::Null,
+            SubqueryUsage::Scalar => DataType::Null,
             _ => DataType::Boolean,
         }))
     }
@@ -183,8 +185,8 @@ impl Planner {
                 let span = query.span();
                 let plan = self.decorrelate(&query, usage, &outer, ctes, &format!("{scope}.value"))?;
                 let data_type = match (usage, &plan.types[..]) {
-                    (Usage::Scalar, [data_type]) => data_type.clone(),
-                    (Usage::Scalar, types) => {
+                    (SubqueryUsage::Scalar, [data_type]) => data_type.clone(),
+                    (SubqueryUsage::Scalar, types) => {
                         return plan_err!(
                             span,
                             "a scalar subquery must return one column, but this one returns {}",
@@ -193,7 +195,7 @@ impl Planner {
                     }
                     _ => DataType::Boolean,
                 };
-                let subquery = Expr::column_of(SUBQUERIES + subqueries.len(), "subquery", data_type, true);
+                let subquery = Expr::column_of(FIRST_SUBQUERY_COLUMN + subqueries.len(), "subquery", data_type, true);
                 relation.columns.push(Column {
                     hidden: true,
                     ..Column::new(name, placeholder(subquery, plan.outer.clone()))
@@ -278,14 +280,14 @@ impl Planner {
             }
             let placeholders = found.iter().filter_map(|expr| {
                 let (subquery, arguments) = as_placeholder(expr)?;
-                Some((subquery.as_column()? - SUBQUERIES, arguments, expr))
+                Some((subquery.as_column()? - FIRST_SUBQUERY_COLUMN, arguments, expr))
             });
             let Some((number, arguments, next)) = placeholders.min_by_key(|(number, ..)| *number) else {
                 return Ok(());
             };
             let PlannedSubquery { usage, plan, span } = &subqueries[number];
             let value = match usage {
-                Usage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
+                SubqueryUsage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
                 _ => self.mark_join(relation, *usage, plan, arguments, &scope),
             };
             let value = value.at(*span)?;
@@ -336,7 +338,7 @@ impl Planner {
     fn join_only_row(
         &mut self,
         relation: &mut Relation,
-        rows: &Keyed,
+        rows: &KeyedRows,
         outer: &[Expr],
         span: Span,
         scope: &str,
@@ -361,14 +363,19 @@ impl Planner {
     /// Aggregates the rows of each key. Each aggregate is given as column name, function, argument and filter.
     pub(super) fn summarize(
         &mut self,
-        rows: &Keyed,
+        rows: &KeyedRows,
         aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         let (mut calls, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
             let aggregate = AggregateCall::new(function, argument.into_iter().collect(), false, filter)?;
-            let expr = Expr::column_of(AGGREGATES + calls.len(), name, aggregate.data_type.clone(), true);
+            let expr = Expr::column_of(
+                FIRST_AGGREGATE_COLUMN + calls.len(),
+                name,
+                aggregate.data_type.clone(),
+                true,
+            );
             columns.push(Column::new(name, expr));
             calls.push((name.to_owned(), aggregate));
         }
@@ -384,7 +391,7 @@ impl Planner {
             windows: grouped.windows,
             ..rows.relation.clone()
         };
-        Ok(Keyed {
+        Ok(KeyedRows {
             relation,
             is_unique: true,
             ..rows.clone()
@@ -395,7 +402,7 @@ impl Planner {
     pub(super) fn join_keyed(
         &mut self,
         relation: &mut Relation,
-        rows: &Keyed,
+        rows: &KeyedRows,
         outer: &[Expr],
         scope: &str,
     ) -> Result<Vec<Expr>, PlanError> {
@@ -414,8 +421,8 @@ impl Planner {
         right: Relation,
         on: Vec<Expr>,
         scope: &str,
-    ) -> Result<Joined, PlanError> {
-        let left = Joined::new(with_columns(relation, arguments));
+    ) -> Result<JoinSide, PlanError> {
+        let left = JoinSide::new(with_columns(relation, arguments));
         let joined = self.join(left, right, JoinKind::Left, on, Span::empty(), scope)?;
         relation.node = joined.node;
         relation.windows = joined.windows.clone();

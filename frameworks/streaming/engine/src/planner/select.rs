@@ -13,7 +13,10 @@ use super::builder::{Planner, check_column_count, conjuncts};
 use super::error::{AtPosition, PlanError};
 use super::group_by::{self, GroupingSet};
 use super::over::BoundOver;
-use super::relation::{Column, NUMBER, OVERS, Relation, SUBQUERIES, WINDOW_END, WINDOW_START, Windows, number, uses};
+use super::relation::{
+    Column, FIRST_OVER_COLUMN, FIRST_SUBQUERY_COLUMN, ROW_NUMBER_COLUMN, Relation, WINDOW_END, WINDOW_START, Windows,
+    number, uses,
+};
 use super::subquery_domain::check_aggregates;
 use crate::expr::{Comparison, Expr, Value, compat};
 
@@ -331,7 +334,9 @@ struct Selected {
 }
 
 fn has_over(expr: &Expr) -> bool {
-    uses(expr, |column| column == NUMBER || (OVERS..SUBQUERIES).contains(&column))
+    uses(expr, |column| {
+        column == ROW_NUMBER_COLUMN || (FIRST_OVER_COLUMN..FIRST_SUBQUERY_COLUMN).contains(&column)
+    })
 }
 
 /// Returns true if the columns include a ROW_NUMBER and its whole partition, so that all rows are distinct.
@@ -504,7 +509,7 @@ pub(super) fn row_number_limit(condition: &Expr) -> Option<i64> {
     let (Function::Compare(comparison), [left, right]) = condition.as_call()? else {
         return None;
     };
-    let number = |expr: &Expr| expr.as_column() == Some(super::relation::NUMBER);
+    let number = |expr: &Expr| expr.as_column() == Some(super::relation::ROW_NUMBER_COLUMN);
     // The literal may have been widened to BIGINT.
     let literal = |expr: &Expr| match expr.as_literal()? {
         Value::Int(value) => Some(i64::from(*value)),

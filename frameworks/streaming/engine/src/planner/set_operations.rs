@@ -10,7 +10,7 @@ use super::aggregation::NamedAggregate;
 use super::builder::Planner;
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
-use super::relation::{AGGREGATES, Column, Relation, Windows, number};
+use super::relation::{Column, FIRST_AGGREGATE_COLUMN, Relation, Windows, number};
 use super::select::Ctes;
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};
@@ -106,7 +106,7 @@ impl Planner {
             column.expr = grouped.rewrite_expr(&column.expr).at(span)?;
         }
         let side_aggregate = |index: usize| {
-            let aggregate = Expr::column_of(AGGREGATES + index, "side", DataType::Int32, true);
+            let aggregate = Expr::column_of(FIRST_AGGREGATE_COLUMN + index, "side", DataType::Int32, true);
             grouped.rewrite_expr(&aggregate).at(span)
         };
         let (first, last) = (side_aggregate(0)?, side_aggregate(1)?);

@@ -13,7 +13,7 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::AggregateCall;
 use super::binder::Binder;
 use super::builder::Planner;
-use super::decorrelation::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
+use super::decorrelation::{Decorrelated, KeyedRows, Rows, group_keys, key_name, same_key};
 use super::error::PlanError;
 use super::relation::{self, Column, Relation, Windows, uses};
 use super::scalar_subquery::{sides, with_columns};
@@ -29,7 +29,7 @@ const DOMAIN: &str = "outer rows";
 
 /// A subquery that needs a domain.
 #[derive(Debug)]
-pub(super) struct Dependent {
+pub(super) struct DependentSubquery {
     query: Query,
     ctes: Vec<(String, Relation)>,
     /// The outer columns that it uses.
@@ -118,7 +118,7 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<Decorrelated, PlanError> {
-        let mut dependent = Dependent {
+        let mut dependent = DependentSubquery {
             query: query.clone(),
             ctes: ctes.to_vec(),
             columns: Vec::new(),
@@ -156,7 +156,7 @@ impl Planner {
     /// Plans a subquery for one outer row of NULLs. Returns the types of its columns, and whether it looks up rows of a TABLE.
     fn plan_over_null_row(
         &mut self,
-        dependent: &Dependent,
+        dependent: &DependentSubquery,
         outer: &[Expr],
         scope: &str,
     ) -> Result<(Vec<DataType>, bool), PlanError> {
@@ -175,11 +175,11 @@ impl Planner {
     /// Plans a subquery for the distinct values `outer` of a relation.
     pub(super) fn plan_over_domain(
         &mut self,
-        dependent: &Dependent,
+        dependent: &DependentSubquery,
         relation: &Relation,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         let query = &dependent.query;
         let mut ctes = self.plan_ctes(query.with.as_ref(), &dependent.ctes, scope)?;
         let domain = self.domain(dependent, relation, outer, ctes.len(), &format!("{scope}.domain"))?;
@@ -196,7 +196,7 @@ impl Planner {
     /// The domain: its keys, then the same values with the names and types of the outer columns.
     fn domain(
         &mut self,
-        dependent: &Dependent,
+        dependent: &DependentSubquery,
         relation: &Relation,
         outer: &[Expr],
         depth: usize,
@@ -207,7 +207,7 @@ impl Planner {
             key.name.clone_from(&column.name);
         }
         if dependent.has_lookup {
-            let rows = Keyed::by_domain(domain, outer.len());
+            let rows = KeyedRows::by_domain(domain, outer.len());
             domain = self
                 .summarize(&rows, vec![("rows", "COUNT", None, None)], scope)?
                 .relation;

@@ -5,7 +5,7 @@ use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spa
 
 use super::binder::Binder;
 use super::builder::{Planner, all, conjuncts};
-use super::decorrelation::{Decorrelated, Rows, Usage, scoped};
+use super::decorrelation::{Decorrelated, Rows, SubqueryUsage, scoped};
 use super::error::PlanError;
 use super::relation::{Relation, Windows, uses};
 use super::scalar_subquery::sides;
@@ -60,8 +60,8 @@ impl Lookup {
         conditions.map(|conjunct| self.shifted(conjunct, arguments)).collect()
     }
 
-    fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
-        let Usage::Any(comparison) = usage else {
+    fn comparisons(&self, usage: SubqueryUsage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
+        let SubqueryUsage::Any(comparison) = usage else {
             return Ok(Vec::new());
         };
         let operands = sides(arguments, &self.table).0.into_iter().skip(self.outer);
@@ -70,7 +70,7 @@ impl Lookup {
     }
 
     /// The join condition under which the predicate is TRUE.
-    pub(super) fn match_condition(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
+    pub(super) fn match_condition(&self, usage: SubqueryUsage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         Ok([self.comparisons(usage, arguments)?, self.conditions(arguments)].concat())
     }
 }
@@ -98,7 +98,7 @@ impl Planner {
     pub(super) fn expression_lookup(
         &self,
         query: &Query,
-        usage: Usage,
+        usage: SubqueryUsage,
         outer: &Relation,
         ctes: &Ctes,
     ) -> Option<Decorrelated> {
@@ -114,7 +114,7 @@ impl Planner {
     }
 
     /// Matches a subquery that fixes the whole primary key of a TABLE.
-    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
+    fn lookup(&self, query: &Query, usage: SubqueryUsage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
         let (mut lookup, outer) = self.bind_lookup(query, usage, outer, ctes)?;
         let keys = lookup.table.primary_key.iter().map(|key| lookup.index_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
@@ -123,7 +123,9 @@ impl Planner {
         let unbound_keys: Vec<usize> = unbound_keys.filter(|key| !lookup.constrains(*key)).collect();
         lookup.is_by_operand = match (&unbound_keys[..], &lookup.values[..]) {
             ([], _) => false,
-            ([key], [value]) if usage == Usage::Any(Comparison::Equal) && value.as_column() == Some(*key) => true,
+            ([key], [value]) if usage == SubqueryUsage::Any(Comparison::Equal) && value.as_column() == Some(*key) => {
+                true
+            }
             _ => return None,
         };
         Some(Decorrelated {
@@ -141,12 +143,12 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Option<Relation> {
-        let (mut lookup, outer) = self.bind_lookup(query, Usage::Exists, relation, ctes)?;
+        let (mut lookup, outer) = self.bind_lookup(query, SubqueryUsage::Exists, relation, ctes)?;
         let time = self.nodes[lookup.table.node].event_time;
         lookup.key = lookup.index_of(time.filter(|_| lookup.table.primary_key.is_empty())?)?;
         let mut relation = relation.clone();
         let planned = self.attempt(|planner| {
-            let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
+            let found = planner.lookup_truth(&mut relation, SubqueryUsage::Exists, &lookup, &outer, scope)?;
             match planner.nodes[relation.node].kind {
                 Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
                 _ => plan_err!(query.span(), "NOT EXISTS does not bound the event times of both sides"),
@@ -157,7 +159,13 @@ impl Planner {
     }
 
     /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
-    fn bind_lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
+    fn bind_lookup(
+        &self,
+        query: &Query,
+        usage: SubqueryUsage,
+        outer: &Relation,
+        ctes: &Ctes,
+    ) -> Option<(Lookup, Vec<Expr>)> {
         let (select, name, alias) = plain_select(query)?;
         let table = self.table(name, ctes).ok()?.named(alias);
         if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
@@ -181,7 +189,7 @@ impl Planner {
         for item in &select.projection {
             match item {
                 SelectItem::UnnamedExpr(ast) | SelectItem::ExprWithAlias { expr: ast, .. } => values.push(bind(ast)?),
-                _ if usage == Usage::Exists => {}
+                _ if usage == SubqueryUsage::Exists => {}
                 _ => return None,
             }
         }
@@ -218,7 +226,7 @@ impl Planner {
         scope: &str,
     ) -> Result<Expr, PlanError> {
         let joined = self.left_join(relation, outer, lookup.table.clone(), lookup.conditions(outer), scope)?;
-        let value = joined.over(&lookup.values[0]);
+        let value = joined.resolve(&lookup.values[0]);
         if lookup.values[0].as_column() >= Some(outer.len()) {
             return Ok(value);
         }
@@ -230,7 +238,7 @@ impl Planner {
     pub(super) fn lookup_truth(
         &mut self,
         relation: &mut Relation,
-        usage: Usage,
+        usage: SubqueryUsage,
         lookup: &Lookup,
         arguments: &[Expr],
         scope: &str,
@@ -245,7 +253,7 @@ impl Planner {
             return three_valued(found, joined.exprs[lookup.outer].clone().is_null());
         }
         let comparison = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
-        Ok(Expr::and(found, joined.over(&comparison))?)
+        Ok(Expr::and(found, joined.resolve(&comparison))?)
     }
 }
 

@@ -9,9 +9,9 @@ use sqlparser::tokenizer::Span;
 
 use super::binder::Binder;
 use super::builder::Planner;
-use super::decorrelation::{Decorrelated, Keyed, Usage};
+use super::decorrelation::{Decorrelated, KeyedRows, SubqueryUsage};
 use super::error::{AtPosition, PlanError};
-use super::join::Joined;
+use super::join::JoinSide;
 use super::relation::{Column, Relation};
 use super::scalar_subquery::{find_subqueries, sides, with_columns};
 use super::select::Ctes;
@@ -22,7 +22,7 @@ use crate::plan::JoinKind;
 /// A predicate with a subquery.
 pub(super) struct SubqueryPredicate<'a> {
     ast: &'a Ast,
-    pub(super) usage: Usage,
+    pub(super) usage: SubqueryUsage,
     /// The values on the left side of ANY.
     pub(super) operands: &'a [Ast],
     pub(super) query: &'a Query,
@@ -57,13 +57,13 @@ pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
             let negated = !inner.negated;
             return Some(SubqueryPredicate { ast, negated, ..inner });
         }
-        Ast::Exists { subquery, negated } => (Usage::Exists, None, &**subquery, *negated),
+        Ast::Exists { subquery, negated } => (SubqueryUsage::Exists, None, &**subquery, *negated),
         Ast::In {
             expr,
             target: InTarget::Subquery(query),
             negated,
             ..
-        } => (Usage::Any(Comparison::Equal), Some(&**expr), &**query, *negated),
+        } => (SubqueryUsage::Any(Comparison::Equal), Some(&**expr), &**query, *negated),
         Ast::AnyOp {
             left,
             compare_op,
@@ -79,7 +79,7 @@ pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
             // `x < ALL` is `NOT x >= ANY`.
             let is_all = matches!(ast, Ast::AllOp { .. });
             let (any, opposite) = comparisons(compare_op)?;
-            let usage = Usage::Any(if is_all { opposite } else { any });
+            let usage = SubqueryUsage::Any(if is_all { opposite } else { any });
             (usage, Some(&**left), &**query, is_all)
         }
         _ => return None,
@@ -120,7 +120,10 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let is_nested = |ast: &Ast| !find_subqueries(&relation.columns, |binder| binder.bind(ast)).is_empty();
-        let is_join = matches!(predicate.usage, Usage::Exists | Usage::Any(Comparison::Equal));
+        let is_join = matches!(
+            predicate.usage,
+            SubqueryUsage::Exists | SubqueryUsage::Any(Comparison::Equal)
+        );
         if !is_join || predicate.operands.iter().any(is_nested) {
             return self.filter_with_subqueries(relation, predicate.ast, ctes, scope);
         }
@@ -137,7 +140,7 @@ impl Planner {
     ) -> Result<Relation, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
-        if (predicate.usage, predicate.negated) == (Usage::Exists, true)
+        if (predicate.usage, predicate.negated) == (SubqueryUsage::Exists, true)
             && !compat::is_version_1()
             && let Some(unmatched) = self.interval_anti_join(&relation, predicate.query, ctes, scope)
         {
@@ -198,7 +201,7 @@ impl Planner {
             .iter()
             .map(|part| part.remap(&|column| column + relation.columns.len()));
         let joined = self.join(
-            Joined::new(left),
+            JoinSide::new(left),
             right,
             JoinKind::Inner,
             on.collect(),
@@ -218,7 +221,7 @@ impl Planner {
     pub(super) fn mark_join(
         &mut self,
         relation: &mut Relation,
-        usage: Usage,
+        usage: SubqueryUsage,
         plan: &Decorrelated,
         arguments: &[Expr],
         scope: &str,
@@ -227,7 +230,7 @@ impl Planner {
         if let Some(lookup) = plan.as_lookup() {
             return self.lookup_truth(relation, usage, lookup, arguments, scope);
         }
-        if let Usage::Any(comparison) = usage
+        if let SubqueryUsage::Any(comparison) = usage
             && comparison != Comparison::Equal
         {
             let rows = self.comparable_rows(plan, relation, arguments, scope)?;
@@ -246,7 +249,7 @@ impl Planner {
         relation: &Relation,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         let (outer, operands) = arguments.split_at(plan.outer.len());
         let mut rows = self.keyed_rows(plan, relation, outer, scope)?;
         let values = rows.values().len();
@@ -265,7 +268,7 @@ impl Planner {
         relation: &Relation,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, PlanError> {
+    ) -> Result<KeyedRows, PlanError> {
         let mut rows = self.comparable_rows(plan, relation, arguments, scope)?;
         self.distinct(&mut rows.relation, scope)?;
         Ok(rows)
@@ -275,7 +278,7 @@ impl Planner {
     fn join_match(
         &mut self,
         relation: &mut Relation,
-        rows: &Keyed,
+        rows: &KeyedRows,
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
@@ -297,7 +300,7 @@ impl Planner {
     fn join_unknown(
         &mut self,
         relation: &mut Relation,
-        rows: &Keyed,
+        rows: &KeyedRows,
         arguments: &[Expr],
         count_rows: bool,
         scope: &str,
@@ -323,7 +326,7 @@ impl Planner {
     fn join_partial_match(
         &mut self,
         relation: &mut Relation,
-        rows: &Keyed,
+        rows: &KeyedRows,
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
@@ -347,7 +350,7 @@ impl Planner {
             let exprs: Vec<Expr> = probes.columns.iter().map(|column| column.expr.clone()).collect();
             let mut matched = self.semi_join(probes, &exprs, rows.relation.clone(), on, scope)?;
             self.distinct(&mut matched, scope)?;
-            let matched = Keyed::by_domain(matched, arguments.len());
+            let matched = KeyedRows::by_domain(matched, arguments.len());
             unknown = Expr::or(unknown, self.join_match(relation, &matched, arguments, scope)?)?;
         }
         Ok(unknown)
@@ -358,7 +361,7 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         comparison: Comparison,
-        rows: &Keyed,
+        rows: &KeyedRows,
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
@@ -386,9 +389,9 @@ impl Planner {
 }
 
 /// Checks that the subquery has a column for each operand. An operand that is a plain NULL gets the type of its column.
-fn check_operands(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
+fn check_operands(usage: SubqueryUsage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
     let mut arguments = arguments.to_vec();
-    let Usage::Any(comparison) = usage else {
+    let SubqueryUsage::Any(comparison) = usage else {
         return Ok(arguments);
     };
     let operands = &mut arguments[plan.outer.len()..];
@@ -417,7 +420,7 @@ fn check_operands(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Resu
 }
 
 /// The join condition under which a row has the outer values as its keys, and the operands as its values.
-fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
+fn match_condition(rows: &KeyedRows, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
     let (left, right) = sides(arguments, &rows.relation);
     let mut on = rows.condition(&left, &right)?;
     for (operand, value) in left[rows.keys..].iter().zip(right) {

@@ -65,7 +65,7 @@ pub(super) fn is_volatile(expr: &Expr) -> bool {
 }
 
 /// The calls of RAND() and UUID() that were copied within some expressions.
-pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
+pub(super) fn duplicated_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     if compat::is_version_1() {
         return Vec::new();
     }
@@ -141,7 +141,7 @@ impl Planner {
         conditions: &mut [Expr],
         scope: &str,
     ) -> Result<usize, PlanError> {
-        let calls = copied(&*conditions);
+        let calls = duplicated_calls(&*conditions);
         if calls.is_empty() {
             return Ok(node);
         }

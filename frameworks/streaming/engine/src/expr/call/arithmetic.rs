@@ -44,7 +44,7 @@ impl Expr {
         if !is_date(left) && !is_date(right) {
             return None;
         }
-        let (left, right) = (&left.clone().day(), &right.clone().day());
+        let (left, right) = (&left.clone().midnight_to_date(), &right.clone().midnight_to_date());
         if is_date(left) && is_date(right) && *function == Function::Subtract {
             let number = |side: &Expr| side.clone().cast_to(&DataType::Int32);
             return Some(Expr::bind_arithmetic(Function::Subtract, number(left), number(right)));

@@ -52,7 +52,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             Expr::arithmetic(Function::Add, day, Expr::literal(Value::BigInt(1)))
         }
         "FROM_UNIXTIME" => {
-            let seconds = ArgumentType::Integer.take(next(), 0, name)?;
+            let seconds = ArgumentType::Integer.coerce(next(), 0, name)?;
             let ms = Expr::arithmetic(Function::Multiply, seconds, Expr::literal(Value::BigInt(1_000)))?;
             let pattern = match args.next() {
                 Some(pattern) => constant_text(&pattern, 1, "the pattern")?,
@@ -77,25 +77,25 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
         }
         "TIMESTAMPADD" => {
             let unit = constant_unit(&next(), name)?;
-            let count = ArgumentType::Integer.take(next(), 1, name)?;
-            let timestamp = ArgumentType::Time.take(next(), 2, name)?;
+            let count = ArgumentType::Integer.coerce(next(), 1, name)?;
+            let timestamp = ArgumentType::Time.coerce(next(), 2, name)?;
             timestamp.plus(count, unit)
         }
         "TIMESTAMPDIFF" => {
             let unit = constant_unit(&next(), name)?;
             let (from, to) = (
-                ArgumentType::Time.take(next(), 1, name)?,
-                ArgumentType::Time.take(next(), 2, name)?,
+                ArgumentType::Time.coerce(next(), 1, name)?,
+                ArgumentType::Time.coerce(next(), 2, name)?,
             );
             Ok(Function::Between(unit).apply(vec![from, to], DataType::Int64))
         }
         "DATE_FORMAT" => {
-            let timestamp = ArgumentType::Time.take(next(), 0, name)?;
+            let timestamp = ArgumentType::Time.coerce(next(), 0, name)?;
             let pattern = time_pattern(&next())?;
             Ok(Function::Format(pattern).apply(vec![timestamp], DataType::Utf8))
         }
         "TO_TIMESTAMP" => {
-            let text = ArgumentType::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.coerce(next(), 0, name)?;
             let Some(pattern) = args.next() else {
                 return text.cast(&EVENT_TIME);
             };
@@ -104,7 +104,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             Ok(Function::Parse(pattern).apply(vec![text], EVENT_TIME))
         }
         "TO_TIMESTAMP_LTZ" => {
-            let number = ArgumentType::Integer.take(next(), 0, name)?;
+            let number = ArgumentType::Integer.coerce(next(), 0, name)?;
             let places = args
                 .next()
                 .map_or(Ok(3), |places| constant_integer(&places, 1, "the precision"))?;
@@ -127,7 +127,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
 
 impl Expr {
     pub(crate) fn into_local_time(self, zone: Zone) -> Result<Expr, CallError> {
-        let timestamp = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
+        let timestamp = ArgumentType::Time.coerce(self, 0, "AT TIME ZONE")?;
         if zone.is_utc() {
             return Ok(timestamp);
         }
@@ -145,13 +145,13 @@ impl Expr {
         if self.data_type == TIME {
             return time_of_day::truncated(self, unit);
         }
-        let timestamp = ArgumentType::Time.take(self, 1, "DATE_TRUNC")?;
+        let timestamp = ArgumentType::Time.coerce(self, 1, "DATE_TRUNC")?;
         Ok(Function::Floored(unit).apply(vec![timestamp], EVENT_TIME))
     }
 
     /// Converts a TIMESTAMP literal at midnight to a DATE. Only planner version 1 needs this, because its DATE literals
     /// are TIMESTAMPs.
-    pub(crate) fn day(self) -> Expr {
+    pub(crate) fn midnight_to_date(self) -> Expr {
         match self.as_literal() {
             Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && compat::is_version_1() => {
                 self.cast_to(&DataType::Date32)
@@ -164,7 +164,7 @@ impl Expr {
         if self.data_type == TIME {
             return time_of_day::part(self, part);
         }
-        let timestamp = ArgumentType::Time.take(self, 0, "EXTRACT")?;
+        let timestamp = ArgumentType::Time.coerce(self, 0, "EXTRACT")?;
         Ok(Function::Part(part).apply(vec![timestamp], DataType::Int64))
     }
 
@@ -177,7 +177,7 @@ impl Expr {
             }
             Err(months) => {
                 let is_date = self.data_type == DataType::Date32;
-                let timestamp = ArgumentType::Time.take(self, 0, "+ INTERVAL")?;
+                let timestamp = ArgumentType::Time.coerce(self, 0, "+ INTERVAL")?;
                 let months = scaled(months)?.cast_to(&DataType::Int64);
                 let result = Function::AddMonths.apply(vec![timestamp, months], EVENT_TIME);
                 Ok(if is_date {

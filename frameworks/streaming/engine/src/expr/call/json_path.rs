@@ -5,7 +5,7 @@ use crate::expr::Expr;
 use crate::expr::function::Step;
 
 /// Parses the path in the second argument of the function `name`.
-pub(in crate::expr) fn of_argument(path: &Expr, name: &str) -> Result<Vec<Step>, CallError> {
+pub(in crate::expr) fn parse_argument(path: &Expr, name: &str) -> Result<Vec<Step>, CallError> {
     let path = constant_text(path, 1, &format!("the path of {name}"))?;
     let message = || format!("invalid JSON path '{path}'; expected a form such as '$.name.list[0]' or '$[\"a name\"]'");
     steps(&path).ok_or_else(|| CallError::at(1, message()))
@@ -20,7 +20,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     while !rest.is_empty() {
         let (step, tail) = match (rest.strip_prefix('.'), rest.strip_prefix('[')) {
-            (Some(member), _) if member.starts_with(['"', '\'']) => quoted(member)?,
+            (Some(member), _) if member.starts_with(['"', '\'']) => parse_quoted_key(member)?,
             (Some(member), _) => {
                 let (name, tail) = member.split_at(member.find(['.', '[']).unwrap_or(member.len()));
                 (Step::Key((!name.is_empty()).then(|| name.to_owned())?), tail)
@@ -28,7 +28,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
             (None, inner) => {
                 let inner = inner?.trim_start();
                 let (step, tail) = match inner.starts_with(['"', '\'']) {
-                    true => quoted(inner)?,
+                    true => parse_quoted_key(inner)?,
                     false => {
                         let (index, tail) = inner.split_at(inner.find(']')?);
                         (Step::Index(index.trim().parse().ok()?), tail)
@@ -44,7 +44,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
 }
 
 /// Parses a quoted member name with backslash escapes. Also returns the rest of the text.
-fn quoted(text: &str) -> Option<(Step, &str)> {
+fn parse_quoted_key(text: &str) -> Option<(Step, &str)> {
     let mut characters = text.chars();
     let quote = characters.next()?;
     let mut name = String::new();

@@ -132,7 +132,7 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
 }
 
 fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
-    let text = |index: usize| ArgumentType::Text.take(arguments[index].clone(), index, name);
+    let text = |index: usize| ArgumentType::Text.coerce(arguments[index].clone(), index, name);
     let text_call = |function: Library, data_type: DataType| Ok(library(function, vec![text(0)?], data_type));
     let first = arguments[0].clone();
     match name {
@@ -147,7 +147,7 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
         "FROM_BASE64" => Ok(text_call(Library::FromBase64, DataType::Binary)?.cast_to(&DataType::Utf8)),
         "JSON" => text_call(Library::Json, DataType::Utf8),
         "JSON_EXISTS" => {
-            let steps = json_path::of_argument(&arguments[1], name)?;
+            let steps = json_path::parse_argument(&arguments[1], name)?;
             text_call(Library::JsonExists(steps), DataType::Boolean)
         }
         "JSON_STRING" if first.data_type == INTERVAL => Err(CallError::at(
@@ -233,8 +233,8 @@ impl Expr {
     }
 
     fn by_zone(self, function: Library, zone: &Expr, index: usize) -> Result<Expr, CallError> {
-        let time = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
-        let zone = ArgumentType::Text.take(zone.clone(), index, "time zone")?;
+        let time = ArgumentType::Time.coerce(self, 0, "AT TIME ZONE")?;
+        let zone = ArgumentType::Text.coerce(zone.clone(), index, "time zone")?;
         Ok(library(function, vec![time, zone], EVENT_TIME))
     }
 

@@ -272,7 +272,7 @@ pub(super) fn common<'a>(
     let mut common = DataType::Null;
     let has_dates = exprs.clone().any(|expr| expr.data_type == DataType::Date32);
     for expr in exprs {
-        let day = expr.clone().day();
+        let day = expr.clone().midnight_to_date();
         let data_type = if has_dates { &day.data_type } else { &expr.data_type };
         common = common_type(&common, data_type).ok_or_else(|| {
             let (operand, other) = (type_name(&common), type_name(data_type));

@@ -40,7 +40,7 @@ impl ArgumentType {
         }
     }
 
-    pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
+    pub(super) fn coerce(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
         if self.accepts(&expr.data_type) {
             return Ok(expr.cast_to(&self.data_type()));
         }
@@ -241,7 +241,7 @@ impl Signature {
         let parameters = self.parameters.iter().copied().chain(std::iter::repeat(last));
         let mut typed = Vec::with_capacity(arguments.len());
         for (index, (argument, parameter)) in arguments.into_iter().zip(parameters).enumerate() {
-            typed.push(parameter.take(argument, index, self.name)?);
+            typed.push(parameter.coerce(argument, index, self.name)?);
         }
         let nullable = self.function != Function::Now;
         Ok(Expr::new_call(

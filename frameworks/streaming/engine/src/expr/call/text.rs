@@ -18,7 +18,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             matches(text, regex(&next(), name)?)
         }
         "REGEXP_EXTRACT" => {
-            let text = ArgumentType::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.coerce(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
             let group = args.next().map(|group| constant_integer(&group, 2, "the group number"));
             let groups = pattern.as_regex().map_or(1, regex::Regex::captures_len);
@@ -33,9 +33,9 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             Ok(Function::Extract(pattern, group).apply(vec![text], DataType::Utf8))
         }
         "REGEXP_REPLACE" => {
-            let text = ArgumentType::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.coerce(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
-            let replacement = ArgumentType::Text.take(next(), 2, name)?;
+            let replacement = ArgumentType::Text.coerce(next(), 2, name)?;
             if let (Some(Value::Text(replacement)), Some(regex), false) =
                 (replacement.as_literal(), pattern.as_regex(), compat::is_stored_v1_job())
             {
@@ -44,8 +44,8 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             Ok(Function::ReplaceMatches(pattern).apply(vec![text, replacement], DataType::Utf8))
         }
         "JSON_VALUE" | "JSON_QUERY" => {
-            let text = ArgumentType::Text.take(next(), 0, name)?;
-            let steps = json_path::of_argument(&next(), name)?;
+            let text = ArgumentType::Text.coerce(next(), 0, name)?;
+            let steps = json_path::parse_argument(&next(), name)?;
             let whole = name == "JSON_QUERY";
             Ok(Function::Json { steps, whole }.apply(vec![text], DataType::Utf8))
         }
@@ -74,8 +74,8 @@ impl Expr {
         if left.data_type == DataType::Binary || right.data_type == DataType::Binary {
             return bytes::concatenated(left, right);
         }
-        let left = ArgumentType::Any.take(left, 0, "||")?;
-        let right = ArgumentType::Any.take(right, 1, "||")?;
+        let left = ArgumentType::Any.coerce(left, 0, "||")?;
+        let right = ArgumentType::Any.coerce(right, 1, "||")?;
         let mut parts = Vec::new();
         for side in [left, right] {
             match side.as_call() {
@@ -88,7 +88,7 @@ impl Expr {
 }
 
 pub(super) fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
-    let text = ArgumentType::Text.take(text, 0, matcher.operator)?;
+    let text = ArgumentType::Text.coerce(text, 0, matcher.operator)?;
     Ok(Function::Matches(matcher).apply(vec![text], DataType::Boolean))
 }
 

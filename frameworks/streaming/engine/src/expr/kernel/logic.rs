@@ -23,13 +23,13 @@ use crate::expr::function::{Comparison, Function, Keys, Set};
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let result = match function {
-        Function::Compare(comparison) => truths(compare(*comparison, &operands[0], &operands[1], rows)),
-        Function::Distinct { not } => truths(distinct(*not, &operands[0], &operands[1], rows)),
-        Function::And => truths(Ok(and(&operands[0].truths(rows), &operands[1].truths(rows)))),
-        Function::Or => truths(Ok(or(&operands[0].truths(rows), &operands[1].truths(rows)))),
-        Function::Not => truths(Ok(not(&operands[0].truths(rows)))),
-        Function::IsNull => truths(Ok((!&is_known(&operands[0].array)).into())),
-        Function::Is(truth) => truths(Ok(is(&operands[0].truths(rows), *truth).into())),
+        Function::Compare(comparison) => into_array(compare(*comparison, &operands[0], &operands[1], rows)),
+        Function::Distinct { not } => into_array(distinct(*not, &operands[0], &operands[1], rows)),
+        Function::And => into_array(Ok(and(&operands[0].to_booleans(rows), &operands[1].to_booleans(rows)))),
+        Function::Or => into_array(Ok(or(&operands[0].to_booleans(rows), &operands[1].to_booleans(rows)))),
+        Function::Not => into_array(Ok(not(&operands[0].to_booleans(rows)))),
+        Function::IsNull => into_array(Ok((!&is_known(&operands[0].array)).into())),
+        Function::Is(truth) => into_array(Ok(is(&operands[0].to_booleans(rows), *truth).into())),
         Function::In(set) => Ok(Arc::new(in_set(set, &operands[0], rows)) as ArrayRef),
         Function::Case => case(operands, rows),
         Function::Coalesce => coalesce(operands, rows),
@@ -40,7 +40,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
     result.unwrap_or_else(|_| new_null_array(data_type, rows))
 }
 
-fn truths(array: Result<BooleanArray, ArrowError>) -> Result<ArrayRef, ArrowError> {
+fn into_array(array: Result<BooleanArray, ArrowError>) -> Result<ArrayRef, ArrowError> {
     array.map(|array| Arc::new(array) as ArrayRef)
 }
 
@@ -164,7 +164,7 @@ fn case(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
     };
     let mut result = otherwise.clone();
     for branch in branches.rchunks_exact(2) {
-        let chosen = is(&branch[0].truths(rows), true).into();
+        let chosen = is(&branch[0].to_booleans(rows), true).into();
         result = Operand::rows(zip(&chosen, branch[1].datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.to_array(rows))

@@ -81,7 +81,7 @@ impl Operand {
         }
     }
 
-    fn truths(&self, rows: usize) -> BooleanArray {
+    fn to_booleans(&self, rows: usize) -> BooleanArray {
         self.to_array(rows).as_boolean().clone()
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
         }
         _ => size_of::<Expr>() / 2,
     };
-    budget::at(token.span.start);
+    budget::set_position(token.span.start);
     budget::retain(3 * size_of::<TokenWithSpan>() + tree_bytes);
     token
 }

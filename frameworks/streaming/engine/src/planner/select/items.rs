@@ -11,7 +11,7 @@ use crate::expr::{Expr, Value, compat};
 use crate::planner::aggregate_function::AggregateCall;
 use crate::planner::binder::Binder;
 use crate::planner::error::PlanError;
-use crate::planner::over::{BoundOver, Overs};
+use crate::planner::over::{BoundOver, OverCalls};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::scalar_subquery::Subquery;
 
@@ -59,7 +59,7 @@ impl SelectList {
         queries: Option<&mut Vec<Subquery>>,
     ) -> Result<SelectList, PlanError> {
         let (mut aggregates, mut ranking) = (Vec::new(), None);
-        let mut overs = Overs {
+        let mut overs = OverCalls {
             named: select.named_window.clone(),
             calls: Vec::new(),
         };
