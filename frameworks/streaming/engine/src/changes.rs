@@ -1,7 +1,8 @@
 //! Changelog rows: a last column holds the operation of each row, such as insert or retract.
 //!
-//! Rows are unordered within an epoch: a retraction may come before its insert. An update is two rows, the retraction
-//! of the old one and the insert of the new one. Append-only nodes have no such column, and so no overhead.
+//! Rows are unordered within an epoch, the interval between two snapshots: a retraction may come before its insert. An
+//! update is two rows, the retraction of the old row and the insert of the new row. Append-only nodes have no operation
+//! column, and so no overhead.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Comparison kernels for columns, with the same results as `arrow_ord::cmp`.
 //!
-//! That crate also sorts every Arrow type, and optimizing it takes a tenth of a release build. So it is built without
-//! optimization, and the SQL types are compared here. Other types still use it.
+//! The `arrow_ord` crate also contains sort kernels for every Arrow type, and optimizing it takes a tenth of a release
+//! build. So that crate is built without optimization, and this module has fast kernels for the SQL types. Other types
+//! fall back to `arrow_ord`.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, BooleanArray, Datum};
@@ -11,7 +12,7 @@ use arrow_schema::{ArrowError, DataType};
 
 type CompareResult = Result<BooleanArray, ArrowError>;
 
-/// The result is NULL where either value is.
+/// Computes `left = right` for each row. The result is NULL where either value is NULL.
 pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
     match Pair::of(left, right).and_then(|pair| pair.compare_with_nulls(Operator::Equal)) {
         Some(result) => Ok(result),
@@ -19,7 +20,7 @@ pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
     }
 }
 
-/// The result is NULL where either value is.
+/// Computes `left < right` for each row. The result is NULL where either value is NULL.
 pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
     match Pair::of(left, right).and_then(|pair| pair.compare_with_nulls(Operator::Less)) {
         Some(result) => Ok(result),
@@ -27,7 +28,7 @@ pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
     }
 }
 
-/// The result is never NULL: two NULLs are equal, and differ from every value.
+/// Computes `left IS DISTINCT FROM right`. The result is never NULL: two NULLs are equal, and differ from every value.
 pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> CompareResult {
     let result = Pair::of(left, right).and_then(|pair| {
         let differ = !&pair.test(Operator::Equal).or_else(|| pair.nested_equal())?;
@@ -52,7 +53,7 @@ enum Operator {
 #[derive(Clone, Copy)]
 struct Side<'a> {
     array: &'a dyn Array,
-    /// True for a scalar.
+    /// True if the array holds one value that applies to all rows.
     is_scalar: bool,
 }
 

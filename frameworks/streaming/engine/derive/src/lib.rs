@@ -92,7 +92,7 @@ fn columns(data: Data, name: &syn::Ident) -> Result<Vec<Column>> {
     }
 }
 
-/// `(first, (second, (third, ())))`
+/// Nests the items as pairs: `(first, (second, (third, ())))`.
 fn pairs(items: impl DoubleEndedIterator<Item = Tokens>) -> Tokens {
     items.rfold(quote!(()), |rest, item| quote!((#item, #rest)))
 }

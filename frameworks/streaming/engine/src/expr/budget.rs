@@ -42,7 +42,8 @@ pub(crate) enum Limit {
     TypeFields,
 }
 
-/// Memory that is counted until the value is dropped. A clone counts again. All charges are equal.
+/// An amount of memory that counts against the budget until this value is dropped. A clone counts again. All charges
+/// compare as equal, so that they do not affect the equality of expressions.
 #[derive(Debug)]
 pub(crate) struct Charge(usize);
 

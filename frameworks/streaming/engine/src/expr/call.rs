@@ -1,4 +1,5 @@
-//! Function resolution: binds the name of a SQL function and its arguments to a typed expression.
+//! Function resolution. To bind a call is to resolve the function's name, check and coerce its arguments, and build a
+//! typed expression.
 
 mod arithmetic;
 mod bytes;

@@ -1,4 +1,5 @@
-//! Planner versions: compatibility with stored jobs, which must restart and find their state after an upgrade.
+//! Planner versions. A stored job is one that a scheduler accepted earlier. After an upgrade it must get the same plan
+//! as before, or it cannot find its state. So the planner keeps its old behaviour under a version number.
 //!
 //! Planning runs on its own thread, so the version is thread-local and holds until that thread ends. A parameter would
 //! have to pass through the public constructors of `Expr`. Operators must not read it: every difference between planner
@@ -42,9 +43,11 @@ pub(crate) fn mark_stored_job() {
     VERSION.set(PlannerVersion::V1);
 }
 
-/// Returns true if a cluster's worker is planning a stored job of version 1, to which later checks do not apply.
+/// Returns true if a cluster's worker is planning a stored job of planner version 1. Validation that was added in later
+/// releases is skipped for such a job, so that it can restart.
 ///
-/// The workers of that version also read `ORDER BY 1` as a constant, and `FOR SYSTEM_TIME AS OF` as a plain lookup. Local runs did not.
+/// Cluster workers of planner version 1 also treated `ORDER BY 1` as a constant, and `FOR SYSTEM_TIME AS OF` as a plain
+/// lookup. Local runs of that version did not.
 pub(crate) fn is_stored_v1_job() -> bool {
     STORED.get() && is_version_1()
 }

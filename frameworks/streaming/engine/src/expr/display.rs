@@ -47,7 +47,8 @@ impl Expr {
                 }
                 Ok(())
             }
-            // The arguments that the planner adds to volatile functions are not SQL.
+            // The planner adds internal arguments to RAND(), UUID() and NOW(), which are not valid SQL: see
+            // `planner::volatile`.
             (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sql_name()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),

@@ -64,13 +64,13 @@ pub enum Function {
     In(Set),
 
     // Conditionals and casts.
-    /// Condition, result, condition, result, ..., else.
+    /// `CASE`. The arguments are pairs of a condition and a result, followed by the ELSE result.
     Case,
     /// The first argument that is not NULL.
     Coalesce,
     /// The first argument, or NULL where the two are equal.
     NullIf,
-    /// The greatest argument that is not NULL or, with `false`, the least.
+    /// `GREATEST` if the flag is true, `LEAST` otherwise. NULL arguments are skipped.
     Greatest(bool),
     /// Casts to the type of the expression.
     Cast,
@@ -92,11 +92,12 @@ pub enum Function {
     Position,
     /// `SUBSTRING(text, start [, length])`, with `start` from 1.
     Substring,
-    /// The first characters of a string or, with `false`, the last.
+    /// `LEFT` if the flag is true, `RIGHT` otherwise: the first or last characters of a string.
     Left(bool),
     /// `REPLACE(text, from, to)`
     Replace,
-    /// `SPLIT_PART(text, separator, n)`, from 1 and empty if there is no such part; or SPLIT_INDEX, from 0 and NULL.
+    /// Returns the nth part of a split string. `SPLIT_PART` counts from 1 and returns an empty string for a missing
+    /// part. `SPLIT_INDEX` counts from 0 and returns NULL.
     Split {
         /// True for SPLIT_INDEX.
         from_zero: bool,

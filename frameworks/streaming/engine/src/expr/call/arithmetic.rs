@@ -38,7 +38,8 @@ impl Expr {
         }
     }
 
-    /// Arithmetic with a DATE. The difference of two is a number of days. Adding whole days, as a number or an INTERVAL, gives a DATE.
+    /// Binds arithmetic with a DATE. The difference of two dates is a number of days. Adding whole days, as a number or
+    /// an INTERVAL, gives a DATE. Returns `None` if these rules do not apply to the operands.
     fn date_arithmetic(function: &Function, left: &Expr, right: &Expr) -> Option<Result<Expr, CallError>> {
         let is_date = |side: &Expr| side.data_type == DataType::Date32;
         if !is_date(left) && !is_date(right) {

@@ -17,7 +17,7 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
             };
             Some(arguments.iter().try_fold(empty(), append))
         }
-        // These would silently omit values that are not UTF-8.
+        // The kernels of these functions would silently omit values that are not UTF-8.
         "CONCAT_WS" | "ARRAY_JOIN" | "ARRAY_TO_STRING" => Some(Err(CallError::at(
             index,
             format!("{name} does not support BYTES; convert it with TO_BASE64 or CAST(... AS VARCHAR)"),

@@ -47,7 +47,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             Expr::arithmetic(Function::Subtract, day(next())?, day(next())?)
         }
         "DAYOFWEEK" => {
-            // Sunday is 1 here.
+            // DAYOFWEEK counts from Sunday as 1, while `Part::DayOfWeek` counts from Sunday as 0.
             let day = next().part(Part::DayOfWeek)?;
             Expr::arithmetic(Function::Add, day, Expr::literal(Value::BigInt(1)))
         }

@@ -14,7 +14,7 @@ pub(in crate::expr) fn parse_argument(path: &Expr, name: &str) -> Result<Vec<Ste
 /// Parses a path such as `$.name.list[0]`.
 fn steps(path: &str) -> Option<Vec<Step>> {
     let path = path.trim();
-    // Both modes mean the same here: a missing member is no error.
+    // The SQL/JSON modes `lax` and `strict` are accepted and treated alike: a missing member is not an error.
     let mode = path.strip_prefix("lax ").or_else(|| path.strip_prefix("strict "));
     let mut rest = mode.unwrap_or(path).trim_start().strip_prefix('$')?;
     let mut steps = Vec::new();

@@ -1,4 +1,4 @@
-//! Signatures of the functions for JSON, maps, URLs, base64, and time zones that differ by row.
+//! Type checking of the library functions: JSON, maps, URLs, base64, and conversions whose time zone is not a constant.
 
 use super::json_path;
 use super::nested::{element_type, list_of};
@@ -15,7 +15,8 @@ use crate::expr::{Expr, Value};
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Library {
-    /// Returns its argument. A filter fails with this message if that is not TRUE.
+    /// Returns its Boolean argument. A filter that contains it fails the job with this message if the argument is not
+    /// TRUE.
     Assert(String),
     /// Builds an object from alternating keys and JSON texts.
     JsonObject {
@@ -27,9 +28,9 @@ pub enum Library {
         /// True if a NULL becomes `null`. Otherwise it is omitted.
         keeps_nulls: bool,
     },
-    /// A value as JSON.
+    /// Serializes a value as JSON.
     JsonString,
-    /// A text if it is valid JSON.
+    /// Returns its argument if that is valid JSON, and NULL otherwise.
     Json,
     /// Tests if a JSON text has a value, even `null`, at a path.
     JsonExists(Vec<Step>),
@@ -41,7 +42,7 @@ pub enum Library {
     MapValues,
     /// Removes duplicates from an array, keeping the first of each.
     ArrayDistinct,
-    /// A part of a URL, or the parameter of its query that a second argument names.
+    /// Extracts a part of a URL. With a second argument, extracts the query parameter of that name.
     ParseUrl(UrlPart),
     /// Encodes as `application/x-www-form-urlencoded`.
     UrlEncode,
@@ -51,9 +52,9 @@ pub enum Library {
     ToBase64,
     /// Base64 as BYTES.
     FromBase64,
-    /// The local time of a timestamp in the zone that a second argument names.
+    /// Converts a UTC timestamp to local time. The second argument is the name of the time zone.
     ToLocalTime,
-    /// The timestamp of a local time in the zone that a second argument names.
+    /// Converts a local time to a UTC timestamp. The second argument is the name of the time zone.
     FromLocalTime,
 }
 

@@ -1,4 +1,5 @@
-//! Operators and functions of TIME. The functions are those of TIMESTAMP, applied to that time on 1970-01-01.
+//! Type checking of the operators and functions of the SQL type TIME. Most functions convert the TIME to a TIMESTAMP on
+//! 1970-01-01, and reuse the TIMESTAMP function.
 
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::expr::function::{Function, Part, Unit};

@@ -37,7 +37,7 @@ fn value(operand: &Operand, row: usize) -> Option<&[u8]> {
     array.is_valid(row).then(|| array.value(row))
 }
 
-/// A column of values. Those that would overflow its 32-bit offsets are NULL.
+/// Builds a BYTES column. Values that would overflow the column's 32-bit offsets become NULL.
 fn binaries<T: AsRef<[u8]>>(values: impl Iterator<Item = Option<T>>) -> ArrayRef {
     let mut remaining = i32::MAX as usize;
     let mut fits = |value: &T| {
@@ -49,7 +49,7 @@ fn binaries<T: AsRef<[u8]>>(values: impl Iterator<Item = Option<T>>) -> ArrayRef
     Arc::new(values.map(|value| value.filter(&mut fits)).collect::<BinaryArray>())
 }
 
-/// Positions count from 1. Those outside the value select nothing.
+/// Evaluates SUBSTRING for one row. Positions count from 1, and positions outside the value select no bytes.
 fn substring(operands: &[Operand], row: usize) -> Option<&[u8]> {
     let bytes = value(&operands[0], row)?;
     let start = operands[1].values::<Int64Type>().get(row)?.saturating_sub(1);

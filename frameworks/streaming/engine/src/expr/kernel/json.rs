@@ -31,7 +31,7 @@ pub(super) fn objects(operands: &[Operand], keeps_nulls: bool, rows: usize) -> A
     })
 }
 
-/// Arrays of JSON values.
+/// Builds JSON arrays from operands that are already serialized as JSON.
 pub(super) fn arrays(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
     texts(rows, |row, out| {
         out.push('[');
@@ -78,7 +78,8 @@ pub(super) fn exists(json: Texts<'_>, steps: &[Step], rows: usize) -> ArrayRef {
     Arc::new(found.collect::<BooleanArray>())
 }
 
-/// Appends the map of a text like `a=1,b=2`. A key without a delimiter has the value NULL, and empty pairs are skipped.
+/// Evaluates STR_TO_MAP: appends the JSON object for a text like `a=1,b=2`. A key without a delimiter has the value
+/// NULL, and empty pairs are skipped.
 pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, out: &mut String) -> Option<()> {
     let (pairs, keys) = (pairs.as_regex()?, keys.as_regex()?);
     let entries = pairs.split(text).filter(|pair| !pair.is_empty()).map(|pair| {

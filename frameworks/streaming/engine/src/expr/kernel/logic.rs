@@ -63,7 +63,7 @@ fn compare(comparison: Comparison, left: &Operand, right: &Operand, rows: usize)
     }
 }
 
-/// NaN equals itself and is greater than all numbers. Negative zero equals zero.
+/// Compares DOUBLEs. NaN equals itself and is greater than all numbers. Negative zero equals zero.
 fn compare_floats(comparison: Comparison, left: &Operand, right: &Operand, rows: usize) -> BooleanArray {
     let (lhs, rhs) = (left.values::<Float64Type>(), right.values::<Float64Type>());
     let value = |side: &Values<'_, Float64Type>, row: usize| side.array.value(if side.is_scalar { 0 } else { row });
