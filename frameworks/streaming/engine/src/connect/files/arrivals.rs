@@ -1,7 +1,9 @@
-//! Classifies followed uncompressed files as growing logs, rotated logs, or files that arrived complete.
+//! Predicts whether a tailed, uncompressed file will still grow. The prediction, an [`Outlook`], decides whether the
+//! file holds back the source's watermark. A file is `Open` (it may grow), `Rotated` (its writer has moved on to a
+//! newer file), or `Landed` (it arrived complete).
 //!
-//! A file system does not show whether a file will grow. A wrong guess makes rows late, so weaker evidence needs a
-//! longer quiet period.
+//! A file system does not show whether a file will grow, so a file counts as finished only after a *quiet period*
+//! without writes. A wrong prediction makes rows late, so the period is longer when the evidence is weaker.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
@@ -17,9 +19,9 @@ use crate::connect::Outlook;
 
 /// The quiet period of a file that was rotated or renamed after its last write.
 const QUIET_AFTER_RENAME: Duration = Duration::from_secs(1);
-/// The quiet period of other files, once a new file has appeared while the job runs.
+/// The quiet period of a file that was not renamed, once any new file has appeared while the job runs.
 const QUIET_AFTER_NEW_FILE: Duration = Duration::from_secs(5);
-/// The quiet period without any evidence that complete files arrive.
+/// The quiet period if nothing suggests that files arrive complete.
 const QUIET_DEFAULT: Duration = Duration::from_secs(60);
 
 /// A date in a file name, with the time of day that may follow it.
@@ -27,11 +29,12 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"20[0-9]{2}[-_.]?[01][0-9][-_.]?[0-3][0-9](T[0-9][-0-9:]*)?").expect("the pattern is valid")
 });
 
-/// The classification of a source's uncompressed files, by split.
+/// Tracks the uncompressed files of a source. Each file is a split (a unit of input), and is keyed by its split name.
 #[derive(Debug, Default)]
 pub(super) struct ArrivalTracker {
     files: HashMap<String, TrackedFile>,
-    /// The splits of the first listing, or of the snapshot. `None` before the first listing of a new job.
+    /// The splits that existed at the start: those of the first directory listing, or of the restored snapshot. `None`
+    /// before the first listing of a new job.
     initial_splits: Option<HashSet<String>>,
     has_new_files: bool,
 }
@@ -45,12 +48,12 @@ struct TrackedFile {
 }
 
 impl ArrivalTracker {
-    /// Records the splits that earlier attempts have read.
+    /// Records the splits that the job had read before it was restarted.
     pub(super) fn restore(&mut self, splits: HashSet<String>) {
         self.initial_splits = Some(splits).filter(|splits| !splits.is_empty());
     }
 
-    /// Classifies the files of a listing.
+    /// Updates the prediction for each file of a directory listing, given as (split name, path, metadata).
     pub(super) fn update(&mut self, files: &[(String, PathBuf, Metadata)]) {
         let splits = || files.iter().map(|(split, ..)| split);
         match &self.initial_splits {

@@ -16,19 +16,20 @@ type LogSignature = (PathBuf, i64, i64, u32);
 /// Tracks the files of a source to recognize compressed copies.
 #[derive(Debug, Default)]
 pub(super) struct CompressedLogs {
-    /// Uncompressed files by split, including deleted ones.
+    /// The signatures of uncompressed files, including deleted ones, by split name. Each file is one split of the
+    /// source.
     uncompressed: HashMap<String, LogSignature>,
-    /// For each compressed file, whether it is a copy.
+    /// For each compressed file, by split name: true if it is a copy.
     classified: HashMap<String, bool>,
 }
 
-/// The decision for a compressed file.
+/// The action to take for a compressed file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Classification {
     Read,
-    /// A copy of a file that was already read. Its split ends at once.
+    /// Skip the file, because it is a copy of a file that was already read.
     Copy,
-    /// Compression is in progress: the original still exists.
+    /// Decide later: the original still exists, so compression is in progress.
     Wait,
 }
 

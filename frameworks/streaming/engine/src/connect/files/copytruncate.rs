@@ -1,8 +1,9 @@
 //! Support for logrotate's `copytruncate`: detects the copy of a log, so that its lines are not read twice.
 //!
-//! A copy has the log's name plus a number or date, and starts with the log's content. The log is intact while it is
-//! copied. After the truncation, the log's reader finishes reading in the copy, and then restarts the log. So a copy is
-//! never read as a split of its own.
+//! logrotate copies a log to the same name plus a number or date, and then truncates the log. The reader of the log
+//! notices the truncation, reads its remaining lines from the copy, and then reads the log again from the start. So the
+//! source must never read the copy as a separate file. Files are identified by their *split name*, and their content by
+//! a [`Fingerprint`].
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Metadata};
@@ -13,40 +14,43 @@ use std::time::{Duration, Instant};
 use super::compressed::log_name;
 use super::fingerprint::Fingerprint;
 
-/// A file with the same content as an intact log counts as a separate file once it has not grown for this long.
+/// A new file that equals the start of a log may be a copy in progress. If the file stops growing for this long and the
+/// log is still not truncated, the file is read as a separate file.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tracks the logs of a source, and their copies.
 #[derive(Debug, Default)]
 pub(super) struct CopyTracker {
-    /// The last two fingerprints of each log. A copy may lack what was written while it was made.
+    /// The last two fingerprints of each log. The older one is needed because a copy may lack the lines that were
+    /// appended during copying.
     logs: HashMap<PathBuf, [Option<Fingerprint>; 2]>,
-    /// For each classified split, whether it is a copy.
+    /// For each classified file, by split name: true if it is a copy.
     classified: HashMap<String, bool>,
-    /// Possible copies in progress, with their length and the time of its last change.
+    /// Files that may be copies in progress, each with its length and the time when that length last changed.
     possible_copies: HashMap<String, (u64, Instant)>,
-    /// The splits that earlier attempts read, with the fingerprint at their position.
-    read: HashMap<String, Option<Fingerprint>>,
+    /// The files in the restored snapshot, each with the fingerprint at its read position.
+    restored: HashMap<String, Option<Fingerprint>>,
 }
 
 impl CopyTracker {
-    /// Records the splits that earlier attempts read.
-    pub(super) fn restore_fingerprints(&mut self, read: HashMap<String, Option<Fingerprint>>) {
-        self.read = read;
+    /// Records the files of the restored snapshot.
+    pub(super) fn restore_fingerprints(&mut self, restored: HashMap<String, Option<Fingerprint>>) {
+        self.restored = restored;
     }
 
-    /// Classifies the files of a listing. Returns the splits that cannot be classified yet.
+    /// Classifies the files of a directory listing as copies or not. Returns the split names that cannot be classified
+    /// yet.
     pub(super) fn classify(&mut self, files: &[(String, PathBuf, Metadata)]) -> HashSet<String> {
         let is_first_listing = self.classified.is_empty();
         if is_first_listing {
             // Files that exist at the start of the job were never read, even if they are copies.
-            let recorded = files
+            let originals = files
                 .iter()
-                .filter(|(split, ..)| self.read.is_empty() || self.read.contains_key(split));
+                .filter(|(split, ..)| self.restored.is_empty() || self.restored.contains_key(split));
             self.classified
-                .extend(recorded.map(|(split, ..)| (split.clone(), false)));
+                .extend(originals.map(|(split, ..)| (split.clone(), false)));
             for (split, path, _) in files {
-                if let Some(fingerprint) = self.read.get(split).copied().flatten() {
+                if let Some(fingerprint) = self.restored.get(split).copied().flatten() {
                     self.logs.insert(path.clone(), [Some(fingerprint), None]);
                 }
             }

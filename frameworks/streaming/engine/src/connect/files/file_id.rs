@@ -5,7 +5,8 @@ use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// Identifies a file within a directory. Its text form is the name of a split.
+/// Identifies a file within a directory. Each file is one split (unit of input) of a source, and the text form of its
+/// id is the split's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FileId {
     directory: PathBuf,

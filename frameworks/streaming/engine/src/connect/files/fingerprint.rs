@@ -20,12 +20,12 @@ impl Fingerprint {
     /// Computes the fingerprint. Returns `None` if `offset` is zero or past the end of the file.
     pub(super) fn compute(file: &File, offset: u64) -> io::Result<Option<Fingerprint>> {
         let head_length = offset.min(SAMPLE_BYTES);
-        let last = (offset - head_length).min(SAMPLE_BYTES);
-        let mut bytes = vec![0; (head_length + last) as usize];
+        let tail_length = (offset - head_length).min(SAMPLE_BYTES);
+        let mut bytes = vec![0; (head_length + tail_length) as usize];
         let (head, tail) = bytes.split_at_mut(head_length as usize);
         let read = file
             .read_exact_at(head, 0)
-            .and_then(|()| file.read_exact_at(tail, offset - last));
+            .and_then(|()| file.read_exact_at(tail, offset - tail_length));
         match read {
             _ if offset == 0 => Ok(None),
             Ok(()) => Ok(Some(Fingerprint {

@@ -60,14 +60,15 @@ impl Pattern {
         Ok(Pattern { segments })
     }
 
-    /// Returns true if it has no wildcards.
+    /// Returns true if the pattern has no wildcards.
     pub(super) fn is_plain(&self) -> bool {
         self.segments
             .iter()
             .all(|segment| matches!(segment, Segment::Literal(_)))
     }
 
-    /// Returns true if it could match both a log and its rotated copies, whose names end with a number or a date.
+    /// Returns true if the pattern could match both a log and its rotated copies, whose names end with a number or a
+    /// date.
     pub(super) fn may_match_copies(&self) -> bool {
         let Some(Segment::Wildcard(last)) = self.segments.last() else {
             return false;

@@ -1,4 +1,5 @@
-//! The split reader for line-based files: positions, compression, tailing and truncation.
+//! The reader of one line-based file. It decompresses the file, tails it if the source is unbounded, detects
+//! truncation, and encodes its read position for snapshots.
 
 use std::fmt;
 use std::fs::File;
@@ -20,18 +21,18 @@ use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader}
 
 /// The number of bytes to read before yielding, however few rows they contain.
 const BYTES_PER_READ: u64 = 4 << 20;
-/// A file whose name no longer matches is closed after it has not grown for this long.
+/// A tailed file whose name no longer matches the source's pattern is closed after it has not grown for this long.
 const CLOSE_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// With more open files than this, read-ahead buffers are released after each read.
 const READ_AHEAD_FILES_MAX: usize = 16;
-/// A buffer of this size is kept anyway, because it holds part of a long line.
+/// A read-ahead buffer of at least this size is never released, because it holds part of a long line.
 const RELEASE_BYTES_MAX: usize = 256 << 10;
 
 /// The stored value for an unknown line count.
 const UNKNOWN_LINE_COUNT: u64 = u64::MAX;
 
-/// Encodes a position: the offset, the skipping flag and the line count, all in decompressed terms, and the fingerprint
-/// of a followed file.
+/// Encodes a read position for a snapshot: the offset in the decompressed text, whether an oversized line is being
+/// skipped, the line count, and, for a tailed file, its fingerprint.
 fn encode_position(cursor: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     let mut bytes = cursor.offset.to_le_bytes().to_vec();
     bytes.push(u8::from(cursor.skipping));
@@ -44,7 +45,7 @@ fn encode_position(cursor: LinePosition, fingerprint: Option<Fingerprint>) -> Ve
 fn decode_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> {
     let (offset, rest) = bytes.split_first_chunk()?;
     let (skipping, rest) = rest.split_first()?;
-    // Older positions lack the line count or the fingerprint.
+    // Positions that older releases stored lack the line count or the fingerprint.
     let (newlines, fingerprint) = match rest {
         [] => (None, None),
         rest => {
@@ -71,11 +72,11 @@ pub(super) fn stored_fingerprint(position: &[u8]) -> Option<Fingerprint> {
 
 enum Input {
     Plain(File),
-    /// Empty so far, so its kind is still unknown.
+    /// A file that is still empty, so its encoding cannot be detected yet.
     Empty(File),
-    /// Compressed or UTF-16. It is read once, from start to end.
+    /// A compressed or UTF-16 file, converted to UTF-8 while it is read. It cannot be tailed.
     Converted(Box<dyn Read + Send>),
-    /// Like `Converted`, for a JSON array, whose line numbers differ from the file's.
+    /// A JSON array, converted to one line per element. Its line numbers differ from those of the file.
     Array(Box<dyn Read + Send>),
 }
 

@@ -1,5 +1,5 @@
-//! Reading and writing of Parquet files. A file is readable only with its footer, so it is never tailed, and is built
-//! in memory.
+//! Reading and writing of Parquet files. A Parquet file can be read only once its footer is written. So the source
+//! never tails one, and the sink builds each file in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -39,7 +39,7 @@ pub(crate) fn parquet_fields(file: &File) -> Result<Fields, BoxError> {
     })
 }
 
-/// Returns true if the first rows of a column convert to `data_type`.
+/// Returns true if the first rows of the top-level column with index `root` convert to `data_type`.
 fn sample_converts(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, BoxError> {
     const BATCHES_MAX: usize = 16;
     let mut failed = Vec::new();
@@ -49,7 +49,7 @@ fn sample_converts(file: &File, footer: &Footer, root: usize, data_type: &DataTy
     Ok(failed.is_empty())
 }
 
-/// Opens a reader for the columns `roots`, skipping the first `rows` rows.
+/// Opens a reader for the top-level columns with the indices `roots`. It skips the first `rows` rows.
 fn reader(
     file: File,
     footer: &Footer,
@@ -84,7 +84,8 @@ pub(super) struct ParquetRows {
     columns: Columns,
     bounded: bool,
     reader: Option<ParquetRecordBatchReader>,
-    /// For each column, its index in the reader's batches and its field in the file.
+    /// For each used column: its index in the reader's batches and its field in the file, or `None` if the file lacks
+    /// it.
     sources: Vec<Option<(usize, FieldRef)>>,
     rows: u64,
     ended: bool,

@@ -15,14 +15,15 @@ use super::parquet_types::LogicalText;
 use crate::batch::{DataType, EVENT_TIME};
 
 const MAGIC: &[u8] = b"PAR1";
-/// The length of the footer and the magic number.
+/// The size of the end of a file: the four-byte footer length, and the magic number.
 const TAIL_BYTES: u64 = 8;
 
 pub(super) struct Footer {
     pub(super) metadata: Arc<ParquetMetaData>,
     /// The schema to decode pages with.
     pub(super) descriptor: SchemaDescriptor,
-    /// The columns as they are decoded. Leaves carry their [`LogicalText`] type.
+    /// The Arrow fields into which the columns are decoded. UUID, ENUM and INTERVAL leaves are annotated with a
+    /// [`LogicalText`].
     pub(super) fields: Fields,
 }
 

@@ -35,7 +35,8 @@ impl LogicalText {
     }
 }
 
-/// The SQL type that holds all values of a column. Plain byte arrays get the type `bytes`.
+/// The SQL type that can hold all values of a column. The parameter `bytes` is the type to use for byte arrays without
+/// an annotation.
 pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     let inner = |field: &Field, name: &str| Field::new(name, sql_type(field, bytes), true);
     match field.data_type() {

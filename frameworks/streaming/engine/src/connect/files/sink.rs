@@ -6,8 +6,9 @@
 //! ```
 //! The job's [uid](crate::job_id) keeps jobs with the same name from replacing or removing each other's files.
 //!
-//! A file can span several epochs. Each epoch's handle records the file's length, so that a restored attempt can
-//! truncate the uncommitted rest.
+//! An *epoch* is the interval between two snapshots, and an *attempt* is one run of the job's workers. A file can span
+//! several epochs. At the end of each, the sink stores the file's length in the snapshot, in a *commit handle*. The
+//! next attempt truncates the file to that length, which discards the uncommitted rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,8 @@
-//! The file source. Each file that matches a glob is a split, which is either read to its end or tailed.
+//! The file source. Each file that matches a glob pattern is a *split*: a unit of input that one worker reads. A
+//! bounded source reads each file to its end, and an unbounded source tails it.
 //!
-//! A rotated log keeps its identity, and is read on under its new name, even if that no longer matches. Every worker
-//! lists the files itself, and reads those whose split names are assigned to it.
+//! A rotated log keeps its identity, so reading continues under its new name, even if that name no longer matches the
+//! pattern. Every worker lists the files itself, and reads only the splits that are assigned to it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -23,7 +24,8 @@ use super::source_file::SourceFile;
 use crate::connect::{ConnectError, Discovered, OptionError, Options, Outlook, Progress, ReadResult, Source, Split};
 use crate::format::{Columns, Decoding};
 
-/// The pause after a listing, as a multiple of its duration. Listing thus takes at most 2 % of the time.
+/// The pause after a directory listing, as a multiple of the time that the listing took. Listing thus takes at most 2 %
+/// of the time.
 const LISTING_PAUSE_FACTOR: u32 = 50;
 
 #[derive(Debug)]
@@ -78,9 +80,10 @@ pub(super) struct SharedListing(Arc<Mutex<Listing>>);
 
 #[derive(Debug, Default)]
 struct Listing {
-    /// The paths of the last listing.
+    /// The path of each file in the last listing, by split name.
     paths: HashMap<String, PathBuf>,
-    /// Files that failed to decode: their size and modification time, and when they first failed with those.
+    /// Files that failed to decode, by split name: the file's size and modification time, and the time of the first
+    /// failure since either changed.
     failures: HashMap<String, ((u64, Option<SystemTime>), Instant)>,
 }
 
@@ -116,7 +119,8 @@ impl SharedListing {
 pub(in crate::connect) struct FileSource {
     config: SourceConfig,
     listing: SharedListing,
-    /// The splits that earlier attempts started. They are finished regardless of their current names.
+    /// The splits that were unfinished in the restored snapshot. They are read to their end even if their names no
+    /// longer match the pattern.
     restored_splits: Vec<String>,
     next_listing: Instant,
     listed_at: Instant,

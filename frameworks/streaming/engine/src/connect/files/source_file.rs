@@ -12,7 +12,8 @@ use crate::connect::{BoxError, ConnectError};
 
 /// An unchanged file counts as corrupt after it has failed to decode for this long.
 const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same timeout for a followed file that is incomplete, whose writer may be slow.
+/// An unchanged, truncated file of an unbounded source counts as corrupt after this long. It is longer than
+/// [`CORRUPT_TIMEOUT`], because the file's writer may be slow.
 const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A file's identity, with its last known path.
@@ -46,12 +47,13 @@ impl SourceFile {
         }
     }
 
-    /// The content cannot be decoded. The error is retriable until it has persisted while the file did not change.
+    /// The error for content that cannot be decoded. It is retriable until the unchanged file has failed for
+    /// [`CORRUPT_TIMEOUT`].
     pub(super) fn corrupt_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
         self.decode_failure("the file is corrupt", error.into(), CORRUPT_TIMEOUT, bounded)
     }
 
-    /// The content ends too early.
+    /// The error for content that ends too early.
     pub(super) fn incomplete_error(&self, error: impl Into<BoxError>, bounded: bool) -> ConnectError {
         let timeout = if bounded { CORRUPT_TIMEOUT } else { INCOMPLETE_TIMEOUT };
         self.decode_failure("the file is truncated", error.into(), timeout, bounded)
@@ -65,8 +67,8 @@ impl SourceFile {
         }
     }
 
-    /// The file does not match the source's declaration. This fails a bounded job. An unbounded one goes on with other
-    /// files, and retries this one.
+    /// The error for a file that does not match the source's declaration. It fails a `bounded` job. An unbounded job
+    /// continues with its other files, and retries this file.
     pub(super) fn mismatch_error(&self, message: &str, cause: impl Into<BoxError>, bounded: bool) -> ConnectError {
         let message = format!("{}: {message}", self.path.display());
         match bounded {
@@ -114,7 +116,7 @@ impl SourceFile {
         ))
     }
 
-    /// Returns true if the pattern still matches one of its names.
+    /// Returns true if the source's pattern still matches a name of this file.
     pub(super) fn is_matched(&mut self) -> bool {
         match self.listing.get(&self.identity.split()) {
             Some(path) => {

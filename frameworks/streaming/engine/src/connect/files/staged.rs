@@ -1,4 +1,5 @@
-//! Staged files of the file sink, and their entries in commit handles.
+//! Staged files of the file sink. A staged file is written under a hidden name, and renamed when its snapshot is
+//! committed. The snapshot lists the staged files in a *commit handle*, so that a restarted job can commit them too.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +13,7 @@ use crate::connect::ConnectError;
 use crate::modes::Mode;
 use crate::state::codec::{Reader, put_bytes};
 
-/// A hidden file that is being written.
+/// A file that is being written under its hidden staging path.
 #[derive(Debug)]
 pub(super) struct StagedFile {
     staging_path: PathBuf,
@@ -51,7 +52,7 @@ impl StagedFile {
         self.created_at
     }
 
-    /// Deletes the file after a failed start.
+    /// Deletes the file, after its header could not be written.
     pub(super) fn remove(self) {
         let _ = fs::remove_file(&self.staging_path);
     }

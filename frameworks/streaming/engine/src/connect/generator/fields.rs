@@ -1,7 +1,8 @@
 //! The generator kinds `random` and `sequence`, for any schema. Each column is random, a sequence, or the current time.
 //!
-//! `fields.NAME.kind` is `random`, `sequence` or `now`. A sequence has `start` and `step`. A random number is between
-//! `min` and `max`, inclusive. A random string has `length` letters.
+//! The option `fields.NAME.kind` is `random`, `sequence` or `now`. A sequence has the options `start` and `step`. A
+//! random number is between `min` and `max`, inclusive. A random string has `length` letters. A BIGINT column named
+//! `emitted` holds the time at which the row was generated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! The `generator` source, for tests and benchmarks. It is deterministic: the same options produce the same rows on
 //! every worker.
 //!
-//! Row `n` depends only on `n`. Splits are interleaved: split `s` of `S` has the rows `s`, `s + S`, `s + 2 S` and so
-//! on. A position is the number of rows that a split has produced.
+//! The content of row `n` depends only on `n`. The rows are divided among *splits*, partitions that workers generate in
+//! parallel: split `s` of `S` has the rows `s`, `s + S`, `s + 2 S` and so on. The position that a snapshot stores for a
+//! split is the number of rows that it has produced.
 
 mod bids;
 mod fields;

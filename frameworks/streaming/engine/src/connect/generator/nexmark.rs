@@ -24,7 +24,7 @@ const FIRST_CATEGORY: u64 = 10;
 const CATEGORIES: u64 = 5;
 /// Rows may refer to ids up to this far ahead of the existing ones.
 const ID_LOOKAHEAD: u64 = 10;
-/// Ids that are a multiple of this are hot.
+/// A *hot* auction or person is one that many rows refer to. The newest id that is a multiple of this number is hot.
 const HOT_ID_STRIDE: u64 = 100;
 const PERSONS_ACTIVE: u64 = 1_000;
 const AUCTIONS_OPEN: u64 = 100;

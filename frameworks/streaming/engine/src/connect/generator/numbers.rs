@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
 
-/// The rows `index..index + count` of a split. Row `i` has the number `split + i * splits`.
+/// The global numbers of the rows `index..index + count` of one split, a partition of the generator. Row `i` of the
+/// split has the number `split + i * splits`.
 #[derive(Debug, Clone)]
 pub(super) struct RowNumbers {
     pub(super) index: u64,
@@ -28,7 +29,7 @@ impl RowNumbers {
         (0..self.count as u64).map(move |offset| first.wrapping_add(offset.wrapping_mul(step)))
     }
 
-    /// A column with the current time, in nanoseconds of the monotonic clock.
+    /// The column `emitted`: the current time in nanoseconds of the monotonic clock, repeated for each row.
     pub(super) fn emitted(&self) -> ArrayRef {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         let nanoseconds = now.tv_sec * 1_000_000_000 + now.tv_nsec;
@@ -61,7 +62,8 @@ impl Modulus {
         }
     }
 
-    /// `value % divisor`: the quotient is at most one too small, because the reciprocal is rounded down by less than one.
+    /// Computes `value % divisor`. The estimated quotient is at most one too small, because the reciprocal is rounded
+    /// down by less than one.
     pub(super) fn remainder(self, value: u64) -> u64 {
         let quotient = ((u128::from(value) * u128::from(self.reciprocal)) >> 64) as u64;
         let rest = value.wrapping_sub(quotient.wrapping_mul(self.divisor));

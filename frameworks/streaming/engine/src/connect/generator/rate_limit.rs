@@ -9,7 +9,7 @@ use crate::connect::Waker;
 /// The interval at which the worker is woken.
 const TICK: Duration = Duration::from_micros(500);
 
-/// Computes how many rows of a split are due.
+/// Computes how many rows one partition (split) of the generator should have produced by now.
 #[derive(Debug)]
 pub(super) struct RateLimiter {
     start: Instant,
@@ -27,7 +27,7 @@ impl RateLimiter {
         }
     }
 
-    /// The exclusive end of the rows that are due.
+    /// The number of the first row that is not due yet.
     pub(super) fn due(&self) -> u64 {
         let due = self.start.elapsed().as_secs_f64() * self.per_second;
         self.first_row.saturating_add(due as u64)

@@ -80,7 +80,7 @@ impl SourceConfig {
     }
 }
 
-/// The HTTP source. It has a single split, so only one worker listens.
+/// The HTTP source. It has a single split (unit of input), so only one worker listens.
 #[derive(Debug)]
 pub(in crate::connect) struct HttpSource {
     config: SourceConfig,
@@ -122,7 +122,7 @@ impl Source for HttpSource {
 struct ReceivedRequest {
     body: Bytes,
     ack: oneshot::Sender<()>,
-    /// Its share of the queue capacity.
+    /// The request's share of the queue capacity, which is released when the request has been decoded.
     capacity: OwnedSemaphorePermit,
 }
 

@@ -1,4 +1,5 @@
-//! Aborts the transactions that earlier attempts left open. Each would block all `read_committed` consumers of its
+//! Aborts the Kafka transactions that earlier attempts of a job left open. An *attempt* is one run of the job's
+//! workers, and each restart begins a new one. An open transaction would block all `read_committed` consumers of its
 //! partitions.
 
 use std::collections::HashSet;
@@ -11,12 +12,13 @@ use krafka::{Kafka, KrafkaError};
 
 use super::transactions::{self, PreparedTransaction, TransactionalId, Transactions, with_retries};
 
-/// For servers that cannot list transactions: the number of workers probed at once, and how many attempts back to probe
-/// if the snapshot has no transaction.
+/// If the brokers cannot list transactions, the ids that earlier attempts would have used are probed. These are the
+/// number of workers probed at once, and the number of earlier attempts probed if the snapshot has no transaction.
 const PROBE_BATCH_SIZE: usize = 8;
 const PROBED_ATTEMPTS_MAX: u64 = 16;
 
-/// Aborts the open transactions of earlier attempts. The snapshot's transactions must be `committed` first.
+/// Aborts the open transactions of earlier attempts. `committed` has the transactions of the restored snapshot, which
+/// the caller must have committed already.
 ///
 /// Later attempts are not touched, because the caller may be a zombie worker that has been replaced.
 pub(super) async fn abort_earlier_attempts(
@@ -38,8 +40,8 @@ pub(super) async fn abort_earlier_attempts(
     }
 }
 
-/// Aborts this worker's share of the transactions that an earlier run with the same job id left in `topic`, of any
-/// attempt. Each worker calls this before it writes, so none aborts a transaction of the current run.
+/// Aborts this worker's share of the transactions that an earlier submission with the same job id left open in `topic`.
+/// Each worker calls this before it writes, so no worker aborts a transaction of the current submission.
 pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transactions, topic: &str) -> krafka::Result<()> {
     let list_stale = async || {
         let mut open = list_open(kafka, transactions).await?;
@@ -47,7 +49,7 @@ pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transaction
         if open.is_empty() {
             return Ok(open);
         }
-        // Another job may have the same name.
+        // An unrelated job may have the same id, so abort only the transactions that write to this topic.
         let (admin, ids) = (kafka.admin(), open.iter().map(TransactionalId::id));
         let described = admin.describe_transactions(ids, DescribeTransactionsOptions::default());
         let described = described.await?;
@@ -98,7 +100,8 @@ async fn list_open(kafka: &Kafka, transactions: &Transactions) -> krafka::Result
     Ok(names)
 }
 
-/// Fences the ids that earlier attempts would have used. A worker uses its slots in order, from 0.
+/// Fences the transactional ids that earlier attempts would have used. A worker numbers its producers (slots) from 0,
+/// so probing a worker stops at its first unused slot.
 async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[PreparedTransaction]) -> krafka::Result<()> {
     let committed_ids: HashSet<&TransactionalId> = committed.iter().map(|prepared| &prepared.name).collect();
     let first_attempt = committed.iter().map(|prepared| prepared.name.attempt).min();

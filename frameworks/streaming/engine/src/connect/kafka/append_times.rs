@@ -44,7 +44,8 @@ async fn time_at<E>(
     create_time: i64,
     find: &impl AsyncFn(i64) -> Result<Option<OffsetTime>, E>,
 ) -> Result<i64, E> {
-    // If a record at or before `offset` has a time at or after `timestamp`, so has this one.
+    // Returns the append time of the first record at or after `timestamp`, if that record is not past `offset`. That
+    // time is a lower bound for the record at `offset`.
     let appended_since = async |timestamp: i64| {
         let found = find(timestamp).await?;
         Ok::<_, E>(
