@@ -380,7 +380,7 @@ pub struct Config {
     /// The certificate chain from the cluster's CA to an external CA.
     pub ca_cert: Option<PathBuf>,
     /// The clients that may connect without TLS.
-    pub plain: Option<PlainHttp>,
+    pub plaintext: Option<PlainHttp>,
     /// The audit log file; the master's log if unset.
     pub audit_file: Option<PathBuf>,
     /// The highest registry format to use.
@@ -422,7 +422,7 @@ pub struct Config {
     /// The file to which the master writes its address once it is serving.
     pub address_file: Option<PathBuf>,
     /// Additional host names under which browsers reach the master.
-    pub page_hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     /// External links in the web UI.
     pub page_links: PageLinks,
     /// The mode of the web UI.
@@ -476,7 +476,7 @@ impl Config {
             new_key: args.new_key,
             tls_files: args.tls_cert.zip(args.tls_key),
             ca_cert: args.ca_cert,
-            plain: args.allow_plaintext,
+            plaintext: args.allow_plaintext,
             audit_file: args.audit_file,
             level: args.compatibility.unwrap_or(LEVEL),
             cluster: args.cluster,
@@ -497,7 +497,7 @@ impl Config {
             log_level: args.log_level,
             log_format: args.log_format,
             address_file: args.address_file,
-            page_hosts: args.allowed_hosts.unwrap_or_default(),
+            allowed_hosts: args.allowed_hosts.unwrap_or_default(),
             page_links: args.page_link.unwrap_or_default(),
             pages: args.pages,
             page_code: args.page_code,
@@ -635,11 +635,11 @@ mod tests {
             (config.listen.port(), config.offer_timeout),
             (5050, Some(Duration::from_secs(300)))
         );
-        let plain = Config {
+        let plaintext = Config {
             listen: config.listen,
             ..Config::in_directory(Path::new("/var/lib/proffer/master"))
         };
-        assert_eq!(format!("{config:?}"), format!("{plain:?}"));
+        assert_eq!(format!("{config:?}"), format!("{plaintext:?}"));
     }
 
     #[test]

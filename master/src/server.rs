@@ -69,7 +69,7 @@ struct Startup {
     administrator_issued: Option<SystemTime>,
     restart: watch::Sender<bool>,
     certificates: watch::Sender<Option<Arc<tls::Server>>>,
-    leads: watch::Sender<bool>,
+    is_leader: watch::Sender<bool>,
     /// The certificate for browsers, if it is not from the cluster's CA.
     host_certificate: Option<Arc<HostCertificate>>,
     audit: Audit,
@@ -96,9 +96,9 @@ impl Server {
         let (routers, current) = watch::channel(Router::new());
         let address_file = config.address_file.clone();
         let known_hosts = [advertise.clone(), machine_name()];
-        let hosts = Hosts::new(config.page_hosts.iter().chain(&known_hosts));
+        let hosts = Hosts::new(config.allowed_hosts.iter().chain(&known_hosts));
         let (certificates, current_certificates) = watch::channel(None);
-        let (leads, is_leader) = watch::channel(false);
+        let (leadership, is_leader) = watch::channel(false);
         let key_file = config.cluster_key_file.clone();
         let key_file = key_file.unwrap_or_else(|| config.work_dir.join(keys::FILE));
         let host_certificate = config.tls_files.clone();
@@ -119,16 +119,16 @@ impl Server {
             authority: None,
             administrator_issued: None,
             certificates,
-            leads,
+            is_leader: leadership,
             routers,
             started: unix_time::now().as_secs_f64(),
         };
         let main_task = startup.begin(directory, ended).await?;
-        let port = transport::Port {
+        let port = transport::ListenerConfig {
             routers: current,
             hosts,
             certificates: current_certificates,
-            leads: is_leader,
+            is_leader,
         };
         let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
         if let Some(path) = &address_file {
@@ -238,7 +238,7 @@ impl Startup {
         }
         let me = self.member(member);
         let (peer_call_sender, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
-        let (waits_for, blockers) = watch::channel(Vec::new());
+        let (blocker_messages, blockers) = watch::channel(Vec::new());
         let peers = match &self.config.begin {
             Bootstrap::Peers(peers) => peers.clone(),
             _ => Vec::new(),
@@ -248,21 +248,27 @@ impl Startup {
         let forming = Forming {
             introduction: formation.introduction(),
             peer_calls: (method == BootstrapMethod::Peers).then_some(peer_call_sender),
-            waits_for: blockers,
+            blocker_messages: blockers,
         };
-        drop(self.routers.send_replace(transport::forming(forming, self.about())));
+        drop(
+            self.routers
+                .send_replace(transport::forming(forming, self.description())),
+        );
         tracing::info!(member, "this master has no cluster yet");
         let bootstrap = async move {
             let mut founding_config = None;
             match self.config.begin.clone() {
                 Bootstrap::Join(addresses) => {
-                    directory = self.fetch_key(directory, member, &addresses, waits_for.clone()).await?;
+                    directory = self
+                        .fetch_key(directory, member, &addresses, blocker_messages.clone())
+                        .await?;
                     let me = formation::introduction(&self.member(member));
-                    let join = formation::join(directory, me, addresses, self.dial.clone(), waits_for);
+                    let join = formation::join(directory, me, addresses, self.dial.clone(), blocker_messages);
                     directory = join.await?;
                 }
                 _ => {
-                    let forming = formation::form(directory, formation, self.dial.clone(), peer_calls, waits_for);
+                    let forming =
+                        formation::form(directory, formation, self.dial.clone(), peer_calls, blocker_messages);
                     let (formed, founding, founder) = forming.await?;
                     directory = formed;
                     founding_config = founder.then_some(founding);
@@ -358,7 +364,7 @@ impl Startup {
 
     /// Returns the host names and addresses for the certificate that browsers and third-party clients see.
     fn hosts(&self) -> Vec<String> {
-        let configured = self.config.page_hosts.iter().chain([&self.advertise]);
+        let configured = self.config.allowed_hosts.iter().chain([&self.advertise]);
         let configured = configured.map(|name| name.rsplit_once(':').map_or(&**name, |(host, _)| host));
         let configured = configured.map(|host| host.trim_matches(['[', ']']).to_owned());
         let machine = [self.address.ip().to_string(), machine_name()];
@@ -375,7 +381,7 @@ impl Startup {
         mut directory: WorkDirectory,
         member: u64,
         addresses: &[String],
-        waits_for: watch::Sender<Vec<String>>,
+        blocker_messages: watch::Sender<Vec<String>>,
     ) -> anyhow::Result<WorkDirectory> {
         let token = match &self.config.join_token {
             Some(token) if self.authority.is_none() && !token.trim().is_empty() => token,
@@ -388,7 +394,13 @@ impl Startup {
         }
         let dial = self.dial.over_tls(client::settings(token.pin, None));
         let others = addresses.iter().filter(|address| **address != self.advertise);
-        let fetching = formation::fetch_key(dial, others.cloned().collect(), token.to_string(), token.pin, waits_for);
+        let fetching = formation::fetch_key(
+            dial,
+            others.cloned().collect(),
+            token.to_string(),
+            token.pin,
+            blocker_messages,
+        );
         let authority = Arc::new(fetching.await?);
         let (path, fetched) = (self.key_file.clone(), authority.clone());
         directory = blocking(move || {
@@ -435,7 +447,7 @@ impl Startup {
                 name: &self.config.cluster,
                 address: &self.advertise,
                 key: &self.key_file,
-                is_closed: requires_authentication_at(self.config.level),
+                requires_authentication: requires_authentication_at(self.config.level),
             };
             eprint!("{}", welcome::text(&authority, &new, SystemTime::now()));
         }
@@ -449,7 +461,7 @@ impl Startup {
         directory: WorkDirectory,
         founding_config: Option<Founding>,
     ) -> anyhow::Result<driver::Running> {
-        let description = self.about();
+        let description = self.description();
         let administrator = self.administrator();
         let limits = self.config.stream_bounds;
         let storage = blocking(move || directory.into_storage()).await??;
@@ -463,7 +475,7 @@ impl Startup {
             .collect();
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
-        let plain = config.plain;
+        let plaintext = config.plaintext;
         let codes = LoginCodes::new(config.page_code.as_deref());
         let other_addresses = match &config.begin {
             Bootstrap::Alone => Vec::new(),
@@ -478,7 +490,7 @@ impl Startup {
             dial: self.dial.clone(),
             authorities,
             audit_log: Some(self.audit.for_driver()),
-            leads: self.leads,
+            is_leader: self.is_leader,
         };
         let running = blocking(move || start(storage, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {
@@ -501,7 +513,7 @@ impl Startup {
                 authority: self.authority,
                 rotation,
                 audit: self.audit,
-                plain,
+                plaintext,
                 codes,
             },
         );
@@ -557,7 +569,7 @@ impl Startup {
         }
     }
 
-    fn about(&self) -> transport::MasterDescription {
+    fn description(&self) -> transport::MasterDescription {
         transport::MasterDescription {
             version: VERSION,
             cluster: self.config.cluster.clone(),

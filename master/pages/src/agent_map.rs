@@ -51,18 +51,18 @@ pub struct Zone {
     pub label: String,
     pub size: (u32, u32),
     /// The tiles without links, by colour.
-    pub paths: Vec<Path>,
+    pub paths: Vec<TileGroup>,
     /// The linked tiles: agents, or whole racks.
     pub tiles: Vec<Tile>,
     /// One tile for each rack, for narrow screens.
-    pub racks: Vec<Path>,
+    pub racks: Vec<TileGroup>,
     /// The size of the narrow map.
     pub narrow_size: (u32, u32),
 }
 
 /// Shapes of one colour.
 #[derive(Debug, Clone)]
-pub struct Path {
+pub struct TileGroup {
     /// The CSS class of the colour.
     pub class: &'static str,
     /// The SVG path.
@@ -323,7 +323,7 @@ impl<F: Fn(&Agent) -> bool> Renderer<'_, F> {
         };
         let note = format!("{}{racks_note}", pluralize(agents as u64, "agent"));
         let narrow_per_row = (NARROW_WIDTH + NARROW_TILE.1) / (NARROW_TILE.0 + NARROW_TILE.1);
-        let path = |(class, shapes)| Path { class, shapes };
+        let path = |(class, shapes)| TileGroup { class, shapes };
         Zone {
             name: if zone.is_empty() {
                 String::new()

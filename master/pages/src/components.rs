@@ -3,7 +3,7 @@
 use crate::agent_map::Map;
 use crate::chart::Chart;
 use crate::dataflow::Flow;
-use crate::model::{Amounts, KINDS, Millis};
+use crate::model::{Amounts, Millis, RESOURCE_KINDS};
 use crate::state_labels::Icon;
 use crate::text;
 
@@ -112,7 +112,7 @@ pub enum Cell {
     /// Text or a number.
     Text(String),
     /// Secondary text.
-    Quiet(String),
+    Muted(String),
     /// Monospaced text.
     Mono(String),
     Link(Link),
@@ -128,7 +128,7 @@ pub enum Cell {
 impl Cell {
     /// Returns a dash for a missing value.
     pub fn none() -> Self {
-        Self::Quiet("–".to_owned())
+        Self::Muted("–".to_owned())
     }
 
     /// Returns a time cell, or a dash.
@@ -234,7 +234,7 @@ impl Table {
         Self {
             headers: headers.iter().map(header).collect(),
             rows: rows.collect(),
-            empty: Vec::from_iter((!empty.is_empty()).then(|| Cell::Quiet(empty.to_owned()))),
+            empty: Vec::from_iter((!empty.is_empty()).then(|| Cell::Muted(empty.to_owned()))),
             ..Self::default()
         }
     }
@@ -283,7 +283,7 @@ pub fn resources(
     offered: &Amounts,
     remark: impl Fn(&str) -> String,
 ) -> Vec<Resource> {
-    let present = KINDS.iter().filter(|(kind, _)| total.get(kind) > 0);
+    let present = RESOURCE_KINDS.iter().filter(|(kind, _)| total.get(kind) > 0);
     let resource = |(kind, name): &(&'static str, &'static str)| {
         let (whole, taken, offers) = (total.get(kind), allocated.get(kind), offered.get(kind));
         Resource {
@@ -309,7 +309,7 @@ pub fn format_amount(kind: &str, amount: u64) -> String {
 
 /// Formats amounts in one line, such as `8 cpus, 16 GiB memory`.
 pub fn format_amounts(amounts: &Amounts) -> String {
-    let present = KINDS
+    let present = RESOURCE_KINDS
         .iter()
         .chain([&("ports", "ports")])
         .filter(|(kind, _)| amounts.get(kind) > 0);
@@ -326,11 +326,11 @@ pub fn format_amounts(amounts: &Amounts) -> String {
 
 /// An entry of an event feed.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub struct FeedEntry {
     /// The short time and the full timestamp.
     pub at: (String, String),
     /// The severity symbol, if any.
-    pub shape: Option<Icon>,
+    pub icon: Option<Icon>,
     /// The affected object.
     pub subject: Option<Link>,
     /// The description.
@@ -341,7 +341,7 @@ pub struct Line {
 #[derive(Debug, Clone)]
 pub struct FindingRow {
     /// The severity symbol.
-    pub shape: Icon,
+    pub icon: Icon,
     /// The description.
     pub sentence: String,
     /// The cause or consequence.
@@ -420,7 +420,7 @@ pub enum Body {
     /// Labels with values.
     Pairs(Vec<(String, Cell)>),
     /// An event feed.
-    Feed(Vec<Line>),
+    Feed(Vec<FeedEntry>),
     /// A time series chart.
     Chart(Chart),
     /// A dataflow graph.
@@ -430,13 +430,13 @@ pub enum Body {
     /// A confirmation form.
     Confirmation(Confirmation),
     /// A paragraph.
-    Words(Vec<Cell>),
+    Paragraph(Vec<Cell>),
 }
 
 impl Body {
     /// Creates a paragraph of sanitized secondary text, such as the reason why data is unavailable.
     pub fn note(text: &str) -> Self {
-        Self::Words(vec![Cell::Quiet(text::plain(text))])
+        Self::Paragraph(vec![Cell::Muted(text::plain(text))])
     }
 }
 
@@ -525,7 +525,7 @@ impl Section {
 pub struct Heading {
     pub breadcrumbs: Vec<Link>,
     /// The state symbol of the page's object.
-    pub shape: Option<Icon>,
+    pub icon: Option<Icon>,
     /// The title, which summarizes the state.
     pub title: String,
     /// The subtitle.

@@ -61,7 +61,7 @@ pub struct Amounts {
 }
 
 /// The resource names, each with its display name.
-pub const KINDS: [(&str, &str); 4] = [("cpus", "cpus"), ("mem", "memory"), ("disk", "disk"), ("gpus", "gpus")];
+pub const RESOURCE_KINDS: [(&str, &str); 4] = [("cpus", "cpus"), ("mem", "memory"), ("disk", "disk"), ("gpus", "gpus")];
 
 impl Amounts {
     /// Returns the amount of a resource.
@@ -83,7 +83,7 @@ impl Amounts {
 
     /// Returns the dominant resource and its share, in thousandths.
     pub fn dominant_resource(&self, total: &Self) -> (&'static str, u64) {
-        let shares = KINDS.map(|(kind, _)| (kind, crate::text::share(self.get(kind), total.get(kind))));
+        let shares = RESOURCE_KINDS.map(|(kind, _)| (kind, crate::text::share(self.get(kind), total.get(kind))));
         shares.into_iter().max_by_key(|(_, share)| *share).unwrap_or_default()
     }
 

@@ -218,9 +218,9 @@ fn removable_filter(query: &Query, parameter: &str, text: &str) -> Option<Choice
 fn with_empty_text(mut table: Table, total: u64, items: &str, empty_text: &str, query: &Query) -> Table {
     if table.rows.is_empty() {
         table.empty = match total {
-            0 => vec![Cell::Quiet(empty_text.to_owned())],
+            0 => vec![Cell::Muted(empty_text.to_owned())],
             total => vec![
-                Cell::Quiet(format!("None of {} {items} matches.", count(total))),
+                Cell::Muted(format!("None of {} {items} matches.", count(total))),
                 Cell::Link(Link::new("Show all", query.path())),
             ],
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::model::{Amounts, KINDS, Model, Role};
+use crate::model::{Amounts, Model, RESOURCE_KINDS, Role};
 
 /// The whole cluster, in thousandths.
 const WHOLE_CLUSTER: u64 = 1000;
@@ -123,7 +123,7 @@ pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     let capacity = model.capacity();
     let is_exhausted =
         |kind: &&(&str, &'static str)| capacity.get(kind.0) > 0 && free.get(kind.0) * 100 < capacity.get(kind.0);
-    KINDS
+    RESOURCE_KINDS
         .iter()
         .find(is_exhausted)
         .map_or(WaitReason::More, |(_, label)| WaitReason::InUse(label))
@@ -145,7 +145,7 @@ pub fn free(model: &Model) -> Amounts {
 
 /// Returns the display name of a resource.
 pub fn display_name(resource: &str) -> &str {
-    KINDS
+    RESOURCE_KINDS
         .iter()
         .find(|(kind, _)| *kind == resource)
         .map_or(resource, |(_, label)| label)

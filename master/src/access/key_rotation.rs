@@ -221,8 +221,8 @@ impl Rotation {
     }
 
     fn check_leading(&self) -> Result<(), RotationError> {
-        let leads = self.handle.leader().as_ref() == Some(&self.address);
-        leads.then_some(()).ok_or(RotationError::NotLeading)
+        let is_leader = self.handle.leader().as_ref() == Some(&self.address);
+        is_leader.then_some(()).ok_or(RotationError::NotLeading)
     }
 
     /// Returns the addresses of the other masters, including learners.

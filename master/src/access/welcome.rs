@@ -30,7 +30,7 @@ pub struct Cluster<'a> {
     /// The file `cluster.key`.
     pub key: &'a Path,
     /// True if authentication is required.
-    pub is_closed: bool,
+    pub requires_authentication: bool,
 }
 
 /// Formats the message. It contains join tokens, so print it to a terminal and never log it.
@@ -41,7 +41,7 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
     };
     let agent = agent_line(&token(Kind::Agent, AGENT_TOKEN_TTL, None), cluster.address);
     let master = master_line(&token(Kind::Master, MASTER_TOKEN_TTL, Some(1)), cluster.address);
-    let mut text = match cluster.is_closed {
+    let mut text = match cluster.requires_authentication {
         true => format!("created cluster {}; authentication is required\n", cluster.name),
         false => format!(
             "created cluster {}; authentication is optional until you run `proffer access require-auth`\n",

@@ -15,7 +15,7 @@ use super::join_tokens::SpendError;
 use super::subscriber::Subscriber;
 use super::{MasterMetrics, audit_events};
 use crate::encoded_event::EncodedEvent;
-use crate::log::{Position, Totals, Written};
+use crate::log::{Position, Totals, WriteProgress};
 use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
 
@@ -41,7 +41,7 @@ pub enum Request {
         /// The stream's number.
         stream: StreamId,
         /// The stream id that the scheduler sees.
-        text: String,
+        stream_id: String,
         /// The API dialect, which applies while the stream is open.
         dialect: Dialect,
         call: Box<v1::scheduler::Call>,
@@ -234,7 +234,7 @@ pub struct EventCursor {
     /// The number of the latest cluster event.
     pub event: u64,
     /// True if this master is the leader.
-    pub leads: bool,
+    pub is_leader: bool,
 }
 
 /// A cloneable handle to the driver.
@@ -246,8 +246,8 @@ pub struct Handle {
     pub(super) leader: watch::Receiver<Option<String>>,
     pub(super) latest: watch::Receiver<EventCursor>,
     pub(super) access: watch::Receiver<Arc<Access>>,
-    pub(super) written: Arc<Written>,
-    pub(super) numbers: Arc<AtomicU64>,
+    pub(super) written: Arc<WriteProgress>,
+    pub(super) next_id: Arc<AtomicU64>,
 }
 
 /// The driver has stopped.
@@ -326,11 +326,11 @@ impl Handle {
 
     /// Allocates an id for an agent's stream.
     pub fn new_connection(&self) -> ConnectionId {
-        ConnectionId(self.numbers.fetch_add(1, Ordering::Relaxed))
+        ConnectionId(self.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Allocates an id for a scheduler's stream or a watch.
     pub fn new_stream(&self) -> StreamId {
-        StreamId(self.numbers.fetch_add(1, Ordering::Relaxed))
+        StreamId(self.next_id.fetch_add(1, Ordering::Relaxed))
     }
 }

@@ -44,7 +44,7 @@ impl AuditSink {
 
 impl fmt::Debug for AuditSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("DriverLog")
+        f.write_str("AuditSink")
     }
 }
 

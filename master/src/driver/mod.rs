@@ -154,7 +154,7 @@ pub struct Settings {
     /// The audit log, for launches and changes of secrets.
     pub audit_log: Option<AuditSink>,
     /// Publishes whether this master is the leader. It is also updated on each message from the leader.
-    pub leads: watch::Sender<bool>,
+    pub is_leader: watch::Sender<bool>,
 }
 
 /// A caller that waits for the core's reply.
@@ -207,7 +207,7 @@ struct Driver {
     /// The leader, as far as the raft member knows.
     leader: Option<u64>,
     leader_address: watch::Sender<Option<String>>,
-    leads: watch::Sender<bool>,
+    is_leader: watch::Sender<bool>,
     /// Wakes callers that wait for the next cluster event.
     latest: watch::Sender<EventCursor>,
     /// The pending view requests. All get the same view at the end of the loop iteration.

@@ -167,7 +167,7 @@ impl Driver {
             None => None,
         };
         let is_leader = address.as_ref() == Some(&self.me.address);
-        self.leads
+        self.is_leader
             .send_if_modified(|current| std::mem::replace(current, is_leader) != is_leader);
         self.leader_address.send_if_modified(|current| {
             let has_changed = *current != address;

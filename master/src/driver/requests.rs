@@ -14,7 +14,7 @@ impl Driver {
             Request::Subscribe {
                 caller,
                 stream,
-                text: stream_id,
+                stream_id,
                 dialect,
                 call,
                 subscriber,

@@ -135,7 +135,7 @@ impl Driver {
             Event::Message(message) => {
                 let from = message.from;
                 if self.leader == Some(from) && from != self.me.member {
-                    self.leads.send_replace(false);
+                    self.is_leader.send_replace(false);
                 }
                 if let Err(error) = self.member.receive(*message) {
                     tracing::debug!(from, refusal = %error, "ignoring a message from another master");
@@ -224,7 +224,7 @@ impl Driver {
     fn publish_views(&mut self) {
         let latest = EventCursor {
             event: self.master.last_event(),
-            leads: self.master.is_leader(),
+            is_leader: self.master.is_leader(),
         };
         self.latest
             .send_if_modified(|current| std::mem::replace(current, latest) != latest);

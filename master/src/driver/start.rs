@@ -163,7 +163,7 @@ impl Driver {
             group: Group::default(),
             leader: None,
             leader_address: publishers.leader,
-            leads: settings.leads,
+            is_leader: settings.is_leader,
             latest: publishers.latest,
             views: Vec::new(),
             access: publishers.access,

@@ -42,7 +42,7 @@ fn settings(level: u32) -> Settings {
         dial: Dial::default(),
         authorities: Vec::new(),
         audit_log: None,
-        leads: watch::Sender::default(),
+        is_leader: watch::Sender::default(),
     }
 }
 
@@ -106,7 +106,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     driver.accept(Request::Subscribe {
         caller: Caller::default(),
         stream,
-        text: "text".to_owned(),
+        stream_id: "text".to_owned(),
         dialect: Dialect::Proffer,
         call: Box::new(subscribe()),
         subscriber: Box::new(outbox),
@@ -172,7 +172,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
         driver.accept(Request::Subscribe {
             caller: Caller::default(),
             stream: StreamId(1),
-            text: "text".to_owned(),
+            stream_id: "text".to_owned(),
             dialect: Dialect::Proffer,
             call: Box::new(subscribe()),
             subscriber: Box::new(outbox),

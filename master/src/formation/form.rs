@@ -39,7 +39,7 @@ pub struct Forming {
     /// The channel for peer calls, if the master forms a group with `--peers`.
     pub peer_calls: Option<mpsc::Sender<PeerCall>>,
     /// The current blockers, for display.
-    pub waits_for: watch::Receiver<Vec<String>>,
+    pub blocker_messages: watch::Receiver<Vec<String>>,
 }
 
 /// Waits until the group is formed and durable on this master. Returns the initial configuration, and true if this
@@ -52,7 +52,7 @@ pub async fn form(
     mut formation: Formation,
     dial: Dial,
     mut peer_calls: mpsc::Receiver<PeerCall>,
-    waits_for: watch::Sender<Vec<String>>,
+    blocker_messages: watch::Sender<Vec<String>>,
 ) -> Result<(WorkDirectory, Founding, bool), work_directory::Error> {
     let (input_sender, mut inputs) = mpsc::channel(64);
     let mut pollers = JoinSet::new();
@@ -108,7 +108,7 @@ pub async fn form(
             return Ok((directory, founding, founder));
         }
         let texts = formation.blockers().iter().map(ToString::to_string).collect();
-        waits_for.send_if_modified(|current| {
+        blocker_messages.send_if_modified(|current| {
             let changed = *current != texts;
             *current = texts;
             changed

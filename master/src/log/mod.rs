@@ -24,7 +24,7 @@ use proffer_replication::eraftpb::{Entry, HardState};
 pub use disk::{Directory, Disk};
 pub use proffer_replication::Position;
 pub use wal::{Options, Wal};
-pub use writer::{Totals, WriteError, Writer, Written};
+pub use writer::{Totals, WriteError, WriteProgress, Writer};
 
 /// The data that one raft step must make durable.
 #[derive(Debug, Clone, Copy, Default)]

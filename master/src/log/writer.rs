@@ -59,7 +59,7 @@ pub struct Totals {
 
 /// The writer's progress, shared with the driver.
 #[derive(Debug)]
-pub struct Written {
+pub struct WriteProgress {
     number: AtomicU64,
     syncs: AtomicU64,
     entries: AtomicU64,
@@ -70,7 +70,7 @@ pub struct Written {
     notify: Arc<Notify>,
 }
 
-impl Written {
+impl WriteProgress {
     /// Returns the number of the last durable write, or 0. All earlier writes are durable too.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ enum Job {
 #[derive(Debug)]
 pub struct Writer {
     jobs: Sender<Job>,
-    written: Arc<Written>,
+    written: Arc<WriteProgress>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -139,7 +139,7 @@ impl Writer {
         notify: Arc<Notify>,
     ) -> io::Result<Self> {
         let (jobs, receiver) = channel();
-        let written = Arc::new(Written {
+        let written = Arc::new(WriteProgress {
             number: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             entries: AtomicU64::new(0),
@@ -182,7 +182,7 @@ impl Writer {
     }
 
     /// Returns the writer's progress.
-    pub fn written(&self) -> &Arc<Written> {
+    pub fn written(&self) -> &Arc<WriteProgress> {
         &self.written
     }
 
@@ -243,7 +243,7 @@ struct Worker {
     newest: Position,
     saving: Option<PendingSnapshot>,
     pending: PendingWrites,
-    written: Arc<Written>,
+    written: Arc<WriteProgress>,
 }
 
 impl Worker {

@@ -127,7 +127,7 @@ impl Making {
             stop,
             serving: tokio::spawn(transport::serve(
                 listener,
-                transport::Port::plain(routers, Hosts::default()),
+                transport::ListenerConfig::plain(routers, Hosts::default()),
                 stopped,
             )),
         }

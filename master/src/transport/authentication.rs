@@ -44,7 +44,7 @@ pub(super) struct Authentication {
     pub(super) authority: Option<Arc<Authority>>,
     pub(super) unauthenticated_callers: UnauthenticatedCallers,
     pub(super) audit: Audit,
-    pub(super) plain: PlaintextPolicy,
+    pub(super) plaintext: PlaintextPolicy,
 }
 
 /// Returns the owner of a request's credential.
@@ -82,10 +82,10 @@ pub(super) async fn authenticate_request(
     let access = state.handle.access();
     if peer
         .as_ref()
-        .is_some_and(|peer| !state.plain.allows(peer, access.is_closed()))
+        .is_some_and(|peer| !state.plaintext.allows(peer, access.is_closed()))
         && !is_health_check(request.uri().path())
     {
-        return state.plain.refuse(&request);
+        return state.plaintext.refuse(&request);
     }
     let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
         Ok(Some(owner)) => owner,
@@ -210,7 +210,7 @@ impl Authentication {
         &self,
         path: &str,
         headers: &HeaderMap,
-        is_closed: bool,
+        requires_authentication: bool,
     ) -> Result<Option<Owner>, credentials::CredentialError> {
         let Some(header) = headers.get(AUTHORIZATION) else {
             // Cookies are accepted only for the web UI, because browsers send them automatically.
@@ -219,7 +219,7 @@ impl Authentication {
             return Ok(authority.and_then(session));
         };
         let presented_secret = presented_secret(header).unwrap_or_default();
-        if !presented_secret.trim_start().starts_with(TOKEN_PREFIX) && !is_closed {
+        if !presented_secret.trim_start().starts_with(TOKEN_PREFIX) && !requires_authentication {
             return Ok(None);
         }
         let token: Token = presented_secret

@@ -28,14 +28,14 @@ struct Service(Forming);
 #[derive(Debug, Clone)]
 struct Context {
     forming: Forming,
-    about: MasterDescription,
+    description: MasterDescription,
 }
 
 /// Returns the router of a master that has no group yet.
-pub fn forming(forming: Forming, about: MasterDescription) -> Router {
+pub fn forming(forming: Forming, description: MasterDescription) -> Router {
     let context = Context {
         forming: forming.clone(),
-        about,
+        description,
     };
     Routes::new(RaftServer::new(Service(forming)))
         .into_axum_router()
@@ -60,14 +60,14 @@ async fn health(Extension(context): Extension<Context>) -> Page {
         "leader": null,
         "member": member,
         "cluster_id": cluster_id,
-        "address": context.about.advertise,
-        "waits_for": *context.forming.waits_for.borrow(),
+        "address": context.description.advertise,
+        "waits_for": *context.forming.blocker_messages.borrow(),
     });
     (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
 }
 
 async fn version(Extension(context): Extension<Context>) -> Page {
-    health::version_of(&context.about)
+    health::version_of(&context.description)
 }
 
 async fn ready() -> Page {

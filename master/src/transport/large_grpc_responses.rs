@@ -34,15 +34,15 @@ const READ_CALL_BYTES_MAX: usize = 4096;
 
 /// The state of the `Operator.Submit` handler.
 #[derive(Debug, Clone)]
-pub(super) struct Submit {
+pub(super) struct SubmitState {
     pub(super) context: Context,
     /// The tonic service, which handles all other calls.
     pub(super) operator: OperatorServer<Service>,
 }
 
 /// Handles `Operator.Submit`.
-pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Response {
-    let Submit { context, operator } = submit;
+pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) -> Response {
+    let SubmitState { context, operator } = submit;
     let (head, body) = request.into_parts();
     let context = context.of(authentication::caller(&head.extensions));
     let body = match to_bytes(body, CALL_BYTES_MAX + HEAD_BYTES).await {
@@ -53,7 +53,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
         }
     };
     if let Some(kind) = kind(&body).filter(|kind| is_streamed(*kind)) {
-        if !context.leads() {
+        if !context.is_leader() {
             return status::not_leader(context.handle.leader()).into_http();
         }
         if let Err(rejection) = context.permit(kind) {

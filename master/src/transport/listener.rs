@@ -41,7 +41,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The configuration of the listener.
 #[derive(Debug, Clone)]
-pub struct Port {
+pub struct ListenerConfig {
     /// The current router, which is looked up for each request.
     pub routers: watch::Receiver<Router>,
     /// The names under which browsers may reach this server.
@@ -49,10 +49,10 @@ pub struct Port {
     /// The TLS configuration. TLS is unavailable while it is `None`.
     pub certificates: Certificates,
     /// True while this master is the leader, for clients that want only the leader.
-    pub leads: watch::Receiver<bool>,
+    pub is_leader: watch::Receiver<bool>,
 }
 
-impl Port {
+impl ListenerConfig {
     /// Creates a configuration without TLS.
     pub fn plain(routers: watch::Receiver<Router>, hosts: Hosts) -> Self {
         let (_, certificates) = watch::channel(None);
@@ -60,13 +60,13 @@ impl Port {
             routers,
             hosts,
             certificates,
-            leads: watch::channel(false).1,
+            is_leader: watch::channel(false).1,
         }
     }
 }
 
 /// Serves until `stopped` is set, then gives connections a short time to finish.
-pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiver<bool>) {
+pub async fn serve(listener: TcpListener, config: ListenerConfig, mut stopped: watch::Receiver<bool>) {
     let pending_connections = PendingConnections::default();
     let mut connections = JoinSet::new();
     loop {
@@ -81,7 +81,7 @@ pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiv
                 connections.spawn(connection(
                     stream,
                     address,
-                    port.clone(),
+                    config.clone(),
                     pending_connections.clone(),
                     stopped.clone(),
                 ));
@@ -126,7 +126,7 @@ async fn respond(mut router: Router, request: Request) -> Response {
 async fn connection(
     stream: TcpStream,
     address: SocketAddr,
-    port: Port,
+    config: ListenerConfig,
     pending_connections: PendingConnections,
     mut stopped: watch::Receiver<bool>,
 ) {
@@ -138,7 +138,7 @@ async fn connection(
     let mut slot = pending_connections.enter(address.ip());
     let opened = tokio::select! {
         // Boxed, so that the handshake's memory is freed afterwards.
-        opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(open(stream, &port))) => opened,
+        opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(open(stream, &config))) => opened,
         () = slot.lost() => return,
         () = signalled(&mut stopped) => return,
     };
@@ -148,9 +148,9 @@ async fn connection(
         machine,
     };
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, caller(false, None), port, stopped)).await,
+        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, slot, caller(false, None), config, stopped)).await,
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            Box::pin(serve_http(stream, slot, caller(true, machine), port, stopped)).await
+            Box::pin(serve_http(stream, slot, caller(true, machine), config, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
         Err(_) => tracing::debug!(%address, "closing a connection that sent no request before the handshake timeout"),
@@ -163,12 +163,12 @@ enum Opened {
     Encrypted(Box<TlsStream<TcpStream>>, Option<Machine>),
 }
 
-async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
+async fn open(stream: TcpStream, config: &ListenerConfig) -> io::Result<Opened> {
     let is_tls = first_byte::is_tls(&stream).await?;
-    let server = port.certificates.borrow().clone();
+    let server = config.certificates.borrow().clone();
     match server {
         Some(server) if is_tls => {
-            let (stream, machine) = tls::accept(stream, &server, &port.leads).await?;
+            let (stream, machine) = tls::accept(stream, &server, &config.is_leader).await?;
             Ok(Opened::Encrypted(Box::new(stream), machine))
         }
         // A TLS client gets an HTTP error if this master has no certificate.
@@ -176,12 +176,17 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     }
 }
 
-async fn serve_http<S>(stream: S, slot: PendingSlot, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
-where
+async fn serve_http<S>(
+    stream: S,
+    slot: PendingSlot,
+    caller: Caller,
+    config: ListenerConfig,
+    mut stopped: watch::Receiver<bool>,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let address = caller.address;
-    let Port { routers, hosts, .. } = port;
+    let ListenerConfig { routers, hosts, .. } = config;
     let closer = ConnectionCloser::default();
     let handler_closer = closer.clone();
     let handler = move |mut request: Request| {
@@ -255,8 +260,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = watch::channel(false);
         let (_routers, current) = watch::channel(router);
-        let port = Port::plain(current, Hosts::default());
-        let serving = tokio::spawn(serve(listener, port, stopped));
+        let config = ListenerConfig::plain(current, Hosts::default());
+        let serving = tokio::spawn(serve(listener, config, stopped));
         let mut stream = TcpStream::connect(address).await.unwrap();
         let broken = ask(&mut stream, "/panics").await;
         assert!(broken.starts_with("HTTP/1.1 500 "), "{broken}");

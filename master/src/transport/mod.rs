@@ -49,7 +49,7 @@ use tonic::service::Routes;
 
 pub use self::raft::Founders;
 pub use forming::forming;
-pub use listener::{Port, serve};
+pub use listener::{ListenerConfig, serve};
 pub use tls::Certificates;
 pub use write_coalescing::CoalescingStream;
 
@@ -110,7 +110,7 @@ pub struct Security {
     /// The audit log.
     pub audit: Audit,
     /// The clients that may connect without TLS.
-    pub plain: Option<PlainHttp>,
+    pub plaintext: Option<PlainHttp>,
     /// The login codes of the web UI.
     pub codes: LoginCodes,
 }
@@ -129,7 +129,7 @@ pub fn router(
         authority,
         rotation,
         audit,
-        plain,
+        plaintext,
         codes,
     } = security;
     let scheduler = SchedulerServer::new(scheduler::Service::new(handle.clone(), limits));
@@ -138,7 +138,7 @@ pub fn router(
     let forwarding = operator_http::forward::Forwarding::new(context.clone(), dial);
     let operator = OperatorServer::new(operator::Service::new(context.clone()));
     let operator = operator.max_decoding_message_size(CALL_BYTES_MAX);
-    let submit = large_grpc_responses::Submit {
+    let submit = large_grpc_responses::SubmitState {
         context: context.clone(),
         operator: operator.clone(),
     };
@@ -165,8 +165,8 @@ pub fn router(
         authority: authority.clone(),
         unauthenticated_callers,
         audit,
-        plain: plaintext::PlaintextPolicy {
-            setting: plain,
+        plaintext: plaintext::PlaintextPolicy {
+            setting: plaintext,
             has_tls: authority.is_some(),
         },
     };

@@ -29,7 +29,7 @@ impl Service {
     async fn call(&self, request: Request<Call>) -> Result<CallResponse, Status> {
         let context = self.context.of(authentication::caller(request.extensions()));
         let call = request.into_inner();
-        if !context.leads() {
+        if !context.is_leader() {
             return Err(status::not_leader(context.handle.leader()));
         }
         let permitted = context.permit(call.r#type());
@@ -39,7 +39,7 @@ impl Service {
             return Ok(answer.unwrap_or_default());
         }
         if let Some(response) = context.read(&call).await {
-            return response.map_err(|rejection| match context.leads() {
+            return response.map_err(|rejection| match context.is_leader() {
                 true => status::of_refusal(&rejection),
                 false => status::not_leader(context.handle.leader()),
             });
@@ -68,7 +68,7 @@ impl Operator for Service {
         if request.get_ref().r#type() != Type::Subscribe {
             return Err(Status::invalid_argument("`type` is not SUBSCRIBE; accepted: SUBSCRIBE"));
         }
-        if !self.context.leads() {
+        if !self.context.is_leader() {
             return Err(status::not_leader(self.context.handle.leader()));
         }
         let context = self.context.of(authentication::caller(request.extensions()));

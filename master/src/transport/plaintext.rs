@@ -25,14 +25,14 @@ pub(super) struct PlaintextPolicy {
 
 impl PlaintextPolicy {
     /// Returns true if the request's transport is acceptable.
-    pub(super) fn allows(self, peer: &Peer, is_closed: bool) -> bool {
+    pub(super) fn allows(self, peer: &Peer, requires_authentication: bool) -> bool {
         if peer.is_encrypted || !self.has_tls {
             return true;
         }
         match self.setting {
             Some(PlainHttp::All) => true,
             Some(PlainHttp::No) => false,
-            None if !is_closed => true,
+            None if !requires_authentication => true,
             None | Some(PlainHttp::Loopback) => is_local(peer.address.ip()),
         }
     }
@@ -69,7 +69,7 @@ mod tests {
             machine: None,
         };
         let (near, far) = (peer("127.0.0.1:1", false), peer("192.0.2.1:1", false));
-        for (setting, is_closed, near_may, far_may) in [
+        for (setting, requires_authentication, near_may, far_may) in [
             (None, false, true, true),
             (None, true, true, false),
             (Some(PlainHttp::Loopback), false, true, false),
@@ -77,9 +77,17 @@ mod tests {
             (Some(PlainHttp::All), true, true, true),
         ] {
             let plain = PlaintextPolicy { setting, has_tls: true };
-            assert_eq!(plain.allows(&near, is_closed), near_may, "{setting:?} {is_closed}");
-            assert_eq!(plain.allows(&far, is_closed), far_may, "{setting:?} {is_closed}");
-            assert!(plain.allows(&peer("192.0.2.1:1", true), is_closed));
+            assert_eq!(
+                plain.allows(&near, requires_authentication),
+                near_may,
+                "{setting:?} {requires_authentication}"
+            );
+            assert_eq!(
+                plain.allows(&far, requires_authentication),
+                far_may,
+                "{setting:?} {requires_authentication}"
+            );
+            assert!(plain.allows(&peer("192.0.2.1:1", true), requires_authentication));
         }
     }
 

@@ -36,13 +36,13 @@ impl Scheduler for Service {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.limits, move || handle.end(ClosedStream::Scheduler(stream)));
-        let text = uuid::Uuid::new_v4().to_string();
-        let metadata = MetadataValue::try_from(text.as_str())
+        let stream_id = uuid::Uuid::new_v4().to_string();
+        let metadata = MetadataValue::try_from(stream_id.as_str())
             .map_err(|_| Status::internal("failed to encode the stream id as metadata"))?;
         let subscribe = |reply| driver::Request::Subscribe {
             caller: authentication::caller(request.extensions()),
             stream,
-            text,
+            stream_id,
             dialect: Dialect::Proffer,
             call: Box::new(request.into_inner()),
             subscriber: Box::new(outbox),

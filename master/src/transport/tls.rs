@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 pub type Certificates = watch::Receiver<Option<Arc<server::Server>>>;
 
 /// True while this master is the leader. It is also updated on each message from another leader.
-type Leads = watch::Receiver<bool>;
+type LeadershipWatch = watch::Receiver<bool>;
 
 /// How long a client that wants the leader waits for an election. After that it is accepted, and gets this master's
 /// usual response.
@@ -24,7 +24,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(2);
 pub(super) async fn accept(
     stream: TcpStream,
     certificates: &server::Server,
-    is_leader: &Leads,
+    is_leader: &LeadershipWatch,
 ) -> io::Result<(TlsStream<TcpStream>, Option<Machine>)> {
     let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
     let wants_leader = handshake
@@ -42,7 +42,7 @@ pub(super) async fn accept(
 
 /// Returns true if another master is confirmed as leader. Only fresh evidence counts, because the known leader may be
 /// the one that the client has just lost.
-async fn has_other_leader(mut is_leader: Leads) -> bool {
+async fn has_other_leader(mut is_leader: LeadershipWatch) -> bool {
     if *is_leader.borrow_and_update() {
         return false;
     }

@@ -16,11 +16,11 @@ pub fn first_registry(members: &[Member]) -> Registry {
     let mut members = members.to_vec();
     members.sort_by_key(|member| member.id);
     let level = members.iter().map(|member| member.level).min();
-    let is_closed = level.is_some_and(requires_authentication_at);
+    let requires_authentication = level.is_some_and(requires_authentication_at);
     Registry {
         level,
         members,
-        access: is_closed.then_some(Access { closed: Some(true) }),
+        access: requires_authentication.then_some(Access { closed: Some(true) }),
         ..Registry::default()
     }
 }

@@ -62,7 +62,7 @@ async fn a_master_answers_to_its_names_and_to_those_that_operators_add() -> anyh
     let directory = tempfile::tempdir()?;
     let server = Server::start(Config {
         advertise: Some("m1.example.org:5050".to_owned()),
-        page_hosts: vec!["proffer.example.org".to_owned()],
+        allowed_hosts: vec!["proffer.example.org".to_owned()],
         ..config(directory.path())?
     })
     .await?;

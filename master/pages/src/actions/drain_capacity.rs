@@ -1,6 +1,6 @@
 //! An estimate of how many of an agent's tasks fit on other agents, shown before a drain.
 
-use crate::model::{Agent, AgentState, Amounts, KINDS, Model, Task};
+use crate::model::{Agent, AgentState, Amounts, Model, RESOURCE_KINDS, Task};
 use crate::text::{count, pluralize};
 
 /// The maximum number of tasks that are simulated.
@@ -28,7 +28,11 @@ pub(super) fn describe_spare_capacity(model: &Model, agent: &Agent) -> Option<St
         if previous_demand != Some(demand) {
             (previous_demand, first_candidate) = (Some(demand), 0);
         }
-        let fits = |free: &Amounts| KINDS.iter().all(|(kind, _)| demand.get(kind) <= free.get(kind));
+        let fits = |free: &Amounts| {
+            RESOURCE_KINDS
+                .iter()
+                .all(|(kind, _)| demand.get(kind) <= free.get(kind))
+        };
         match free_capacity[first_candidate..].iter().position(fits) {
             Some(offset) => {
                 first_candidate += offset;

@@ -223,8 +223,8 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         sections.push(Section::new("ended", "Recently completed", Body::Table(tasks_of(completed))).note(note));
     }
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, agent))));
-    let (shape, label) = state_labels::agent(agent.state);
-    PageContent::new(heading(view, agent, shape, label), sections).into()
+    let (icon, label) = state_labels::agent(agent.state);
+    PageContent::new(heading(view, agent, icon, label), sections).into()
 }
 
 /// Builds the charts of the agent's usage and resource pressure.
@@ -252,7 +252,7 @@ fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     sections.collect()
 }
 
-fn heading(view: &View<'_>, agent: &Agent, shape: state_labels::Icon, label: &str) -> Heading {
+fn heading(view: &View<'_>, agent: &Agent, icon: state_labels::Icon, label: &str) -> Heading {
     let host = name(&agent.host);
     let elapsed = agent
         .since
@@ -288,7 +288,7 @@ fn heading(view: &View<'_>, agent: &Agent, shape: state_labels::Icon, label: &st
     }
     Heading {
         breadcrumbs: vec![Link::new("Agents", "/ui/agents")],
-        shape: Some(shape),
+        icon: Some(icon),
         title,
         line: String::new(),
         actions,

@@ -1,7 +1,7 @@
 //! The page of recent cluster events, newest first.
 
 use super::{PageContent, View};
-use crate::components::{Body, Heading, Line, Link, Section};
+use crate::components::{Body, FeedEntry, Heading, Link, Section};
 use crate::links;
 use crate::model::Event;
 use crate::state_labels::Icon;
@@ -32,13 +32,13 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
 }
 
 /// Formats the latest events.
-pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<Line> {
+pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<FeedEntry> {
     let latest = view.model.events.iter().rev().take(limit);
     let line = |event: &Event| {
-        let (shape, text) = describe(event);
-        Line {
+        let (icon, text) = describe(event);
+        FeedEntry {
             at: (clock(event.at, view.now), timestamp(event.at)),
-            shape,
+            icon,
             subject: Some(Link::new(name(&event.subject), object_url(event))),
             text,
         }
@@ -67,7 +67,7 @@ fn object_url(event: &Event) -> String {
 
 /// Returns an event's symbol and the text that follows the object's name.
 fn describe(event: &Event) -> (Option<Icon>, String) {
-    let (shape, text) = match event.kind.as_str() {
+    let (icon, text) = match event.kind.as_str() {
         "master-elected" => (None, "was elected leader"),
         "master-joined" => (None, "joined the group of masters"),
         "master-left" => (None, "left the group of masters"),
@@ -105,5 +105,5 @@ fn describe(event: &Event) -> (Option<Icon>, String) {
     } else {
         format!(": {}", plain(&event.message))
     };
-    (shape, format!("{}{reporter}{details}", plain(text)))
+    (icon, format!("{}{reporter}{details}", plain(text)))
 }

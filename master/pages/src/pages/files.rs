@@ -53,7 +53,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
         None => {}
     }
     sections.extend(other_instances(view, framework, id, path));
-    let (shape, _) = state_labels::task(task.state);
+    let (icon, _) = state_labels::task(task.state);
     let title = match path {
         "" => format!("Files of {}", name(id)),
         path => name(path),
@@ -61,7 +61,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     PageContent {
         heading: Heading {
             breadcrumbs,
-            shape: Some(shape),
+            icon: Some(icon),
             title,
             line: String::new(),
             actions,
@@ -85,7 +85,7 @@ fn other_instances(view: &View<'_>, framework: &str, id: &str, path: &str) -> Op
         .filter(|instance| !instance.task.is_empty() && instance.task != id);
     let cells = others.map(|instance| Cell::named(&instance.task, links::file(framework, &instance.task, path)));
     let cells: Vec<Cell> = cells.take(INSTANCE_LINKS_MAX).collect();
-    (!cells.is_empty()).then(|| Section::new("others", "Other instances", Body::Words(cells)))
+    (!cells.is_empty()).then(|| Section::new("others", "Other instances", Body::Paragraph(cells)))
 }
 
 /// Builds a directory listing.

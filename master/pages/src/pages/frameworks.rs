@@ -143,7 +143,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
 }
 
 fn heading(view: &View<'_>, framework: &Framework) -> Heading {
-    let (shape, _) = state_labels::framework(framework.state);
+    let (icon, _) = state_labels::framework(framework.state);
     let (display_name, tasks) = (name(&framework.name), pluralize(framework.tasks, "task"));
     let elapsed = framework
         .since
@@ -174,7 +174,7 @@ fn heading(view: &View<'_>, framework: &Framework) -> Heading {
     actions.extend(view.button("Tear down…", &Action::TearDown(framework.id.clone())));
     Heading {
         breadcrumbs: vec![Link::new("Frameworks", "/ui/frameworks")],
-        shape: Some(shape),
+        icon: Some(icon),
         title,
         line,
         actions,

@@ -4,7 +4,7 @@ use super::{PageContent, View, agents, events};
 use crate::agent_map::Map;
 use crate::components::{self, Bar, Body, Cell, Choice, FindingRow, Heading, Link, Section};
 use crate::findings::{Severity, headline};
-use crate::model::{AgentState, Amounts, KINDS, Role};
+use crate::model::{AgentState, Amounts, RESOURCE_KINDS, Role};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::roles::{WaitReason, depth, display_name, subtree_wait_reason};
@@ -52,7 +52,7 @@ fn view_all_label(number: usize, noun: &str) -> String {
 
 fn finding_rows(view: &View<'_>) -> Vec<FindingRow> {
     let to_row = |finding: &crate::findings::Finding| FindingRow {
-        shape: match finding.severity {
+        icon: match finding.severity {
             Severity::Bad => Icon::Bad,
             Severity::Warn => Icon::Warn,
             Severity::Note => Icon::Away,
@@ -109,7 +109,7 @@ fn agents_section(view: &View<'_>) -> Section {
     let requested = view
         .query
         .get("by")
-        .filter(|requested| KINDS.iter().any(|(kind, _)| kind == requested));
+        .filter(|requested| RESOURCE_KINDS.iter().any(|(kind, _)| kind == requested));
     let resource = requested.unwrap_or("cpus");
     let choice = |(kind, words): &(&str, &str)| Choice {
         text: (*words).to_owned(),
@@ -117,7 +117,7 @@ fn agents_section(view: &View<'_>) -> Section {
         href: view.query.with(&[("by", if *kind == "cpus" { "" } else { kind })]),
         selected: *kind == resource,
     };
-    let kinds = KINDS.iter().filter(|(kind, _)| capacity.get(kind) > 0);
+    let kinds = RESOURCE_KINDS.iter().filter(|(kind, _)| capacity.get(kind) > 0);
     let has_racks = view.model.agents.iter().any(|agent| !agent.rack().is_empty());
     let note = format!(
         "by allocated {}{}",
@@ -162,7 +162,7 @@ fn role_allocation(view: &View<'_>) -> Section {
     for head in &mut table.headers {
         head.href.clear();
     }
-    table.empty = vec![Cell::Quiet("No framework has subscribed yet.".to_owned())];
+    table.empty = vec![Cell::Muted("No framework has subscribed yet.".to_owned())];
     Section::new("roles", "Allocation by role", Body::Table(table))
         .note("dominant share, with the fair share marked")
         .more(view_all_label(view.model.roles.len(), "role"), "/ui/roles")
@@ -183,7 +183,7 @@ pub(super) fn share(role: &Role, capacity: &Amounts) -> Bar {
 /// Returns a cell that says what a role is waiting for.
 pub(super) fn wait_cell(view: &View<'_>, name: &str) -> Cell {
     match subtree_wait_reason(view.model, &view.free, name) {
-        WaitReason::Nothing => Cell::Quiet("no".to_owned()),
+        WaitReason::Nothing => Cell::Muted("no".to_owned()),
         WaitReason::Limit(resource) => Cell::State(Icon::Warn, format!("at its limit for {}", display_name(&resource))),
         WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use")),
         WaitReason::More => Cell::Text("yes".to_owned()),

@@ -110,7 +110,7 @@ fn quota_summary(role: &Role) -> Cell {
         parts.collect::<Vec<_>>().join(", ")
     };
     match (role.guarantees.is_empty(), role.limits.is_empty()) {
-        (true, true) => Cell::Quiet("none".to_owned()),
+        (true, true) => Cell::Muted("none".to_owned()),
         (false, true) => Cell::Text(format!("at least {}", list(&role.guarantees))),
         (true, false) => Cell::Text(format!("at most {}", list(&role.limits))),
         (false, false) => Cell::Text(format!(
@@ -173,7 +173,7 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
         sections.push(Section::new("frameworks", "Frameworks", Body::Table(table)));
     }
     let title_name = name(role);
-    let (shape, title) = match subtree_wait_reason(view.model, &view.free, role) {
+    let (icon, title) = match subtree_wait_reason(view.model, &view.free, role) {
         WaitReason::Limit(resource) => (
             Icon::Warn,
             format!("{title_name} is at its limit for {}", display_name(&resource)),
@@ -187,7 +187,7 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
     breadcrumbs.extend(roles::parent(role).map(|parent| Link::new(name(parent), links::role(parent))));
     let heading = Heading {
         breadcrumbs,
-        shape: Some(shape),
+        icon: Some(icon),
         title,
         line: String::new(),
         actions,
@@ -198,7 +198,7 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
 /// Builds the table of a role's resources and quota.
 fn quota(view: &View<'_>, role: &Role) -> Table {
     let capacity = view.model.capacity();
-    let present = crate::model::KINDS
+    let present = crate::model::RESOURCE_KINDS
         .iter()
         .map(|(kind, _)| *kind)
         .filter(|kind| capacity.get(kind) > 0);

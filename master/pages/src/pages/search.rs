@@ -194,7 +194,7 @@ fn table(results: Vec<SearchResult>) -> Table {
                     .map_or_else(Cell::none, |(icon, label)| Cell::State(icon, label.to_owned())),
             ),
             table_cell("", Cell::Link(result.link)),
-            table_cell("long", Cell::Quiet(result.details)),
+            table_cell("long", Cell::Muted(result.details)),
         ],
     };
     let headers = [("State", ""), ("Name", ""), ("Details", "")];

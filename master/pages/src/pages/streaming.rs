@@ -61,7 +61,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     sections.extend(history_charts(view, job));
     let failure = job.details["last_failure"].as_str();
     if let Some(failure) = failure {
-        let body = Body::Words(vec![Cell::Text(plain(failure))]);
+        let body = Body::Paragraph(vec![Cell::Text(plain(failure))]);
         sections.push(Section::new("failure", "Last failure", body));
     }
     sections.push(Section::new("workers", "Workers", Body::Table(workers(view, job))));
@@ -211,7 +211,7 @@ fn table(steps: &[Value]) -> Table {
             key: step["name"].as_str().map(plain).unwrap_or_default(),
             cells: vec![
                 table_cell("", Cell::Text(step["name"].as_str().map(name).unwrap_or_default())),
-                table_cell("", Cell::Quiet(input_steps.collect::<Vec<_>>().join(", "))),
+                table_cell("", Cell::Muted(input_steps.collect::<Vec<_>>().join(", "))),
                 table_cell("num", Cell::Text(number(step, "in"))),
                 table_cell("num", Cell::Text(number(step, "out"))),
                 table_cell("num", Cell::Text(format!("{} %", number(step, "busy")))),

@@ -10,7 +10,7 @@ use super::{
     with_empty_text,
 };
 use crate::actions::Action;
-use crate::components::{self, Body, Cell, Filter, Heading, Line, Link, Section, Stat, Table};
+use crate::components::{self, Body, Cell, FeedEntry, Filter, Heading, Link, Section, Stat, Table};
 use crate::links;
 use crate::model::{Millis, Status, Task, is_failed};
 use crate::pagination::{Column, Key, List};
@@ -176,7 +176,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, omi
             "Reason",
             |task| Key::Text(task.statuses.last().map_or("", |status| status.reason)),
             |task| match task.state {
-                TaskState::TaskRunning | TaskState::TaskFinished => Cell::Quiet(String::new()),
+                TaskState::TaskRunning | TaskState::TaskFinished => Cell::Muted(String::new()),
                 _ => Cell::Text(name(&state_labels::reason(task))),
             },
         )
@@ -293,7 +293,7 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
     };
     Heading {
         breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), breadcrumbs],
-        shape: Some(icon),
+        icon: Some(icon),
         title,
         line: String::new(),
         actions,
@@ -358,7 +358,7 @@ fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
     stats
 }
 
-fn status_line(view: &View<'_>, status: &Status) -> Line {
+fn status_line(view: &View<'_>, status: &Status) -> FeedEntry {
     let (icon, label) = state_labels::task(status.state);
     let mut text = label.to_owned();
     let details = [
@@ -375,9 +375,9 @@ fn status_line(view: &View<'_>, status: &Status) -> Line {
     let at = status
         .at
         .map_or_else(Default::default, |at| (clock(at, view.now), timestamp(at)));
-    Line {
+    FeedEntry {
         at,
-        shape: Some(icon).filter(|icon| *icon != Icon::Good),
+        icon: Some(icon).filter(|icon| *icon != Icon::Good),
         subject: None,
         text,
     }

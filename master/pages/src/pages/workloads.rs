@@ -133,7 +133,7 @@ pub(super) fn heading(view: &View<'_>, workload: &Workload, breadcrumbs: Link, a
     };
     Heading {
         breadcrumbs: vec![breadcrumbs],
-        shape: Some(state_labels::condition(workload.condition)),
+        icon: Some(state_labels::condition(workload.condition)),
         title: plain(workload.text.trim_end_matches('.')),
         line,
         actions,
@@ -188,7 +188,7 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
             |workload| {
                 let metrics = workload.metrics.iter().take(4);
                 let metrics = metrics.map(|metric| format!("{} {}", name(&metric.name), format_metric(metric)));
-                Cell::Quiet(metrics.collect::<Vec<_>>().join(", "))
+                Cell::Muted(metrics.collect::<Vec<_>>().join(", "))
             },
         )
         .class("long"),

@@ -82,27 +82,27 @@ impl Api {
 
     async fn subscribe(&self, head: &Parts, call: Call) -> Result<Response, Response> {
         if head.headers.contains_key(STREAM_ID) {
-            let text = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
-            return Err(refuse(StatusCode::BAD_REQUEST, text));
+            let stream_id = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
+            return Err(refuse(StatusCode::BAD_REQUEST, stream_id));
         }
         let encoding = Encoding::from_accept(&head.headers).map_err(refused)?;
         let subscribe =
             well_formed(&call).map_err(|rejection| refuse(StatusCode::BAD_REQUEST, rejection.to_string()))?;
         let formats = ResourceFormats::of(&subscribe.framework_info);
         let stream = self.handle.new_stream();
-        let text = uuid::Uuid::new_v4().to_string();
-        let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), text.clone());
+        let stream_id = uuid::Uuid::new_v4().to_string();
+        let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), stream_id.clone());
         let (outbox, reader) = outbox(self.limits, move || {
             subscriptions.remove(&own);
             handle.end(ClosedStream::Scheduler(stream));
         });
-        self.subscriptions.put(&text, formats.clone());
+        self.subscriptions.put(&stream_id, formats.clone());
         ConnectionCloser::with(head, &outbox);
         let subscriber = Subscription { outbox, formats };
         let request = |reply| driver::Request::Subscribe {
             caller: authentication::caller(&head.extensions),
             stream,
-            text: text.clone(),
+            stream_id: stream_id.clone(),
             dialect: Dialect::Mesos,
             call: Box::new(call),
             subscriber: Box::new(subscriber),
@@ -118,7 +118,7 @@ impl Api {
         };
         let headers = [
             (header::CONTENT_TYPE.as_str(), encoding.media_type()),
-            (STREAM_ID, &text),
+            (STREAM_ID, &stream_id),
         ];
         Ok((headers, body).into_response())
     }

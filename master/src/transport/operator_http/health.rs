@@ -63,7 +63,7 @@ pub(super) async fn ready(context: Context) -> Response {
     let Some(leader) = context.handle.leader() else {
         return not_ready("there is no leader");
     };
-    if context.leads() {
+    if context.is_leader() {
         let probe = tokio::time::timeout(DRIVER_TIMEOUT, context.view()).await;
         match probe {
             Ok(Ok(_)) => {}
@@ -81,12 +81,12 @@ pub(in crate::transport) fn not_ready(reason: &str) -> Response {
 }
 
 pub(super) async fn version(context: Context) -> Response {
-    version_of(&context.about)
+    version_of(&context.description)
 }
 
 /// Returns the version response, in the dotted form that Mesos clients compare.
-pub(in crate::transport) fn version_of(about: &MasterDescription) -> Response {
-    Json(json!({ "version": about.plain_version(), "cluster": about.cluster })).into_response()
+pub(in crate::transport) fn version_of(description: &MasterDescription) -> Response {
+    Json(json!({ "version": description.plain_version(), "cluster": description.cluster })).into_response()
 }
 
 /// Redirects to the leader.

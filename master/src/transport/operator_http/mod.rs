@@ -44,29 +44,29 @@ use crate::view::Readers;
 pub(super) struct Context {
     pub(super) handle: Handle,
     pub(super) me: LocalMember,
-    pub(super) about: MasterDescription,
+    pub(super) description: MasterDescription,
     pub(super) readers: Readers,
     /// The request's caller.
     pub(super) caller: Caller,
     master_metrics: Arc<metrics::Cache>,
-    explained: Arc<tokio::sync::Mutex<Option<reads::Explained>>>,
+    explain_cache: Arc<tokio::sync::Mutex<Option<reads::CachedExplanation>>>,
 }
 
 impl Context {
-    pub(super) fn new(handle: Handle, me: LocalMember, about: MasterDescription) -> Self {
+    pub(super) fn new(handle: Handle, me: LocalMember, description: MasterDescription) -> Self {
         Self {
             readers: Readers::new(handle.clone()),
             handle,
             me,
-            about,
+            description,
             caller: Caller::default(),
             master_metrics: Arc::default(),
-            explained: Arc::default(),
+            explain_cache: Arc::default(),
         }
     }
 
     /// Returns true if this master believes that it is the leader.
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.handle.leader().as_deref() == Some(self.me.address.as_str())
     }
 }

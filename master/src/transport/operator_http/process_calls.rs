@@ -21,7 +21,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
     let response = match call.r#type() {
         Type::GetFlags => Response {
             get_flags: Some(GetFlags {
-                flags: context.about.settings.to_vec(),
+                flags: context.description.settings.to_vec(),
             }),
             ..response_of_type(response::Type::GetFlags)
         },
@@ -64,7 +64,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
 /// Adds the fields that the core does not know.
 pub(in crate::transport) fn complete(context: &Context, response: &mut Response) {
     if let Some(master) = &mut response.get_master {
-        master.start_time = Some(context.about.started);
+        master.start_time = Some(context.description.started);
     }
 }
 

@@ -17,7 +17,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The latest EXPLAIN response.
 #[derive(Debug)]
-pub(super) struct Explained {
+pub(super) struct CachedExplanation {
     started: Instant,
     /// The response depends on the caller's visibility.
     caller: Caller,
@@ -58,7 +58,7 @@ impl Context {
     /// calls share the result.
     async fn explain(&self, call: &Call) -> Result<Response, Refusal> {
         let requested_at = Instant::now();
-        let mut latest = self.explained.lock().await;
+        let mut latest = self.explain_cache.lock().await;
         if let Some(cached) = latest
             .as_ref()
             .filter(|cached| cached.started >= requested_at && cached.caller == self.caller && cached.call == *call)
@@ -69,7 +69,7 @@ impl Context {
         let Answer::Response(response) = core_requests::call(self, call.clone()).await? else {
             return Ok(Response::default());
         };
-        *latest = Some(Explained {
+        *latest = Some(CachedExplanation {
             started,
             caller: self.caller.clone(),
             call: call.clone(),

@@ -18,7 +18,7 @@ use crate::transport::MasterDescription;
 use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
 pub(super) async fn page(context: Context) -> PageResult {
-    let mut description = context.about.clone();
+    let mut description = context.description.clone();
     let has_flags = context.permit(Type::GetFlags).is_ok();
     if !has_flags {
         description.settings = [].into();

@@ -14,7 +14,7 @@ use super::{Context, agents, frameworks};
 use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
 pub(super) async fn page(context: Context) -> PageResult {
-    let about = context.about.clone();
+    let description = context.description.clone();
     let page = context.page(("/state-summary", ()), move |view| {
         let (by_agent, by_framework) = count_tasks(view);
         let summary = agent_encoder(move |agent: &Agent, out| {
@@ -22,11 +22,14 @@ pub(super) async fn page(context: Context) -> PageResult {
             json::append(&SummaryJson(Subject::Agent(agent), counts), out);
         });
         let frameworks: Vec<Framework> = view.frameworks().map(|framework| framework.message()).collect();
-        let (hostname, _) = about.advertise.rsplit_once(':').unwrap_or((&about.advertise, ""));
+        let (hostname, _) = description
+            .advertise
+            .rsplit_once(':')
+            .unwrap_or((&description.advertise, ""));
         let planner = JsonPlanner::default();
         planner.write(&Page {
             hostname,
-            cluster: &about.cluster,
+            cluster: &description.cluster,
             slaves: planner.list(view.entries(List::Agents), &summary),
             frameworks: frameworks
                 .iter()

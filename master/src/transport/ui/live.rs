@@ -149,7 +149,7 @@ impl LivePage {
             last.wait_for_next().await;
         }
         self.last = Some(Tick::now());
-        if !self.site.context.leads() {
+        if !self.site.context.is_leader() {
             return None;
         }
         let parts = self.site.parts(&self.page_request).await.ok()?;

@@ -40,7 +40,7 @@ pub(super) struct Site {
     context: Context,
     forwarding: Forwarding,
     agents: AgentTokens,
-    latest: Arc<model::ModelCache>,
+    cache: Arc<model::ModelCache>,
     live: Arc<live::Streams>,
 }
 
@@ -62,7 +62,7 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         context,
         forwarding,
         agents,
-        latest: Arc::default(),
+        cache: Arc::default(),
         live: Arc::default(),
     };
     let forwarded = Router::new()
@@ -142,7 +142,7 @@ impl Site {
             } else {
                 caller.name().to_owned()
             },
-            read_only: self.context.about.ui_read_only,
+            read_only: self.context.description.ui_read_only,
             grants: match Permissions::of(&self.context.handle.access(), caller) {
                 Permissions::All => None,
                 Permissions::Of(principal) => Some(principal.grants.clone()),

@@ -121,19 +121,19 @@ impl Site {
     async fn model_without_tasks(&self) -> Result<Arc<Model>, Refusal> {
         let tick = Tick::now();
         let visibility = self.context.visibility();
-        let shared = self.latest.of(visibility.clone()).await;
-        let mut latest = shared.lock().await;
-        if let Some((read, model)) = &latest.model
+        let shared = self.cache.of(visibility.clone()).await;
+        let mut cache = shared.lock().await;
+        if let Some((read, model)) = &cache.model
             && *read >= tick
         {
             return Ok(model.clone());
         }
-        let mut model = self.read(&mut latest, visibility).await?;
-        latest.conditions.observe(&mut model);
+        let mut model = self.read(&mut cache, visibility).await?;
+        cache.conditions.observe(&mut model);
         let model = Arc::new(model);
-        drop_on_reader_pool(latest.model.replace((tick, model.clone())));
+        drop_on_reader_pool(cache.model.replace((tick, model.clone())));
         // Evict the model after this tick, because that of a large cluster uses much memory.
-        drop(latest);
+        drop(cache);
         tokio::spawn(async move {
             Tick::now().wait_for_next().await;
             drop_on_reader_pool(shared.lock().await.model.take_if(|(read, _)| *read == tick));
@@ -143,11 +143,11 @@ impl Site {
 
     /// Invalidates the caller's cached model after a change.
     pub(super) async fn invalidate_model(&self) {
-        let shared = self.latest.of(self.context.visibility()).await;
+        let shared = self.cache.of(self.context.visibility()).await;
         drop_on_reader_pool(shared.lock().await.model.take());
     }
 
-    async fn read(&self, latest: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
+    async fn read(&self, cache: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
         let metrics = match process_calls::answer(&self.context, &of(Type::GetMetrics)).await {
             Some(response) => response?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
             None => Vec::new(),
@@ -155,14 +155,14 @@ impl Site {
         let masters = self.masters().await;
         let view = self.context.readers.view(visibility).await?;
         let new = view.events(&call::GetEvents {
-            after: Some(latest.last_event),
+            after: Some(cache.last_event),
             ..call::GetEvents::default()
         });
-        latest.last_event = new.last;
-        latest.events.extend(new.events);
-        let surplus = latest.events.len().saturating_sub(EVENTS_MAX);
-        latest.events.drain(..surplus);
-        let events = latest.events.clone();
+        cache.last_event = new.last;
+        cache.events.extend(new.events);
+        let surplus = cache.events.len().saturating_sub(EVENTS_MAX);
+        cache.events.drain(..surplus);
+        let events = cache.events.clone();
         let build = move || {
             let read = |kind| view.read(kind).unwrap_or_default();
             let responses = Responses {

@@ -67,8 +67,8 @@ impl PageRequest {
             theme: self.theme,
             viewer: &site.viewer(),
             served_by: self.served_by.as_deref().unwrap_or(&site.context.me.address),
-            version: site.context.about.version,
-            links: &site.context.about.page_links,
+            version: site.context.description.version,
+            links: &site.context.description.page_links,
         };
         site::reply(model, model::now(), render_request, extras)
     }

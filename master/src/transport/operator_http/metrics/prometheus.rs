@@ -37,7 +37,7 @@ pub(super) fn page(context: &Context, master_metrics: &MasterMetrics, visibility
         "proffer_master_build_info",
         "Always 1; the label is the version of the program",
     )
-    .by([("version", context.about.version)], 1u8);
+    .by([("version", context.description.version)], 1u8);
     masters(text, context, &master_metrics.masters);
     queues(text, context, master_metrics);
     log(text, context);
@@ -55,7 +55,7 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
     page.gauge("proffer_master_has_leader", "Whether this master knows the leader")
         .is(u8::from(context.handle.leader().is_some()));
     page.gauge("proffer_master_leads", "Whether this master is the leader")
-        .is(u8::from(context.leads()));
+        .is(u8::from(context.is_leader()));
     page.gauge(
         "proffer_master_term",
         "Current raft term; each election starts a new one",
@@ -66,7 +66,7 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
         .by([("role", "voter")], count(Role::Voter))
         .by([("role", "learner")], count(Role::Learner))
         .by([("role", "leaving")], count(Role::Leaving));
-    if !context.leads() {
+    if !context.is_leader() {
         return;
     }
     page.gauge(

@@ -22,8 +22,8 @@ pub(super) fn metrics(
     let cluster = master_metrics.cluster.as_ref().unwrap_or(&empty);
     let now = unix_time::now();
     let mut metrics = vec![
-        ("elected", f64::from(u8::from(context.leads()))),
-        ("uptime_secs", now.as_secs_f64() - context.about.started),
+        ("elected", f64::from(u8::from(context.is_leader()))),
+        ("uptime_secs", now.as_secs_f64() - context.description.started),
         ("event_queue_messages", master_metrics.waiting.agents as f64),
         ("event_queue_http_requests", context.handle.requests_waiting() as f64),
         ("outstanding_offers", cluster.offers as f64),
