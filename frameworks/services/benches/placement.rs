@@ -62,7 +62,7 @@ fn round(agents: u32, ruled: bool) -> Times {
         spec: spec.clone(),
         version: 1,
         instance_version: 1,
-        reverts: None,
+        rollback_reason: None,
         base: 0,
         is_stable: false,
     };
@@ -84,7 +84,7 @@ fn round(agents: u32, ruled: bool) -> Times {
                 task_id: instance.task_id("1"),
                 instance,
                 version: 1,
-                machine: decision.agent,
+                agent: decision.agent,
                 gates: ReadinessGates::of(&spec),
                 ports: Vec::new(),
                 sidecars: Vec::new(),
@@ -111,7 +111,7 @@ fn round(agents: u32, ruled: bool) -> Times {
         plan.wake_at(2);
     }
     let start = begun.elapsed().as_secs_f64();
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Settled { .. })));
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Completed { .. })));
     Times { place, start }
 }
 

@@ -11,7 +11,7 @@ use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{
     InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot,
 };
-use crate::proxy_labels::Claimed;
+use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
 use crate::versions::Versions;
 
@@ -23,7 +23,8 @@ pub struct Catalogue {
     /// True while the scheduler is subscribed to a master.
     pub connected: bool,
     /// The number of instances from a previous scheduler that have not been reconciled yet.
-    pub unheard: u32,
+    #[serde(rename = "unheard")]
+    pub unreconciled: u32,
     /// Set while most agents with instances are unresponsive. Their endpoints are then kept, and replacements are
     /// postponed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,8 +51,8 @@ pub struct ServiceStatus {
     /// The effective role.
     pub role: String,
     /// Why no instance can start, if the scheduler's credential lacks the role.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub blocked: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "blocked")]
+    pub blocked_reason: Option<String>,
     pub version: u64,
     /// The version that instances should run.
     pub instance_version: u64,
@@ -59,7 +60,7 @@ pub struct ServiceStatus {
     pub created: u64,
     /// The order of proxy host names and listeners that were claimed after creation. The earlier claim wins at a proxy.
     #[serde(skip_serializing_if = "Claimed::is_empty")]
-    pub claimed: Claimed,
+    pub claimed: ClaimSequences,
     /// The progress of the rolling update.
     pub update: Update,
     /// True if the service is being removed.
@@ -76,8 +77,8 @@ pub struct ServiceStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The persistent volumes of indices that have no instance now.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub kept_volumes: Vec<VolumeLocation>,
+    #[serde(skip_serializing_if = "Vec::is_empty", rename = "kept_volumes")]
+    pub retained_volumes: Vec<VolumeLocation>,
 }
 
 /// The location of an instance's persistent volumes.
@@ -106,8 +107,8 @@ pub struct Update {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The reason for an automatic rollback, in progress or complete.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reverts: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "reverts")]
+    pub rollback_reason: Option<String>,
 }
 
 /// The state of a rolling update.
@@ -163,11 +164,11 @@ pub struct Instance {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<Millis>,
     /// Why its last task terminated.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_end: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "last_end")]
+    pub last_exit: Option<String>,
     /// The Unix time in milliseconds at which its last task terminated.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_end_ms: Option<Millis>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "last_end_ms")]
+    pub last_exit_ms: Option<Millis>,
     /// The output of its last failed check. Requires the `read` permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_output: Option<String>,
@@ -178,8 +179,8 @@ pub struct Instance {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// Why it is not ready. Set only in responses about a single service.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub waits_for: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "waits_for")]
+    pub pending_reason: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<SidecarStatus>,
     /// Its persistent volumes, which pin it to their agent.
@@ -256,7 +257,7 @@ impl Catalogue {
                 outage: plan.outage().filter(|_| silent).cloned(),
                 spec: service.spec.clone(),
                 role: service.spec.role_or(default_role).to_owned(),
-                blocked: None,
+                blocked_reason: None,
                 version: service.version,
                 instance_version: service.instance_version,
                 // A service that is being removed loses every conflict between claims.
@@ -271,18 +272,18 @@ impl Catalogue {
                 running: u32::try_from(running).unwrap_or(u32::MAX),
                 restarts: service.restarts,
                 instances,
-                kept_volumes: unused_sets.map(volume_location).collect(),
+                retained_volumes: unused_sets.map(volume_location).collect(),
             };
             (id.clone(), status)
         });
         let services: BTreeMap<_, _> = services.collect();
         let restarts = services.values().map(|service| service.restarts).sum();
         let slots = plan.services().values().flat_map(|service| service.slots.values());
-        let unheard = slots.filter(|slot| slot.task.is_some() && !slot.is_reconciled).count();
+        let unreconciled = slots.filter(|slot| slot.task.is_some() && !slot.is_reconciled).count();
         Self {
             framework_id,
             connected,
-            unheard: u32::try_from(unheard).unwrap_or(u32::MAX),
+            unreconciled: u32::try_from(unreconciled).unwrap_or(u32::MAX),
             outage: plan.outage().cloned(),
             services,
             counts: SchedulerStats {
@@ -358,7 +359,7 @@ fn update_status(service: &Service) -> Update {
     let (state, reason) = match &service.rollout.state {
         RolloutState::Rolling { .. } => (UpdateState::Rolling, None),
         RolloutState::Done => (UpdateState::Done, None),
-        RolloutState::Stuck { reason } => (UpdateState::Paused, Some(reason.clone())),
+        RolloutState::Failed { reason } => (UpdateState::Paused, Some(reason.clone())),
     };
     let rollout = &service.rollout;
     let min_ready = rollout.min_ready.as_ref().filter(|_| rollout.is_observing());
@@ -368,15 +369,15 @@ fn update_status(service: &Service) -> Update {
         observed_until_ms: min_ready.and_then(MinReady::until),
         outdated: service.outdated(),
         reason,
-        reverts: rollout.reverts.clone(),
+        rollback_reason: rollout.rollback_reason.clone(),
     }
 }
 
 fn volume_location(volume_set: &VolumeSet) -> VolumeLocation {
     VolumeLocation {
         index: volume_set.instance.index,
-        agent_id: volume_set.machine.agent_id.clone(),
-        host: volume_set.machine.hostname.clone(),
+        agent_id: volume_set.agent.agent_id.clone(),
+        host: volume_set.agent.hostname.clone(),
         volumes: volume_set.volumes.iter().map(|volume| volume.id.clone()).collect(),
     }
 }
@@ -394,7 +395,7 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         state: if slot.is_terminating() { State::Ending } else { state },
         task_id: task.map(|task| task.task_id.clone()),
         agent_id: task.and_then(|task| task.agent_id()).map(str::to_owned),
-        host: task.map(|task| task.machine.hostname.clone()).unwrap_or_default(),
+        host: task.map(|task| task.agent.hostname.clone()).unwrap_or_default(),
         addresses: slot.addresses.clone(),
         ready: service.serves(id.index, slot),
         silent: service.is_silent(slot),
@@ -405,12 +406,12 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         crash_looping: slot.is_crash_looping(),
         recent_restarts: u32::try_from(slot.recent_restarts.len()).unwrap_or(u32::MAX),
         due_ms,
-        last_end: slot.last_end.clone(),
-        last_end_ms: slot.last_end_at,
+        last_exit: slot.last_exit.clone(),
+        last_exit_ms: slot.last_exit_at,
         check_output: None,
         progress: slot.progress.clone(),
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
-        waits_for: None,
+        pending_reason: None,
         sidecars: task.map(|task| sidecars(slot, task)).unwrap_or_default(),
         volumes: volume_set.map(volume_location),
     }
@@ -419,7 +420,7 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
 fn sidecars(slot: &Slot, task: &Launch) -> Vec<SidecarStatus> {
     let all = task.sidecars.iter().map(|sidecar| {
         let task_id = sidecar.task_id(&task.task_id);
-        let state = match slot.members.reported(&task_id) {
+        let state = match slot.task_group.reported(&task_id) {
             Some(state) if state.is_terminal() => State::Missing,
             _ if slot.is_terminating() => State::Ending,
             Some(ObservedState::Running) => State::Running,

@@ -48,7 +48,7 @@ const GAUGES: [ServiceGauge; 6] = [
     (
         "proffer_services_update_reverted",
         "Whether the service was rolled back automatically",
-        |service| u64::from(service.update.reverts.is_some()),
+        |service| u64::from(service.update.rollback_reason.is_some()),
     ),
 ];
 

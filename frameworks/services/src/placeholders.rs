@@ -26,7 +26,7 @@ pub struct InstanceContext<'a> {
     pub instance: u32,
     /// The desired number of instances.
     pub instances: u32,
-    pub machine: &'a AgentMetadata,
+    pub agent: &'a AgentMetadata,
     pub ports: &'a [PortAssignment],
     /// The index, host and ports of each instance, in index order. It may include this instance.
     pub peers: &'a [(u32, &'a str, &'a [PortAssignment])],
@@ -146,9 +146,9 @@ impl<'a> Placeholder<'a> {
             Self::Task => context.task.to_owned(),
             Self::Instance => context.instance.to_string(),
             Self::Instances => context.instances.to_string(),
-            Self::Host => context.machine.hostname.clone(),
-            Self::Agent => context.machine.agent_id.clone(),
-            Self::Attribute(name) => context.machine.value(name).unwrap_or_default().to_owned(),
+            Self::Host => context.agent.hostname.clone(),
+            Self::Agent => context.agent.agent_id.clone(),
+            Self::Attribute(name) => context.agent.value(name).unwrap_or_default().to_owned(),
             Self::Port(name) => port(context.ports, name)
                 .map(|port| port.to_string())
                 .unwrap_or_default(),
@@ -193,7 +193,7 @@ mod tests {
             task: "web.2.x",
             instance: 2,
             instances: 3,
-            machine: &machine,
+            agent: &machine,
             ports: &first,
             peers: &[
                 (0, "h1", &second),

@@ -94,7 +94,7 @@ pub struct DesiredService {
     /// The last version that changed the instances themselves.
     pub instance_version: u64,
     /// The reason for an automatic rollback.
-    pub reverts: Option<String>,
+    pub rollback_reason: Option<String>,
     /// The first index of the serving side.
     pub base: u32,
     /// True if the instances equal those of the last stable version, and so need no observation period.
@@ -184,14 +184,14 @@ pub enum Effect {
     /// The last task of a removed service terminated.
     Removed(String),
     /// An update is complete.
-    Settled { service: String, version: u64 },
+    Completed { service: String, version: u64 },
     /// An update of a service has failed.
-    Stuck {
+    Failed {
         service: String,
         /// Why it failed.
         reason: String,
         /// True if the failed update was itself a rollback.
-        reverts: bool,
+        is_rollback: bool,
     },
 }
 
@@ -271,7 +271,7 @@ impl Plan {
     }
 
     /// The instances that may be launched now.
-    pub fn wanted(&self, now: Millis) -> impl Iterator<Item = InstanceId> + '_ {
+    pub fn desired(&self, now: Millis) -> impl Iterator<Item = InstanceId> + '_ {
         self.services
             .iter()
             .flat_map(move |(id, service)| service.missing(now).map(|index| InstanceId::new(id, index)))
@@ -290,7 +290,7 @@ impl Plan {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Put(put) => self.put(now, *put, effects),
+            Input::Put(desired) => self.apply_desired(now, *desired, effects),
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.removed = true;
@@ -399,11 +399,11 @@ impl Plan {
         self.reconcile_services(now, effects);
     }
 
-    fn put(&mut self, now: Millis, put: DesiredService, effects: &mut Vec<Effect>) {
-        let id = put.spec.id.clone();
+    fn apply_desired(&mut self, now: Millis, desired: DesiredService, effects: &mut Vec<Effect>) {
+        let id = desired.spec.id.clone();
         match self.services.get_mut(&id) {
-            Some(service) => service.put(now, put),
-            None => drop(self.services.insert(id.clone(), Service::new(now, &put))),
+            Some(service) => service.apply_desired(now, desired),
+            None => drop(self.services.insert(id.clone(), Service::new(now, &desired))),
         }
         if let Some(service) = self.services.get_mut(&id) {
             service.apply_draining(&self.draining);
@@ -612,18 +612,18 @@ impl Plan {
     fn abandon(&mut self, all: impl IntoIterator<Item = AbandonedTask>, effects: &mut Vec<Effect>) {
         for AbandonedTask {
             launch,
-            members,
+            task_group,
             checks,
         } in all
         {
-            if !members.is_broken() {
+            if !task_group.is_broken() {
                 self.abandoned.insert(launch.task_id.clone(), (launch, checks));
                 continue;
             }
             // The remaining tasks are already being killed.
-            let left = launch.task_ids().filter(|task_id| !members.is_terminal(task_id));
+            let left = launch.task_ids().filter(|task_id| !task_group.is_terminal(task_id));
             self.orphans.extend(left);
-            if members.is_terminal(&launch.task_id) {
+            if task_group.is_terminal(&launch.task_id) {
                 effects.push(Effect::Forget(launch.task_id));
             }
         }

@@ -33,24 +33,28 @@ pub struct Preview {
     /// The changed fields.
     pub differences: Vec<Difference>,
     /// The number of running instances that would be replaced.
-    pub replaces: u32,
+    #[serde(rename = "replaces")]
+    pub replaced: u32,
     /// The minimum number of ready instances during the update.
-    pub least_ready: u32,
+    #[serde(rename = "least_ready")]
+    pub min_ready: u32,
     /// The instances that would start immediately, and their placement in the current cluster.
     pub starts: Vec<PlannedStart>,
     /// The number of new instances that cannot be placed now.
-    pub without_place: u32,
+    #[serde(rename = "without_place")]
+    pub unplaceable: u32,
     /// Why they cannot be placed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub obstacles: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "obstacles")]
+    pub unplaceable_reason: Option<String>,
     /// The indices that would be removed.
-    pub ends: Vec<u32>,
+    #[serde(rename = "ends")]
+    pub removed_indices: Vec<u32>,
     /// The effect on quotas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quota: Vec<QuotaUse>,
     /// The agents on which revocable tasks would be preempted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub recalls: Vec<Preemption>,
+    #[serde(skip_serializing_if = "Vec::is_empty", rename = "recalls")]
+    pub preemptions: Vec<Preemption>,
 }
 
 /// A snapshot of the cluster from the masters.
@@ -60,7 +64,7 @@ pub struct Cluster {
     /// The quotas of roles.
     pub quota: QuotaStatus,
     /// The revocable resources in use.
-    pub loans: Vec<get_loans::Agent>,
+    pub revocable: Vec<get_loans::Agent>,
 }
 
 /// A service's role, and how many of its ancestor roles the caller may see.
@@ -123,7 +127,7 @@ pub fn preview<'a>(
     let agents = cluster.agents.as_slice();
     let before = current.map_or(0, |versions| versions.current.spec.instances);
     let replaces_instances = current.is_some_and(|versions| {
-        let after = versions.after(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
+        let after = versions.with_change(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
         after.is_none_or(|after| after.current.instance_version != versions.current.instance_version)
     });
     let bounds = UpdateBounds::of(spec);
@@ -150,26 +154,26 @@ pub fn preview<'a>(
     let wanted = indices.len();
     let starts = plan_starts(spec, indices, catalogue, agents, role);
     let shape = shape(spec);
-    let without_place = u32::try_from(wanted - starts.len()).unwrap_or(u32::MAX);
+    let unplaceable = u32::try_from(wanted - starts.len()).unwrap_or(u32::MAX);
     let mut quota = impact::quota(&cluster.quota, role, &shape, wanted);
     quota.retain(|quota| !scope.hides(&quota.role));
     Preview {
         role: role.to_owned(),
-        obstacles: (without_place > 0)
+        unplaceable_reason: (unplaceable > 0)
             .then(|| pending_reasons::explain_placement(spec, catalogue, cluster, scope, false)),
         quota,
-        recalls: impact::preemptions(&cluster.loans, agents, role, &shape, &starts),
+        preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &starts),
         version: current.map(|versions| versions.current.version),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
-        replaces: if replaces_instances {
+        replaced: if replaces_instances {
             before.min(spec.instances)
         } else {
             0
         },
-        least_ready: bounds.min_available,
-        without_place,
+        min_ready: bounds.min_available,
+        unplaceable,
         starts,
-        ends: (base + spec.instances..base + before.max(spec.instances)).collect(),
+        removed_indices: (base + spec.instances..base + before.max(spec.instances)).collect(),
     }
 }
 
@@ -323,7 +327,7 @@ mod tests {
             .collect();
         assert_eq!(plan_starts, [(0, "a2"), (1, "a1"), (2, "a2")]);
         assert_eq!(shown.starts[0].host, "a2.test");
-        assert_eq!((shown.version, shown.replaces, shown.without_place), (None, 0, 1));
+        assert_eq!((shown.version, shown.replaced, shown.unplaceable), (None, 0, 1));
         assert_eq!(
             (shown.differences.len(), shown.differences[0].from.is_null()),
             (1, true)
@@ -340,10 +344,10 @@ mod tests {
         let versions = Versions::first(spec("x", 4), 7, 7, 0);
         let shown = |spec: &ServiceSpec| preview(Some(&versions), spec, &catalogue, &cluster, "*");
         let same = shown(&spec("x", 4));
-        assert!(same.differences.is_empty() && same.starts.is_empty() && same.ends.is_empty());
+        assert!(same.differences.is_empty() && same.starts.is_empty() && same.removed_indices.is_empty());
         let fewer = shown(&spec("x", 2));
         assert_eq!(
-            (fewer.ends.clone(), fewer.replaces, fewer.differences.len()),
+            (fewer.removed_indices.clone(), fewer.replaced, fewer.differences.len()),
             (vec![2, 3], 0, 1)
         );
         assert_eq!(
@@ -355,7 +359,7 @@ mod tests {
         let updated = shown(&other);
         let fields: Vec<_> = updated.differences.iter().map(|one| one.field.as_str()).collect();
         assert_eq!(fields, ["backoff.max_ms", "command"]);
-        assert_eq!((updated.replaces, updated.least_ready, updated.starts.len()), (4, 4, 1));
+        assert_eq!((updated.replaced, updated.min_ready, updated.starts.len()), (4, 4, 1));
         assert_eq!(updated.starts[0].index, 4, "one beyond the wanted comes first");
     }
 }

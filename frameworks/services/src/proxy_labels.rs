@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::spec::ServiceSpec;
 
 /// The sequence numbers of a service's later claims, by [`Claim::key`]. They share a counter with the creation of services.
-pub type Claimed = BTreeMap<String, u64>;
+pub type ClaimSequences = BTreeMap<String, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClaimKind {
@@ -65,7 +65,12 @@ pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>)
 }
 
 /// Computes the sequence numbers after a change. Existing claims keep theirs, and new ones get `next`.
-pub(crate) fn renumber(claimed: &Claimed, before: &ServiceSpec, after: &ServiceSpec, next: u64) -> Claimed {
+pub(crate) fn renumber(
+    claimed: &ClaimSequences,
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+    next: u64,
+) -> ClaimSequences {
     let keys = |spec: &ServiceSpec| -> BTreeSet<String> {
         let label = |name: &str| spec.labels.get(name).map(String::as_str);
         let all = spec.ports.iter().flat_map(|port| claims(&port.name, label));
@@ -93,7 +98,7 @@ mod tests {
             ))
             .unwrap()
         };
-        let (mut before, mut claimed) = (spec("a.org", "http"), Claimed::new());
+        let (mut before, mut claimed) = (spec("a.org", "http"), ClaimSequences::new());
         for (next, hosts, mode, expected) in [
             (2, "A.org b.org", "http", vec![("host b.org", 2)]),
             (3, "B.org a.org", "http", vec![("host b.org", 2)]),

@@ -165,14 +165,14 @@ impl Remote {
         let mut operator = OperatorClient::new(self.masters.clone());
         let cluster = preview::Cluster {
             // Older masters do not support this call.
-            loans: operator.get_loans().await.map(|loans| loans.agents).unwrap_or_default(),
+            revocable: operator.get_loans().await.map(|loans| loans.agents).unwrap_or_default(),
             ..fetch_cluster(&mut operator).await?
         };
         let scope = self.scope(spec.role_or(&self.role));
         let mut preview = preview::preview(versions.as_ref(), &spec, &self.catalogue(), &cluster, scope);
         if !self.caller.lists_in(ALL) {
             preview
-                .recalls
+                .preemptions
                 .iter_mut()
                 .for_each(|preemption| preemption.tasks.clear());
         }
@@ -198,11 +198,11 @@ impl Remote {
                 .instances
                 .iter_mut()
                 .filter(|instance| !instance.ready || instance.silent);
-            missing.for_each(|instance| instance.waits_for = Some(reasons.clone()));
+            missing.for_each(|instance| instance.pending_reason = Some(reasons.clone()));
         } else if let Some(cluster) = cluster {
             let mut reasons = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);
             for instance in &mut status.instances {
-                instance.waits_for = reasons.remove(&instance.index);
+                instance.pending_reason = reasons.remove(&instance.index);
             }
         }
         Some(status)
@@ -280,6 +280,6 @@ async fn fetch_cluster(operator: &mut OperatorClient) -> Result<preview::Cluster
     Ok(preview::Cluster {
         agents: operator.get_agents().await?.agents,
         quota: operator.get_quota().await?,
-        loans: Vec::new(),
+        revocable: Vec::new(),
     })
 }

@@ -254,8 +254,8 @@ impl Services {
                 | Effect::SaveVolumeSet(_)
                 | Effect::SaveLaunches(_)
                 | Effect::DeleteVolumeSet(_)
-                | Effect::Settled { .. }
-                | Effect::Stuck { .. } => self.deferred.push_back(effect),
+                | Effect::Completed { .. }
+                | Effect::Failed { .. } => self.deferred.push_back(effect),
             }
         }
         self.suppress_idle_roles(context);

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::proxy_labels::Claimed;
+use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
 
 /// The maximum length of the history.
@@ -23,11 +23,11 @@ pub struct Version {
     #[serde(default)]
     pub at_ms: u64,
     /// The author; `None` for an automatic change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "by")]
+    pub author: Option<String>,
     /// The reason, if it is an automatic rollback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reverts: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "reverts")]
+    pub rollback_reason: Option<String>,
     /// True if all its instances have been ready; `None` if an older release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done: Option<bool>,
@@ -47,7 +47,7 @@ pub struct Versions {
     pub created: u64,
     /// The order of proxy host names and listeners that were claimed after creation.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
-    pub claimed: Claimed,
+    pub claimed: ClaimSequences,
     /// The first index of the serving side: see [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
@@ -79,13 +79,13 @@ impl Versions {
                 version,
                 instance_version: version,
                 at_ms,
-                by: None,
-                reverts: None,
+                author: None,
+                rollback_reason: None,
                 done: Some(false),
                 spec,
             },
             created,
-            claimed: Claimed::new(),
+            claimed: ClaimSequences::new(),
             stable: None,
             base: 0,
             history: Vec::new(),
@@ -93,9 +93,9 @@ impl Versions {
     }
 
     /// Applies a change as `version`. Returns `None` if a rollback has no target.
-    pub fn after(&self, change: Change, version: u64, at_ms: u64) -> Option<Self> {
+    pub fn with_change(&self, change: Change, version: u64, at_ms: u64) -> Option<Self> {
         let is_restart = change == Change::Restart;
-        let reverts = match &change {
+        let rollback_reason = match &change {
             Change::Revert(reason) => Some(reason.clone()),
             _ => None,
         };
@@ -119,7 +119,7 @@ impl Versions {
         };
         let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
         // A failed restart has the same specification as the version that it is reverted to.
-        let reverted = reverts.as_ref().and(self.revert_target());
+        let reverted = rollback_reason.as_ref().and(self.revert_target());
         let equivalent =
             reverted.or_else(|| all.find(|equivalent| !is_restart && equivalent.spec.same_instance(&spec)));
         let instance_version = equivalent.map_or(version, |equivalent| equivalent.instance_version);
@@ -138,8 +138,8 @@ impl Versions {
                 version,
                 instance_version,
                 at_ms,
-                by: None,
-                reverts,
+                author: None,
+                rollback_reason,
                 done,
                 spec,
             },
@@ -159,7 +159,7 @@ impl Versions {
     }
 
     /// Marks the current version as stable.
-    pub fn settled(&self) -> Self {
+    pub fn marked_stable(&self) -> Self {
         let mut settled = self.clone();
         settled.stable = Some(self.current.version);
         settled.current.done = Some(true);
@@ -197,7 +197,7 @@ impl Versions {
         let next = |index: usize| self.history.get(index + 1).unwrap_or(&self.current);
         let past = self.history.iter().enumerate().rev();
         let others = past.filter(|(_, past)| past.instance_version != self.current.instance_version);
-        let others = others.filter(|(index, _)| next(*index).reverts.is_none());
+        let others = others.filter(|(index, _)| next(*index).rollback_reason.is_none());
         let others: Vec<&Version> = others.map(|(_, past)| past).collect();
         let done = others.iter().find(|past| past.done != Some(false));
         done.or(others.first()).copied()
@@ -227,39 +227,39 @@ mod tests {
     #[test]
     fn every_change_is_a_version_and_instances_keep_theirs_where_they_may() {
         let first = Versions::first(*spec("a", 1), 3, 1, 0);
-        let scaled = first.after(Change::Scale(5), 4, 0).unwrap();
+        let scaled = first.with_change(Change::Scale(5), 4, 0).unwrap();
         assert_eq!((numbers(&scaled), scaled.current.spec.instances), ((4, 3), 5));
-        let changed = scaled.after(Change::Spec(spec("b", 5)), 5, 0).unwrap();
+        let changed = scaled.with_change(Change::Spec(spec("b", 5)), 5, 0).unwrap();
         assert_eq!(numbers(&changed), (5, 5));
-        let restarted = changed.after(Change::Restart, 6, 0).unwrap();
+        let restarted = changed.with_change(Change::Restart, 6, 0).unwrap();
         assert_eq!(
             (numbers(&restarted), restarted.current.spec.run.clone()),
             ((6, 6), changed.current.spec.run)
         );
-        let same = restarted.after(Change::Spec(spec("b", 2)), 7, 0).unwrap();
+        let same = restarted.with_change(Change::Spec(spec("b", 2)), 7, 0).unwrap();
         assert_eq!(numbers(&same), (7, 6), "what was restarted stays so");
-        let back = same.after(Change::Rollback(Some(4)), 8, 0).unwrap();
+        let back = same.with_change(Change::Rollback(Some(4)), 8, 0).unwrap();
         assert_eq!((numbers(&back), back.current.spec.instances), ((8, 3), 5));
-        let before = back.after(Change::Rollback(None), 9, 0).unwrap();
+        let before = back.with_change(Change::Rollback(None), 9, 0).unwrap();
         assert_eq!(
             (numbers(&before), before.version_numbers()),
             ((9, 6), vec![3, 4, 5, 6, 7, 8])
         );
-        assert_eq!(before.after(Change::Rollback(Some(99)), 10, 0), None);
-        assert_eq!(first.after(Change::Rollback(None), 10, 0), None);
+        assert_eq!(before.with_change(Change::Rollback(Some(99)), 10, 0), None);
+        assert_eq!(first.with_change(Change::Rollback(None), 10, 0), None);
     }
 
     #[test]
     fn a_failed_update_reverts_to_the_last_completed_version_at_the_current_scale() {
         let mut versions = Versions::first(*spec("a", 2), 1, 1, 0);
-        assert_eq!(versions.after(Change::Revert("x".to_owned()), 2, 0), None);
+        assert_eq!(versions.with_change(Change::Revert("x".to_owned()), 2, 0), None);
         versions.stable = Some(1);
-        let failed = versions.after(Change::Spec(spec("b", 4)), 2, 0).unwrap();
-        let back = failed.after(Change::Revert("x".to_owned()), 3, 0).unwrap();
+        let failed = versions.with_change(Change::Spec(spec("b", 4)), 2, 0).unwrap();
+        let back = failed.with_change(Change::Revert("x".to_owned()), 3, 0).unwrap();
         assert_eq!((numbers(&back), back.current.spec.instances), ((3, 1), 4));
-        assert_eq!(back.current.reverts.as_deref(), Some("x"));
+        assert_eq!(back.current.rollback_reason.as_deref(), Some("x"));
         assert_eq!(
-            back.after(Change::Revert("x".to_owned()), 4, 0),
+            back.with_change(Change::Revert("x".to_owned()), 4, 0),
             None,
             "there is nothing else to go back to"
         );
@@ -267,24 +267,30 @@ mod tests {
 
     #[test]
     fn a_failed_restart_goes_back_to_the_instances_before_it() {
-        let done = Versions::first(*spec("a", 2), 1, 1, 0).settled();
-        let restarted = done.after(Change::Restart, 2, 0).unwrap();
-        let back = restarted.after(Change::Revert("x".to_owned()), 3, 0).unwrap();
+        let done = Versions::first(*spec("a", 2), 1, 1, 0).marked_stable();
+        let restarted = done.with_change(Change::Restart, 2, 0).unwrap();
+        let back = restarted.with_change(Change::Revert("x".to_owned()), 3, 0).unwrap();
         assert_eq!(numbers(&back), (3, 1));
         assert!(back.is_stable() && !restarted.is_stable());
     }
 
     #[test]
     fn rollback_skips_failed_versions() {
-        let done = Versions::first(*spec("a", 2), 1, 1, 0).settled();
-        let done = done.after(Change::Spec(spec("b", 2)), 2, 0).unwrap().settled();
-        let failed = done.after(Change::Spec(spec("c", 2)), 3, 0).unwrap();
-        let reverted = failed.after(Change::Revert("x".to_owned()), 4, 0).unwrap();
-        let never = reverted.after(Change::Spec(spec("d", 2)), 5, 0).unwrap();
-        let now = never.after(Change::Spec(spec("e", 2)), 6, 0).unwrap().settled();
+        let done = Versions::first(*spec("a", 2), 1, 1, 0).marked_stable();
+        let done = done
+            .with_change(Change::Spec(spec("b", 2)), 2, 0)
+            .unwrap()
+            .marked_stable();
+        let failed = done.with_change(Change::Spec(spec("c", 2)), 3, 0).unwrap();
+        let reverted = failed.with_change(Change::Revert("x".to_owned()), 4, 0).unwrap();
+        let never = reverted.with_change(Change::Spec(spec("d", 2)), 5, 0).unwrap();
+        let now = never
+            .with_change(Change::Spec(spec("e", 2)), 6, 0)
+            .unwrap()
+            .marked_stable();
         for (versions, target) in [(&reverted, 1), (&never, 4), (&now, 4)] {
             assert_eq!(versions.target(&Change::Rollback(None)), Some(target));
-            let back = versions.after(Change::Rollback(None), 9, 0).unwrap();
+            let back = versions.with_change(Change::Rollback(None), 9, 0).unwrap();
             let expected = if target == 1 { "a" } else { "b" };
             assert_eq!(back.current.spec, *spec(expected, 2));
         }
@@ -301,7 +307,7 @@ mod tests {
         versions.stable = Some(1);
         for version in 2..100 {
             let change = Change::Spec(spec(&version.to_string(), 1));
-            versions = versions.after(change, version, 0).unwrap();
+            versions = versions.with_change(change, version, 0).unwrap();
         }
         assert_eq!(versions.history.len(), HISTORY_MAX + 1);
         assert_eq!(versions.version_numbers()[0], 1);

@@ -16,7 +16,7 @@ impl Catalogue {
         Self {
             framework_id: self.framework_id.clone(),
             connected: self.connected,
-            unheard: self.unheard,
+            unreconciled: self.unreconciled,
             outage: self.outage.clone(),
             counts: SchedulerStats {
                 restarts: services.values().map(|service| service.restarts).sum(),

@@ -27,7 +27,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
             let services = catalogue
                 .services
                 .iter()
-                .filter(|(_, service)| service.blocked.is_none());
+                .filter(|(_, service)| service.blocked_reason.is_none());
             publisher.publish_all(KIND, services.map(|(id, service)| to_workload(id, service)));
         }
         tokio::time::sleep(INTERVAL).await;
@@ -124,7 +124,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_degraded) {
         return failed("unresponsive", format!("{id} has no responsive instance."), reason);
     }
-    if let Some(reason) = &update.reverts {
+    if let Some(reason) = &update.rollback_reason {
         return failed("rolled back", format!("An update of {id} was rolled back."), reason);
     }
     if update.state == UpdateState::Paused {
@@ -141,7 +141,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
             1 => format!("An instance of {id} is in a crash loop."),
             count => format!("{count} instances of {id} are in a crash loop."),
         };
-        return failed("crash loop", text, first.last_end.as_deref().unwrap_or_default());
+        return failed("crash loop", text, first.last_exit.as_deref().unwrap_or_default());
     }
     let restarting = service
         .instances
@@ -152,7 +152,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         let text = format!("{id} restarts frequently: instance {index} exited {times} times in {minutes} minutes.");
         return HealthSummary {
             finding: Some("service-restarts"),
-            reason: worst.last_end.clone(),
+            reason: worst.last_exit.clone(),
             ..summary(Condition::Troubled, "restarts", text)
         };
     }
@@ -192,7 +192,7 @@ fn part(instance: &Instance) -> Part {
         State::Missing => (Condition::Away, "missing"),
     };
     let ended = instance
-        .last_end
+        .last_exit
         .as_ref()
         .filter(|_| !instance.ready || restarts_frequently(instance));
     Part {
@@ -245,12 +245,12 @@ mod tests {
         );
         let failing = published(&[true, false], 2, |service| {
             service.instances[1].crash_looping = true;
-            service.instances[1].last_end = Some("exit code 1".to_owned());
+            service.instances[1].last_exit = Some("exit code 1".to_owned());
         });
         assert_eq!((failing.state(), failing.finding()), ("crash loop", "service-failing"));
         assert_eq!(failing.reason(), "exit code 1");
         let reverted = published(&[true], 1, |service| {
-            service.update.reverts = Some("the canary failed".to_owned());
+            service.update.rollback_reason = Some("the canary failed".to_owned());
         });
         assert_eq!(
             (reverted.state(), reverted.reason()),

@@ -396,7 +396,7 @@ async fn an_instance_that_ended_is_replaced() {
     let catalogue = bench.services.remote().catalogue();
     let instance = &catalogue.services["web"].instances[0];
     assert_eq!((catalogue.counts.restarts, instance.failures), (1, 1));
-    assert_eq!(instance.last_end.as_deref(), Some("TASK_FAILED"));
+    assert_eq!(instance.last_exit.as_deref(), Some("TASK_FAILED"));
 }
 
 #[tokio::test]
@@ -871,7 +871,7 @@ async fn a_rolling_update_ends_no_instance_before_another_is_ready_and_reverts_w
     let web = &catalogue.services["web"];
     assert_eq!(web.instance_version, before);
     assert_eq!(web.spec.env["NEW"], "1");
-    let reason = web.update.reverts.as_deref().unwrap();
+    let reason = web.update.rollback_reason.as_deref().unwrap();
     assert!(reason.contains("0 of 2 instances of version 3 are ready"), "{reason}");
 }
 
@@ -919,7 +919,10 @@ async fn a_crashing_update_is_reverted_to_a_first_version_that_is_still_observed
     let crashing = bench.launch_on(vec![big("o2", "a1")]).await.remove(0);
     bench.says(&crashing, TaskState::TaskRunning);
     bench.says(&crashing, TaskState::TaskFailed);
-    let catalogue = silence::waits(&bench, |catalogue| catalogue.services["web"].update.reverts.is_some()).await;
+    let catalogue = silence::waits(&bench, |catalogue| {
+        catalogue.services["web"].update.rollback_reason.is_some()
+    })
+    .await;
     assert_eq!(catalogue.services["web"].instance_version, 1);
     assert_eq!(catalogue.endpoints()[0].task_id, first.task_id.value);
 }

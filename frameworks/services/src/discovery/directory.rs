@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
-use crate::proxy_labels::Claimed;
+use crate::proxy_labels::ClaimSequences;
 
 /// A snapshot of all services.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ pub struct View {
     /// The roles of the services.
     pub(crate) roles: BTreeSet<String>,
     /// The index of the latest change that removed a service or changed its role.
-    removed: u64,
+    last_removal_index: u64,
 }
 
 /// The directory entry of one service.
@@ -43,7 +43,7 @@ pub struct Entry {
     pub created: u64,
     /// The order of proxy host names and listeners that were claimed after creation.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
-    pub claimed: Claimed,
+    pub claimed: ClaimSequences,
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
     #[serde(default)]
     pub role: String,
@@ -89,7 +89,7 @@ impl Directory {
     pub fn new(index: u64) -> Self {
         let view = View {
             index,
-            removed: index,
+            last_removal_index: index,
             services: BTreeMap::new(),
             roles: BTreeSet::new(),
         };
@@ -116,7 +116,7 @@ impl Directory {
                 index,
                 services: entries.collect(),
                 roles: services.values().map(|entry| entry.role.clone()).collect(),
-                removed: index,
+                last_removal_index: index,
             }
         };
         Self {
@@ -153,7 +153,7 @@ impl View {
         self.services.retain(|id, _| is_visible(catalogue, id));
         let mut changed = self.services.len() != before;
         if changed {
-            self.removed = next_index;
+            self.last_removal_index = next_index;
         }
         for (id, status) in &catalogue.services {
             let discovered: Vec<_> = discoverable(status, addresses)
@@ -169,7 +169,7 @@ impl View {
             }
             changed = true;
             if self.services.get(id).is_some_and(|entry| entry.role != status.role) {
-                self.removed = next_index;
+                self.last_removal_index = next_index;
             }
             self.services
                 .insert(id.clone(), Arc::new(Entry::new(next_index, status, &discovered)));
@@ -191,14 +191,18 @@ impl View {
             .services
             .values()
             .map(|entry| entry.index)
-            .fold(self.removed, u64::max);
+            .fold(self.last_removal_index, u64::max);
         view
     }
 
     /// The index of the latest change to the given services, or to any service.
     pub fn index_of(&self, services: Option<&[String]>) -> u64 {
         let Some(services) = services else { return self.index };
-        let service_index = |id: &String| self.services.get(id).map_or(self.removed, |entry| entry.index);
+        let service_index = |id: &String| {
+            self.services
+                .get(id)
+                .map_or(self.last_removal_index, |entry| entry.index)
+        };
         services.iter().map(service_index).max().unwrap_or(self.index)
     }
 

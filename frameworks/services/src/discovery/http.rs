@@ -40,7 +40,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-struct Shared {
+struct HandlerState {
     latest: watch::Receiver<LatestDirectory>,
     watchers: Arc<Semaphore>,
     /// For callers who may list only some roles, so that they cannot lock proxies out.
@@ -49,11 +49,13 @@ struct Shared {
 
 pub(crate) fn router(latest: watch::Receiver<LatestDirectory>) -> Router {
     let permits = || Arc::new(Semaphore::new(WATCHERS_MAX));
-    Router::new().route("/v1/discovery", get(discovery)).with_state(Shared {
-        latest,
-        watchers: permits(),
-        restricted_watchers: permits(),
-    })
+    Router::new()
+        .route("/v1/discovery", get(discovery))
+        .with_state(HandlerState {
+            latest,
+            watchers: permits(),
+            restricted_watchers: permits(),
+        })
 }
 
 /// A parsed discovery request.
@@ -128,7 +130,7 @@ impl DiscoveryRequest {
 }
 
 async fn discovery(
-    State(shared): State<Shared>,
+    State(state): State<HandlerState>,
     Query(query): Query<BTreeMap<String, String>>,
     caller: Caller,
     headers: HeaderMap,
@@ -141,8 +143,8 @@ async fn discovery(
         Err(rejection) => return rejected(&rejection),
     };
     let watchers = match request.restricted_caller {
-        Some(_) => shared.restricted_watchers,
-        None => shared.watchers,
+        Some(_) => state.restricted_watchers,
+        None => state.watchers,
     };
     let Ok(permit) = watchers.try_acquire_owned() else {
         return unavailable(&format!("too many watchers: the limit is {WATCHERS_MAX}"));
@@ -157,11 +159,11 @@ async fn discovery(
             ..request
         };
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
-        return Sse::new(events(shared.latest, request, permit))
+        return Sse::new(events(state.latest, request, permit))
             .keep_alive(keep_alive)
             .into_response();
     }
-    let mut latest = shared.latest;
+    let mut latest = state.latest;
     let wait = if request.index.is_some() {
         request.wait
     } else {

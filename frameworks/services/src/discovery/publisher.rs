@@ -42,7 +42,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: wa
         let changed = {
             let catalogue = catalogue.borrow_and_update();
             connected_at = catalogue.connected.then(|| connected_at.unwrap_or_else(Instant::now));
-            let is_reconciled = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
+            let is_reconciled = |at: &mut Instant| catalogue.unreconciled == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
             hosts.start_lookups(&catalogue);
             // The first publication also waits for the host lookups, because all hosts are new.
             let may_publish =

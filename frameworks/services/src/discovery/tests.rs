@@ -103,7 +103,7 @@ async fn a_restarted_scheduler_publishes_only_after_reconciliation() {
     let services = start(&mut master, &directory).await;
     says(&master, &tasks[0]);
     let remote = services.remote();
-    let heard = remote.wait_for(|catalogue| catalogue.connected && catalogue.unheard == 1);
+    let heard = remote.wait_for(|catalogue| catalogue.connected && catalogue.unreconciled == 1);
     heard.await.unwrap();
     assert!(remote.directory().borrow().is_none(), "of the other it knows nothing");
     says(&master, &tasks[1]);

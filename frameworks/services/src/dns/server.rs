@@ -66,9 +66,9 @@ impl Server {
     ) -> Result<Self, Error> {
         let zone = config.zone(role, config.address.ip())?;
         let started = listen(config.address).and_then(|sockets| Self::serve(sockets, zone, latest));
-        started.map_err(|source| {
+        started.map_err(|SOURCE| {
             let address = config.address;
-            Error::from(program::Error::Listen { address, source })
+            Error::from(program::Error::Listen { address, SOURCE })
         })
     }
 
@@ -79,13 +79,13 @@ impl Server {
         tcp.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
-        let source = Arc::new(Responder { zone, latest });
+        let responder = Arc::new(Responder { zone, latest });
         let serving = async move {
             let udp = UdpEndpoint::new(udp)?;
             let tcp = TcpListener::from_std(tcp)?;
             tokio::select! {
-                () = serve_udp(udp, source.clone()) => {}
-                () = accept(tcp, source) => {}
+                () = serve_udp(udp, responder.clone()) => {}
+                () = accept(tcp, responder) => {}
                 _ = shutdown_rx => {}
             }
             std::io::Result::Ok(())
@@ -119,7 +119,7 @@ fn listen(address: SocketAddr) -> std::io::Result<Sockets> {
     }
 }
 
-async fn serve_udp(socket: UdpEndpoint, source: Arc<Responder>) {
+async fn serve_udp(socket: UdpEndpoint, responder: Arc<Responder>) {
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut jitter = new_rng();
     loop {
@@ -131,7 +131,7 @@ async fn serve_udp(socket: UdpEndpoint, source: Arc<Responder>) {
                 continue;
             }
         };
-        if let Some(response) = source.respond(&buffer[..length], Transport::Udp, &mut jitter)
+        if let Some(response) = responder.respond(&buffer[..length], Transport::Udp, &mut jitter)
             && let Err(error) = socket.reply(&response, client).await
         {
             tracing::debug!(%error, asker = %client.address, "failed to send a dns response");
@@ -139,7 +139,7 @@ async fn serve_udp(socket: UdpEndpoint, source: Arc<Responder>) {
     }
 }
 
-async fn accept(listener: TcpListener, source: Arc<Responder>) {
+async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else {
@@ -147,10 +147,10 @@ async fn accept(listener: TcpListener, source: Arc<Responder>) {
         };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let source = source.clone();
+                let responder = responder.clone();
                 tokio::spawn(async move {
                     // A disconnected or slow client needs no error report.
-                    let _ = serve_connection(stream, &source).await;
+                    let _ = serve_connection(stream, &responder).await;
                     drop(permit);
                 });
             }
@@ -163,7 +163,7 @@ async fn accept(listener: TcpListener, source: Arc<Responder>) {
 }
 
 /// Serves length-prefixed queries one at a time (RFC 1035, 4.2.2).
-async fn serve_connection(mut stream: TcpStream, source: &Responder) -> std::io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut jitter = new_rng();
     loop {
@@ -173,7 +173,7 @@ async fn serve_connection(mut stream: TcpStream, source: &Responder) -> std::io:
             std::io::Result::Ok(query)
         });
         let query = query.await??;
-        let Some(response) = source.respond(&query, Transport::Tcp, &mut jitter) else {
+        let Some(response) = responder.respond(&query, Transport::Tcp, &mut jitter) else {
             return Ok(());
         };
         let mut framed = u16::try_from(response.len()).unwrap_or(u16::MAX).to_be_bytes().to_vec();

@@ -22,7 +22,7 @@ pub struct InstancePlacement {
 pub struct PlacementRound {
     agents: Vec<AgentMetadata>,
     /// The set-valued attributes of each agent, which [`AgentMetadata`] omits.
-    sets: Vec<Vec<Attribute>>,
+    agent_set_attributes: Vec<Vec<Attribute>>,
     matchers: Vec<Matcher>,
     /// The free millicores of each agent.
     capacity: Vec<u64>,
@@ -44,7 +44,7 @@ impl PlacementRound {
                 .iter()
                 .map(|offers| AgentMetadata::from_offer(offers[0]))
                 .collect(),
-            sets: grouped.iter().map(|offers| set_attributes(offers[0])).collect(),
+            agent_set_attributes: grouped.iter().map(|offers| set_attributes(offers[0])).collect(),
             capacity: grouped.iter().map(|offers| offered_millicores(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
         }
@@ -61,8 +61,8 @@ impl PlacementRound {
         has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Vec<InstancePlacement> {
         let mut selector = AgentSelector::new(spec, &self.agents, self.capacity.clone(), placed, has_instance_on);
-        for (agent, sets) in self.sets.iter().enumerate() {
-            if missing_network(spec, sets).is_some() {
+        for (agent, agent_set_attributes) in self.agent_set_attributes.iter().enumerate() {
+            if missing_network(spec, agent_set_attributes).is_some() {
                 selector.exclude(agent);
             }
         }
@@ -91,8 +91,8 @@ impl PlacementRound {
 }
 
 fn set_attributes(offer: &Offer) -> Vec<Attribute> {
-    let sets = offer.attributes.iter().filter(|attribute| attribute.set.is_some());
-    sets.cloned().collect()
+    let agent_set_attributes = offer.attributes.iter().filter(|attribute| attribute.set.is_some());
+    agent_set_attributes.cloned().collect()
 }
 
 /// The offered millicores.

@@ -67,7 +67,7 @@ pub fn place_with_volumes(
         id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         instance: instance.clone(),
         role: None,
-        machine: AgentMetadata::default(),
+        agent: AgentMetadata::default(),
         volumes: Vec::new(),
         exists: false,
         obsolete: false,
@@ -75,7 +75,7 @@ pub fn place_with_volumes(
     });
     volume_set.role = Some(role.to_owned());
     // The agent's host name or attributes may have changed.
-    volume_set.machine = AgentMetadata::from_offer(offers[0]);
+    volume_set.agent = AgentMetadata::from_offer(offers[0]);
     let (mut task_volumes, mut growing) = (Vec::new(), Vec::new());
     let mut missing: Vec<(&VolumeSpec, PersistentVolume)> = Vec::new();
     for (number, (volume_spec, size)) in persistent_volumes(spec).enumerate() {

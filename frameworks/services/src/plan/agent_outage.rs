@@ -43,7 +43,7 @@ pub struct AgentLiveness {
     /// Those of `disconnected` whose instances answer probes.
     pub answering: BTreeSet<String>,
     /// True if the masters have contact with any agent.
-    pub any: bool,
+    pub has_connected_agent: bool,
 }
 
 /// An outage: most agents with instances are unresponsive.
@@ -65,7 +65,7 @@ pub(super) struct UnresponsiveAgents {
     /// Unreachable agents that answer probes.
     pub(super) answering: BTreeSet<String>,
     /// No instance on an unresponsive agent is abandoned before this time.
-    pub(super) hold: Option<Millis>,
+    pub(super) hold_until: Option<Millis>,
     /// True during an outage.
     pub(super) outage: bool,
 }
@@ -73,7 +73,7 @@ pub(super) struct UnresponsiveAgents {
 impl UnresponsiveAgents {
     /// The earliest time from `time` on at which an instance may be abandoned; `None` while no agent could replace it.
     pub(super) fn not_before(&self, time: Millis) -> Option<Millis> {
-        let time = time.max(self.hold.unwrap_or_default());
+        let time = time.max(self.hold_until.unwrap_or_default());
         (time != Millis::MAX).then_some(time)
     }
 }
@@ -164,7 +164,8 @@ impl OutageDetector {
             .collect();
         let agents = disconnected.union(with_instances).count();
         // A single missing agent is an ordinary failure, unless it is the only agent.
-        let is_significant = disconnected.len() > 1 || self.liveness.disconnected.len() == 1 && !self.liveness.any;
+        let is_significant =
+            disconnected.len() > 1 || self.liveness.disconnected.len() == 1 && !self.liveness.has_connected_agent;
         let is_majority = is_significant && 2 * disconnected.len() > agents;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         if is_majority {
@@ -176,7 +177,7 @@ impl OutageDetector {
             });
             self.settles_at = None;
             // Without a liveness poll, `any` being false does not prove that there is no other agent.
-            let no_agent_left = !self.liveness.any && !self.liveness.disconnected.is_empty();
+            let no_agent_left = !self.liveness.has_connected_agent && !self.liveness.disconnected.is_empty();
             self.replaceable_since = (!no_agent_left).then(|| self.replaceable_since.unwrap_or(now));
         } else if let Some(outage) = &mut self.outage {
             (outage.silent, outage.agents) = (count(disconnected.len()), count(agents));
@@ -185,7 +186,7 @@ impl OutageDetector {
                 (self.outage, self.settles_at, self.replaceable_since) = (None, None, None);
             }
         }
-        let hold = self
+        let hold_until = self
             .outage
             .as_ref()
             .map(|_| match (self.settles_at, self.replaceable_since) {
@@ -202,7 +203,7 @@ impl OutageDetector {
                 .map(|agent| (agent.clone(), since(agent)))
                 .collect(),
             answering: self.liveness.answering.clone(),
-            hold,
+            hold_until,
             outage: self.outage.is_some(),
         };
         let changed = unresponsive != *self.unresponsive;

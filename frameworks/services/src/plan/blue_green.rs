@@ -23,7 +23,7 @@ pub(super) struct BlueGreen {
     /// True once the switch was requested.
     switching: bool,
     /// The old version keeps running on the other side until then.
-    retiring: Option<Millis>,
+    retire_at: Option<Millis>,
 }
 
 /// The desired index ranges of both sides.
@@ -52,7 +52,7 @@ impl BlueGreen {
     }
 
     /// Sets the serving side after a change of the service.
-    pub(super) fn put(&mut self, base: u32) {
+    pub(super) fn apply_desired(&mut self, base: u32) {
         self.base = base;
         self.switching = false;
     }
@@ -89,7 +89,7 @@ impl BlueGreen {
     pub(super) fn set_awaiting(&mut self, awaiting: bool) -> bool {
         if awaiting {
             // The version from before the last update must free that side.
-            self.retiring = None;
+            self.retire_at = None;
         }
         std::mem::replace(&mut self.awaiting, awaiting) != awaiting
     }
@@ -107,23 +107,23 @@ impl BlueGreen {
         if self.base != base {
             self.base = base;
             self.awaiting = false;
-            self.retiring = until;
+            self.retire_at = until;
         }
         self.switching = false;
     }
 
     /// When the old side is stopped.
     pub(super) fn retires_at(&self) -> Option<Millis> {
-        self.retiring
+        self.retire_at
     }
 
     /// Returns true if the index is on the old side, and that may still run.
     pub(super) fn is_retiring(&self, index: u32) -> bool {
-        self.retiring.is_some() && !self.serves(index)
+        self.retire_at.is_some() && !self.serves(index)
     }
 
     /// Returns true, once, when the old side's time has expired.
     pub(super) fn take_expired_retirement(&mut self, now: Millis) -> bool {
-        self.retiring.take_if(|until| *until <= now).is_some()
+        self.retire_at.take_if(|until| *until <= now).is_some()
     }
 }

@@ -64,8 +64,8 @@ pub struct Launch {
     pub instance: InstanceId,
     pub version: u64,
     /// The agent on which it is launched.
-    #[serde(default)]
-    pub machine: AgentMetadata,
+    #[serde(default, rename = "machine")]
+    pub agent: AgentMetadata,
     /// The checks that must pass before it is ready.
     #[serde(default)]
     pub gates: ReadinessGates,
@@ -104,7 +104,7 @@ impl Launch {
             task_id: task_id.to_owned(),
             instance,
             version,
-            machine: AgentMetadata {
+            agent: AgentMetadata {
                 agent_id: agent_id.unwrap_or_default(),
                 ..AgentMetadata::default()
             },
@@ -128,7 +128,7 @@ impl Launch {
 
     /// Its agent, if known.
     pub fn agent_id(&self) -> Option<&str> {
-        Some(self.machine.agent_id.as_str()).filter(|id| !id.is_empty())
+        Some(self.agent.agent_id.as_str()).filter(|id| !id.is_empty())
     }
 }
 

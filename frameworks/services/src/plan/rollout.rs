@@ -31,7 +31,7 @@ use super::min_ready::MinReady;
 pub struct Rollout {
     pub state: RolloutState,
     /// The reason, if this update is an automatic rollback.
-    pub reverts: Option<String>,
+    pub rollback_reason: Option<String>,
     /// The canary, if the policy has one.
     pub canary: Option<Canary>,
     /// The observation of the version, unless it is the last one that worked.
@@ -104,7 +104,7 @@ pub enum RolloutState {
     /// All instances have the new version and have been ready.
     Done,
     /// The update failed. No further ready instances are killed.
-    Stuck {
+    Failed {
         /// Why it failed.
         reason: String,
     },
@@ -164,11 +164,11 @@ impl InstanceCounts {
 
 impl Rollout {
     /// Starts an update.
-    pub fn begin(now: Millis, progress_timeout: Millis, reverts: Option<String>) -> Self {
+    pub fn begin(now: Millis, progress_timeout: Millis, rollback_reason: Option<String>) -> Self {
         let deadline = now.saturating_add(progress_timeout);
         Self {
             state: RolloutState::Rolling { best: 0, deadline },
-            reverts,
+            rollback_reason,
             canary: None,
             min_ready: None,
             failure: None,
@@ -187,7 +187,7 @@ impl Rollout {
             RolloutState::Rolling { deadline, .. } => {
                 [Some(deadline), self.canary.as_ref().and_then(Canary::until), observed]
             }
-            RolloutState::Stuck { .. } => [None, None, observed],
+            RolloutState::Failed { .. } => [None, None, observed],
             RolloutState::Done => return None,
         };
         times.into_iter().flatten().filter(|time| *time > now).min()
@@ -287,7 +287,7 @@ impl Rollout {
         if self.is_rolling()
             && let Some(reason) = failure.or_else(|| self.evaluate_canary(now, progress_timeout, count))
         {
-            self.state = RolloutState::Stuck { reason };
+            self.state = RolloutState::Failed { reason };
             return true;
         }
         if count.is_done() && self.pending_canary().is_none() && !self.is_observing() {
@@ -297,7 +297,7 @@ impl Rollout {
         }
         if self.state == RolloutState::Done && count.outdated > 0 {
             // An abandoned task with an older version has returned.
-            *self = Self::begin(now, progress_timeout, self.reverts.take());
+            *self = Self::begin(now, progress_timeout, self.rollback_reason.take());
         }
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let RolloutState::Rolling { best, deadline } = &mut self.state else {
@@ -322,7 +322,7 @@ impl Rollout {
             count.version,
             progress_timeout / 1_000
         );
-        self.state = RolloutState::Stuck { reason };
+        self.state = RolloutState::Failed { reason };
         true
     }
 }

@@ -37,7 +37,7 @@ pub struct Service {
     /// Draining agents. Their instances are replaced like outdated ones.
     draining: BTreeSet<String>,
     unresponsive: Arc<UnresponsiveAgents>,
-    sides: BlueGreen,
+    blue_green: BlueGreen,
     /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
     counters: SlotCounters,
@@ -57,27 +57,27 @@ pub(super) struct UpdateOutcome {
 }
 
 impl Service {
-    pub(super) fn new(now: Millis, put: &DesiredService) -> Self {
-        let mut rollout = Rollout::begin(now, progress_timeout(&put.spec), put.reverts.clone());
-        rollout.min_ready = min_ready(put);
+    pub(super) fn new(now: Millis, desired: &DesiredService) -> Self {
+        let mut rollout = Rollout::begin(now, progress_timeout(&desired.spec), desired.rollback_reason.clone());
+        rollout.min_ready = min_ready(desired);
         Self {
-            spec: put.spec.clone(),
-            version: put.version,
-            instance_version: put.instance_version,
+            spec: desired.spec.clone(),
+            version: desired.version,
+            instance_version: desired.instance_version,
             removed: false,
             slots: BTreeMap::new(),
             restarts: 0,
             rollout,
             draining: BTreeSet::new(),
             unresponsive: Arc::default(),
-            sides: BlueGreen::new(put.base),
+            blue_green: BlueGreen::new(desired.base),
             ranges: IndexRanges::default(),
             counters: SlotCounters::default(),
         }
     }
 
     /// The desired number of instances.
-    pub fn wanted(&self) -> u32 {
+    pub fn desired(&self) -> u32 {
         if self.removed { 0 } else { self.spec.instances }
     }
 
@@ -86,24 +86,24 @@ impl Service {
         let extra = self.surge();
         let canary_in_progress = self.rollout.pending_canary();
         let surge_now = canary_in_progress.map_or(extra, |canary| extra.min(canary.instances));
-        self.sides.ranges(self.wanted(), surge_now)
+        self.blue_green.ranges(self.desired(), surge_now)
     }
 
     /// The indices that may keep running. Unlike [`Self::indices`], a canary does not limit them: they may be left from
     /// the previous update.
     fn allowed_indices(&self) -> IndexRanges {
-        self.sides.ranges(self.wanted(), self.surge())
+        self.blue_green.ranges(self.desired(), self.surge())
     }
 
     /// Returns true if the index is desired, now or after the blue-green switch.
     pub(super) fn is_wanted(&self, index: u32) -> bool {
-        self.sides.ranges(self.wanted(), 0).contains(index)
+        self.blue_green.ranges(self.desired(), 0).contains(index)
     }
 
     /// Returns true if an instance should get traffic. One on an unresponsive agent does only during an outage, or if
     /// there is no better one.
     pub fn serves(&self, index: u32, slot: &Slot) -> bool {
-        let is_serving = slot.was_ready() && self.sides.serves(index);
+        let is_serving = slot.was_ready() && self.blue_green.serves(index);
         is_serving && (!self.is_silent(slot) || self.serves_unresponsive())
     }
 
@@ -144,7 +144,7 @@ impl Service {
     fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
-        let aside = self.sides.is_awaiting() || is_blue_green && self.draining.is_empty();
+        let aside = self.blue_green.is_awaiting() || is_blue_green && self.draining.is_empty();
         let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || aside;
         if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
             return 0;
@@ -154,8 +154,8 @@ impl Service {
 
     /// Surge instances are needed until every desired index has a ready instance.
     fn needs_surge(&self) -> bool {
-        let wanted = self.sides.ranges(self.wanted(), 0);
-        self.counters.updated < self.wanted()
+        let wanted = self.blue_green.ranges(self.desired(), 0);
+        self.counters.updated < self.desired()
             && self
                 .slots
                 .keys()
@@ -189,7 +189,7 @@ impl Service {
             .next()
             .map(|(due, _)| *due);
         let timer = self.counters.timers.first().map(|(at, _)| *at);
-        let times = [due, timer, self.rollout.deadline(now), self.sides.retires_at()];
+        let times = [due, timer, self.rollout.deadline(now), self.blue_green.retires_at()];
         times.into_iter().flatten().filter(|time| *time > now).min()
     }
 
@@ -201,23 +201,23 @@ impl Service {
     }
 
     /// Applies a new specification.
-    pub(super) fn put(&mut self, now: Millis, put: DesiredService) {
-        let updated = self.instance_version != put.instance_version;
-        let progress_timeout = progress_timeout(&put.spec);
-        let min_ready = min_ready(&put);
-        let is_unproven = self.rollout.state == RolloutState::Done && !put.is_stable;
-        if updated || is_unproven || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
-            self.rollout = Rollout::begin(now, progress_timeout, put.reverts);
-        } else if let RolloutState::Stuck { .. } = self.rollout.state {
+    pub(super) fn apply_desired(&mut self, now: Millis, desired: DesiredService) {
+        let updated = self.instance_version != desired.instance_version;
+        let progress_timeout = progress_timeout(&desired.spec);
+        let min_ready = min_ready(&desired);
+        let is_unproven = self.rollout.state == RolloutState::Done && !desired.is_stable;
+        if updated || is_unproven || self.removed || self.rollout.is_rolling() || desired.rollback_reason.is_some() {
+            self.rollout = Rollout::begin(now, progress_timeout, desired.rollback_reason);
+        } else if let RolloutState::Failed { .. } = self.rollout.state {
             // The change may have fixed the cause, so retry.
-            self.rollout = Rollout::begin(now, progress_timeout, self.rollout.reverts.take());
+            self.rollout = Rollout::begin(now, progress_timeout, self.rollout.rollback_reason.take());
         }
         self.rollout.min_ready = min_ready;
-        self.spec = put.spec;
-        self.version = put.version;
-        self.instance_version = put.instance_version;
+        self.spec = desired.spec;
+        self.version = desired.version;
+        self.instance_version = desired.instance_version;
         self.removed = false;
-        self.sides.put(put.base);
+        self.blue_green.apply_desired(desired.base);
         for slot in self.slots.values_mut() {
             slot.retry(now);
             if updated {
@@ -230,10 +230,11 @@ impl Service {
 
     /// Starts a canary or a blue-green deployment if the policy has one and older instances exist.
     fn start_strategy(&mut self) {
-        let is_updating = !self.removed && self.rollout.state != RolloutState::Done && self.rollout.reverts.is_none();
+        let is_updating =
+            !self.removed && self.rollout.state != RolloutState::Done && self.rollout.rollback_reason.is_none();
         let is_older = |(index, slot): (&u32, &Slot)| {
             let outdated = slot.task.is_some() && slot.version() != Some(self.instance_version);
-            outdated && self.sides.serves(*index)
+            outdated && self.blue_green.serves(*index)
         };
         let first = is_updating && self.rollout.canary.is_none() && self.rollout.is_rolling();
         if first && self.spec.update.canary.is_some() {
@@ -242,7 +243,7 @@ impl Service {
         }
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
         let awaits_switch = is_blue_green && is_updating && self.slots.iter().any(is_older);
-        if self.sides.set_awaiting(awaits_switch) {
+        if self.blue_green.set_awaiting(awaits_switch) {
             self.rebuild_counters();
         }
     }
@@ -277,7 +278,7 @@ impl Service {
     /// Updates the host names and attributes of agents, and appends the changed launches to `changed`.
     pub(super) fn refresh(&mut self, agents: &AgentsById, changed: &mut Vec<Launch>) {
         for launch in self.slots.values_mut().filter_map(|slot| slot.task.as_mut()) {
-            if launch.machine.refresh(agents) {
+            if launch.agent.refresh(agents) {
                 changed.push(launch.clone());
             }
         }
@@ -298,7 +299,7 @@ impl Service {
     pub(super) fn complete_switch(&mut self, now: Millis, base: u32) {
         let retires = millis(self.spec.update.retire_after_seconds.unwrap_or_default());
         let until = now.saturating_add(retires);
-        self.sides.switch(base, Some(until).filter(|until| *until > now));
+        self.blue_green.switch(base, Some(until).filter(|until| *until > now));
         self.rollout.extend(until.saturating_add(progress_timeout(&self.spec)));
         self.rebuild_counters();
     }
@@ -391,7 +392,7 @@ impl Service {
 
     /// Reconciles the slots whose timers have expired.
     pub(super) fn reconcile_due_slots(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
-        if self.sides.take_expired_retirement(now) {
+        if self.blue_green.take_expired_retirement(now) {
             return self.reconcile_all_slots(now, effects);
         }
         let due: Vec<u32> = self
@@ -420,7 +421,7 @@ impl Service {
         let is_unreachable = matches!(slot.phase, Phase::Unreachable { .. });
         let is_timed_out = is_unreachable && surplus || abandon_at.is_some_and(|time| time <= now);
         let abandoned = if is_timed_out { slot.abandon(now) } else { None };
-        if surplus && !self.sides.is_retiring(index) {
+        if surplus && !self.blue_green.is_retiring(index) {
             slot.kill(&self.spec, effects);
         }
         let can_remove = unneeded && slot.task.is_none();
@@ -470,11 +471,13 @@ impl Service {
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
         let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];
-        let gets_traffic = slot.was_ready() && self.sides.serves(index);
+        let gets_traffic = slot.was_ready() && self.blue_green.serves(index);
         SlotSummary {
             missing: match slot.phase {
                 // The old version's specification is gone, and the new version does not belong on the serving side.
-                Phase::Missing { due } if !(self.sides.is_awaiting() && self.sides.serves(index)) => Some(due),
+                Phase::Missing { due } if !(self.blue_green.is_awaiting() && self.blue_green.serves(index)) => {
+                    Some(due)
+                }
                 _ => None,
             },
             timer: timers.into_iter().flatten().min(),
@@ -484,7 +487,7 @@ impl Service {
             serving: gets_traffic && !is_silent,
             current: ready && current,
             ready_since: slot.ready_since.filter(|_| ready && current),
-            updated: ready && current && self.sides.serves(index) && self.is_wanted(index),
+            updated: ready && current && self.blue_green.serves(index) && self.is_wanted(index),
             outdated: slot.task.is_some() && !current && !slot.is_terminating(),
         }
     }
@@ -499,8 +502,8 @@ fn replace_after(spec: &ServiceSpec) -> Option<Millis> {
 }
 
 /// The observation period of a version, unless it is the last stable one.
-fn min_ready(put: &DesiredService) -> Option<MinReady> {
-    MinReady::of(&put.spec).filter(|_| !put.is_stable)
+fn min_ready(desired: &DesiredService) -> Option<MinReady> {
+    MinReady::of(&desired.spec).filter(|_| !desired.is_stable)
 }
 
 fn progress_timeout(spec: &ServiceSpec) -> Millis {

@@ -40,7 +40,7 @@ pub enum Phase {
 #[derive(Debug)]
 pub(super) struct AbandonedTask {
     pub(super) launch: Launch,
-    pub(super) members: TaskGroup,
+    pub(super) task_group: TaskGroup,
     /// Its last check results. They are reported only on change, so they are needed if it returns.
     pub(super) checks: CheckResults,
 }
@@ -58,7 +58,7 @@ pub struct Slot {
     /// The latest check results.
     pub checks: CheckResults,
     /// The states of the main task and its sidecars.
-    pub members: TaskGroup,
+    pub task_group: TaskGroup,
     /// Consecutive failures, which determine the backoff.
     pub failures: u32,
     /// The times of recent exits after a stable run, oldest first. They do not count towards the backoff.
@@ -68,9 +68,9 @@ pub struct Slot {
     /// True if its task has ever been ready.
     pub(super) has_been_ready: bool,
     /// Why its last task terminated.
-    pub last_end: Option<String>,
+    pub last_exit: Option<String>,
     /// When its last task terminated.
-    pub last_end_at: Option<Millis>,
+    pub last_exit_at: Option<Millis>,
     /// Start-up progress, such as that of the image pull.
     pub progress: Option<String>,
     /// The specification version and image digest of its last task.
@@ -99,7 +99,7 @@ impl Slot {
         self.is_reconciled = is_reconciled;
         (self.ready_since, self.has_been_ready) = (None, false);
         self.checks = CheckResults::default();
-        self.members = TaskGroup::default();
+        self.task_group = TaskGroup::default();
         self.progress = None;
         self.addresses.clear();
     }
@@ -112,13 +112,13 @@ impl Slot {
 
     /// Returns true if its task is being killed, on request or because a required sidecar terminated.
     pub fn is_terminating(&self) -> bool {
-        self.killing || self.members.is_broken()
+        self.killing || self.task_group.is_broken()
     }
 
     /// Converts an update of one of its tasks into an update of the instance.
     pub(super) fn apply_task_update(&mut self, update: TaskUpdate) -> GroupUpdate {
         match &self.task {
-            Some(task) => self.members.apply_task_update(task, update),
+            Some(task) => self.task_group.apply_task_update(task, update),
             None => GroupUpdate::default(),
         }
     }
@@ -194,7 +194,7 @@ impl Slot {
             // Clients may have discovered it while it was ready, or under a previous scheduler.
             let is_discoverable = self.is_ready() || !self.is_reconciled;
             self.killing = true;
-            if self.members.is_broken() {
+            if self.task_group.is_broken() {
                 // Its tasks are already being killed.
                 return;
             }
@@ -210,19 +210,19 @@ impl Slot {
     pub(super) fn abandon(&mut self, now: Millis) -> Option<AbandonedTask> {
         self.phase = Phase::Missing { due: now };
         self.killing = false;
-        let members = std::mem::take(&mut self.members);
+        let task_group = std::mem::take(&mut self.task_group);
         let checks = std::mem::take(&mut self.checks);
         let mut launch = self.task.take()?;
-        if !members.is_broken() {
+        if !task_group.is_broken() {
             // If it returns, do not wait for optional sidecars that have terminated.
             let main = &launch.task_id;
             launch
                 .sidecars
-                .retain(|sidecar| !members.is_terminal(&sidecar.task_id(main)));
+                .retain(|sidecar| !task_group.is_terminal(&sidecar.task_id(main)));
         }
         Some(AbandonedTask {
             launch,
-            members,
+            task_group,
             checks,
         })
     }
@@ -232,7 +232,7 @@ impl Slot {
         if let Some(task) = &mut self.task
             && let Some(agent_id) = update.agent_id
         {
-            task.machine.agent_id = agent_id;
+            task.agent.agent_id = agent_id;
         }
         self.is_reconciled = true;
         self.checks = self.checks.and_then(update.checks);
@@ -267,10 +267,10 @@ impl Slot {
             (ObservedState::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
             (ObservedState::Ended | ObservedState::Lost, _) => {
                 let wait = self.record_termination(now, state, backoff, jitter);
-                self.last_end = Some(update.message);
-                self.last_end_at = Some(now);
+                self.last_exit = Some(update.message);
+                self.last_exit_at = Some(now);
                 self.task = None;
-                self.members = TaskGroup::default();
+                self.task_group = TaskGroup::default();
                 self.killing = false;
                 Phase::Missing { due: now + wait }
             }

@@ -131,7 +131,7 @@ mod tests {
 
     /// Returns the instance's state and the tasks to kill after each update.
     fn heard(reported: &[(&str, ObservedState)]) -> Vec<(ObservedState, String)> {
-        let (launch, mut members) = (launch(), TaskGroup::default());
+        let (launch, mut task_group) = (launch(), TaskGroup::default());
         let all = reported.iter().map(|(name, state)| {
             let task_id = match *name {
                 "" => launch.task_id.clone(),
@@ -146,7 +146,7 @@ mod tests {
                 image: None,
                 addresses: Vec::new(),
             };
-            let heard = members.apply_task_update(&launch, update);
+            let heard = task_group.apply_task_update(&launch, update);
             let update = heard.update.unwrap();
             assert_eq!(update.task_id, launch.task_id);
             let says = update.message + &heard.tasks_to_kill.join(" ");

@@ -35,12 +35,12 @@ fn launch(instance: &str, unique: &str, version: u64) -> Launch {
     )
 }
 
-fn put(spec: ServiceSpec, version: u64) -> Input {
+fn desired(spec: ServiceSpec, version: u64) -> Input {
     Input::Put(Box::new(DesiredService {
         spec,
         version,
         instance_version: version,
-        reverts: None,
+        rollback_reason: None,
         base: 0,
         is_stable: true,
     }))
@@ -62,7 +62,7 @@ fn parse(line: &str) -> (Millis, Input) {
     let words: Vec<_> = line.split_whitespace().collect();
     let number = |index: usize| words[index].parse::<u64>().unwrap();
     let input = match words[1] {
-        "put" => put(spec(words[2], number(3) as u32), number(4)),
+        "put" => desired(spec(words[2], number(3) as u32), number(4)),
         "remove" => Input::Remove(words[2].to_owned()),
         "launch" => Input::Launched(vec![launch(words[2], words[3], number(4))]),
         "recover" => Input::Recovered(launch(words[2], words[3], number(4))),
@@ -102,8 +102,8 @@ fn show(effect: &Effect) -> String {
         Effect::DeleteVolumeSet(id) => format!("no home {id}"),
         Effect::Restarted { service, restarts } => format!("restarts {service} {restarts}"),
         Effect::Removed(id) => format!("removed {id}"),
-        Effect::Settled { service, version } => format!("settled {service} {version}"),
-        Effect::Stuck { service, reason, .. } => format!("stuck {service}: {reason}"),
+        Effect::Completed { service, version } => format!("settled {service} {version}"),
+        Effect::Failed { service, reason, .. } => format!("stuck {service}: {reason}"),
     }
 }
 
@@ -123,7 +123,7 @@ fn check(transcript: &str) {
         let mut effects = Vec::new();
         plan.step(now, input, &mut effects);
         got.extend(effects.iter().map(show));
-        let mut wanted: Vec<_> = plan.wanted(now).map(|instance| instance.to_string()).collect();
+        let mut wanted: Vec<_> = plan.desired(now).map(|instance| instance.to_string()).collect();
         wanted.sort();
         if !wanted.is_empty() {
             got.push(format!("want {}", wanted.join(" ")));
@@ -146,7 +146,7 @@ fn a_discoverable_instance_drains_before_it_is_killed() {
     };
     let mut wanted = spec("web", 3);
     wanted.drain_seconds = 3.0;
-    step(put(wanted, 1));
+    step(desired(wanted, 1));
     step(Input::Launched(vec![launch("web.0", "a", 1), launch("web.1", "b", 1)]));
     step(Input::Task(news("web.0.a", ObservedState::Running)));
     step(Input::Recovered(launch("web.2", "c", 1)));
@@ -351,15 +351,15 @@ fn an_unreachable_instance_is_replaced_after_the_configured_timeout() {
     };
     let mut plan = Plan::new(1);
     let step = |plan: &mut Plan, now, input| plan.step(now, input, &mut Vec::new());
-    step(&mut plan, 0, put(patient, 1));
+    step(&mut plan, 0, desired(patient, 1));
     step(&mut plan, 0, Input::Launched(vec![launch("web.0", "a", 1)]));
     step(&mut plan, 5, parse("5 task web.0.a running").1);
     step(&mut plan, 10, parse("10 task web.0.a unreachable").1);
     assert_eq!(plan.wake_at(10), Some(60_010));
     step(&mut plan, 60_009, Input::Tick);
-    assert!(plan.wanted(60_009).next().is_none());
+    assert!(plan.desired(60_009).next().is_none());
     step(&mut plan, 60_010, Input::Tick);
-    assert_eq!(plan.wanted(60_010).count(), 1);
+    assert_eq!(plan.desired(60_010).count(), 1);
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn backoff_grows_to_its_maximum_and_resets() {
     let mut plan = Plan::new(3);
     plan.step(
         0,
-        put(
+        desired(
             ServiceSpec {
                 backoff,
                 ..spec("web", 1)
@@ -414,7 +414,7 @@ fn backoff_grows_to_its_maximum_and_resets() {
 #[test]
 fn a_lost_launch_does_not_increase_the_backoff() {
     let mut plan = Plan::new(3);
-    plan.step(0, put(spec("web", 1), 1), &mut Vec::new());
+    plan.step(0, desired(spec("web", 1), 1), &mut Vec::new());
     for now in 0..100 {
         let launch = launch("web.0", &now.to_string(), 1);
         let task_id = launch.task_id.clone();

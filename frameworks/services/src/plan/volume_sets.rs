@@ -36,7 +36,8 @@ pub struct VolumeSet {
     /// The role for which the volumes are reserved. Absent in older records: the scheduler's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    pub machine: AgentMetadata,
+    #[serde(rename = "machine")]
+    pub agent: AgentMetadata,
     pub volumes: Vec<PersistentVolume>,
     /// True once the volumes are known to exist.
     #[serde(default, rename = "made")]
@@ -122,7 +123,7 @@ impl VolumeSets {
     pub(super) fn confirm_exists(&mut self, instance: &InstanceId, agent_id: &str, effects: &mut Vec<Effect>) {
         if let Some(volume_set) = self.active.get_mut(instance)
             && !volume_set.exists
-            && volume_set.machine.agent_id == agent_id
+            && volume_set.agent.agent_id == agent_id
         {
             volume_set.exists = true;
             effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
@@ -132,7 +133,7 @@ impl VolumeSets {
     /// Updates the host names and attributes of agents.
     pub(super) fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         for volume_set in self.active.values_mut() {
-            if volume_set.machine.refresh(agents) {
+            if volume_set.agent.refresh(agents) {
                 effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
             }
         }

@@ -25,7 +25,8 @@ pub struct QuotaUse {
     /// The current usage.
     pub used: f64,
     /// The additional usage of the instances that would start immediately.
-    pub more: f64,
+    #[serde(rename = "more")]
+    pub additional: f64,
     /// True if that exceeds the limit, so that some instances would not start.
     pub beyond_limit: bool,
 }
@@ -55,14 +56,14 @@ pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instanc
                 continue;
             }
             let used = usage.and_then(|usage| amount_in(&usage.allocated)).unwrap_or_default();
-            let more = amount * instances as f64;
+            let additional = amount * instances as f64;
             uses.push(QuotaUse {
                 role: config.role.clone(),
                 guarantee,
                 limit,
                 used,
-                more,
-                beyond_limit: limit.is_some_and(|limit| used + more > limit + 1e-6),
+                additional,
+                beyond_limit: limit.is_some_and(|limit| used + additional > limit + 1e-6),
                 resource,
             });
         }
@@ -185,7 +186,7 @@ mod tests {
                     one.role.as_str(),
                     one.resource.as_str(),
                     one.used,
-                    one.more,
+                    one.additional,
                     one.beyond_limit,
                 )
             })

@@ -34,7 +34,7 @@ pub fn pending_reasons<'a>(
         let text = match instance.state {
             State::Ending => continue,
             _ if instance.silent => unresponsive_reason(instance),
-            State::Missing if status.blocked.is_some() => status.blocked.clone().unwrap_or_default(),
+            State::Missing if status.blocked_reason.is_some() => status.blocked_reason.clone().unwrap_or_default(),
             State::Missing if instance.due_ms.is_some_and(|due| due > now) => backoff_reason(instance, now),
             State::Missing => match &instance.volumes {
                 Some(volumes) => {
@@ -89,14 +89,14 @@ fn unresponsive_reason(instance: &Instance) -> String {
 }
 
 fn backoff_reason(instance: &Instance, now: Millis) -> String {
-    let left = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
-    format!("it restarts in {left} s{}", failure_suffix(instance))
+    let available = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
+    format!("it restarts in {available} s{}", failure_suffix(instance))
 }
 
 /// Describes its consecutive failures.
 fn failure_suffix(instance: &Instance) -> String {
     let cause = instance
-        .last_end
+        .last_exit
         .as_deref()
         .map(|end| format!(" with {end}"))
         .unwrap_or_default();
@@ -128,7 +128,7 @@ pub(super) fn explain_placement<'a>(
         let (resource, limit) = (&quota.resource, quota.limit.unwrap_or_default());
         return format!(
             "the quota of role {} has {limit} {resource}; {} are in use, and the instance needs {}",
-            quota.role, quota.used, quota.more
+            quota.role, quota.used, quota.additional
         );
     }
     let machines: Vec<AgentMetadata> = cluster.agents.iter().map(machine).collect();
@@ -166,16 +166,16 @@ pub(super) fn explain_placement<'a>(
 
 /// Counts an agent under the first resource that `offer`, its free capacity, lacks.
 fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offer: &Offer, catalogue: &Catalogue) {
-    let left = |name: &str| {
+    let available = |name: &str| {
         impact::scalar_totals(&offer.resources)
             .get(name)
             .copied()
             .unwrap_or_default()
     };
     for (name, wanted) in &shape.scalars {
-        let left = left(name);
-        if left + 1e-9 < *wanted {
-            return summary.add_shortage(name, *wanted, left);
+        let available = available(name);
+        if available + 1e-9 < *wanted {
+            return summary.add_shortage(name, *wanted, available);
         }
     }
     let fixed = shape.ports.iter().filter_map(|port| match port {
@@ -446,7 +446,7 @@ mod tests {
             "the only agent has port 31000 in use by web.0"
         );
         let instance = &mut catalogue.services.get_mut("web").unwrap().instances[1];
-        (instance.due_ms, instance.failures, instance.last_end) = (Some(7_500), 3, Some("TASK_FAILED".to_owned()));
+        (instance.due_ms, instance.failures, instance.last_exit) = (Some(7_500), 3, Some("TASK_FAILED".to_owned()));
         assert_eq!(
             pending_reasons(&catalogue)[&1],
             "it restarts in 3 s; it failed 3 times in a row, most recently with TASK_FAILED"

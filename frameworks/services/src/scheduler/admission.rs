@@ -112,7 +112,7 @@ impl Services {
         self.require_run(caller, id)?;
         // A rollback without a target fails later, with a list of the available versions.
         if let Some(current) = &stored
-            && let Some(after) = current.after(change.clone(), u64::MAX, 0)
+            && let Some(after) = current.with_change(change.clone(), u64::MAX, 0)
         {
             let spec = &after.current.spec;
             self.check_role(caller, spec)?;

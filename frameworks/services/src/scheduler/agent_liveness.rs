@@ -113,7 +113,7 @@ fn volume_agents(catalogue: &Catalogue) -> BTreeSet<String> {
             .instances
             .iter()
             .filter_map(|instance| instance.volumes.as_ref());
-        used.chain(&service.kept_volumes)
+        used.chain(&service.retained_volumes)
     });
     volumes.map(|volumes| volumes.agent_id.clone()).collect()
 }
@@ -179,7 +179,7 @@ async fn assess_liveness(
         silent: silent.filter(|agent| !answering.contains(agent)).collect(),
         answering,
         disconnected,
-        any: !connected_agents.is_empty(),
+        has_connected_agent: !connected_agents.is_empty(),
     }
 }
 

@@ -37,12 +37,12 @@ impl Services {
                         );
                     }
                 }
-                Effect::Settled { service, version } => self.on_update_done(context, &service, version).await,
-                Effect::Stuck {
+                Effect::Completed { service, version } => self.on_update_done(context, &service, version).await,
+                Effect::Failed {
                     service,
                     reason,
-                    reverts,
-                } => self.on_update_failed(context, service, reason, reverts).await,
+                    is_rollback,
+                } => self.on_update_failed(context, service, reason, is_rollback).await,
                 other => unreachable!("{other:?} is applied immediately"),
             }
         }
@@ -114,7 +114,7 @@ impl Services {
         }
         let previous = versions.history.last().map(|past| past.instance_version);
         let is_deployment = !versions.is_stable() || previous != Some(versions.current.instance_version);
-        let updated = versions.settled();
+        let updated = versions.marked_stable();
         match self.store.save_service(&updated).await {
             Ok(()) => *versions = updated,
             Err(error) => tracing::warn!(
@@ -129,12 +129,18 @@ impl Services {
     }
 
     /// Reports a failed update, and rolls back if the policy says so.
-    async fn on_update_failed(&mut self, context: &mut Context<Message>, id: String, reason: String, reverts: bool) {
+    async fn on_update_failed(
+        &mut self,
+        context: &mut Context<Message>,
+        id: String,
+        reason: String,
+        is_rollback: bool,
+    ) {
         tracing::warn!(service = id, reason, "update failed");
         context.report("update-failed", &id, &reason);
         let versions = self.versions.get(&id);
         let policy = versions.map(|versions| versions.current.spec.update.on_failure);
-        if reverts || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
+        if is_rollback || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
             return;
         }
         let request = Request {
@@ -208,7 +214,7 @@ impl Services {
             Change::Scale(_) => stored.is_some_and(|stored| stored.current.spec.validate().is_ok()),
             Change::Restart | Change::Rollback(_) | Change::Revert(_) => false,
         };
-        let again = stored.and_then(|stored| stored.target(&change));
+        let restored_version = stored.and_then(|stored| stored.target(&change));
         let all = self.versions.values();
         let sequences = all.flat_map(|versions| versions.claimed.values().chain([&versions.created]));
         let sequence = sequences.max().map_or(1, |last| last + 1);
@@ -216,7 +222,7 @@ impl Services {
             (None, Change::Spec(spec)) => Versions::first(*spec, version, sequence, now),
             (None, _) => return Err(ChangeError::Unknown(id)),
             (Some(stored), change) => {
-                let after = stored.after(change, version, now);
+                let after = stored.with_change(change, version, now);
                 after.ok_or_else(|| {
                     let numbers: Vec<_> = stored.version_numbers().iter().map(ToString::to_string).collect();
                     let accepted = format!("a version in the history: {}", numbers.join(", "));
@@ -224,7 +230,7 @@ impl Services {
                 })?
             }
         };
-        versions.current.by = author;
+        versions.current.author = author;
         if let Some(stored) = stored {
             versions.claimed =
                 proxy_labels::renumber(&stored.claimed, &stored.current.spec, &versions.current.spec, sequence);
@@ -247,7 +253,7 @@ impl Services {
             version,
             instance_version: versions.current.instance_version,
             created: stored.is_none(),
-            again,
+            restored_version,
         };
         tracing::info!(
             service = id,
@@ -299,7 +305,7 @@ pub(super) fn desired_service(versions: &Versions) -> DesiredService {
         spec: current.spec.clone(),
         version: current.version,
         instance_version: current.instance_version,
-        reverts: current.reverts.clone(),
+        rollback_reason: current.rollback_reason.clone(),
         base: versions.base,
         is_stable: versions.is_stable(),
     }

@@ -113,7 +113,7 @@ impl Services {
                     .collect();
                 indices.retain(|index| !placed.contains(index));
                 let live_count = service.alive() as usize + placed.len();
-                indices.truncate((service.wanted() as usize).saturating_sub(live_count));
+                indices.truncate((service.desired() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
             let placements = round.decide(
@@ -169,7 +169,7 @@ impl Services {
     ) {
         let obsolete = self.plan.volume_sets().obsolete();
         for volume_set in obsolete.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
-            let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
+            let Some(offers) = agents.get(volume_set.agent.agent_id.as_str()) else {
                 continue;
             };
             let mut operations = volume_affinity::destroy_operations(offers, volume_set);
@@ -180,7 +180,7 @@ impl Services {
                 &format!("{DESTROY_PREFIX}{}.{unique}", volume_set.id),
             ));
             decisions.destroyed.push((volume_affinity::ids(offers), operations));
-            agents.remove(volume_set.machine.agent_id.as_str());
+            agents.remove(volume_set.agent.agent_id.as_str());
         }
     }
 
@@ -197,13 +197,13 @@ impl Services {
                     new_instances.push(instance);
                     continue;
                 };
-                let offers = agents.get(volume_set.machine.agent_id.as_str());
+                let offers = agents.get(volume_set.agent.agent_id.as_str());
                 let with_volumes = offers.and_then(|offers| {
                     volume_affinity::place_with_volumes(offers, spec, &shape, &instance, Some(volume_set), role)
                 });
                 match with_volumes {
                     Some(volumes) => {
-                        agents.remove(volume_set.machine.agent_id.as_str());
+                        agents.remove(volume_set.agent.agent_id.as_str());
                         decisions.placed.extend(launch_with_volumes(service, index, volumes));
                     }
                     None if volume_set.exists => {}
@@ -329,7 +329,7 @@ impl Services {
 /// The agents of a service's instances.
 fn instance_agents(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
     let tasks = service.slots.values().filter_map(|slot| slot.task.as_ref());
-    tasks.filter(|task| task.agent_id().is_some()).map(|task| &task.machine)
+    tasks.filter(|task| task.agent_id().is_some()).map(|task| &task.agent)
 }
 
 /// Builds the task of an instance with persistent volumes.
@@ -341,7 +341,7 @@ fn launch_with_volumes(
     let decision = InstancePlacement {
         index,
         placement: volumes.placement,
-        agent: volumes.volume_set.machine.clone(),
+        agent: volumes.volume_set.agent.clone(),
     };
     let mut placed = build_instances(service, vec![decision]);
     let mut instance = placed.pop()?;
@@ -374,7 +374,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
                 instance,
                 version: service.instance_version,
                 ports: task::ports(spec, &decision.placement),
-                machine: decision.agent,
+                agent: decision.agent,
                 gates: ReadinessGates::of(spec),
                 sidecars: LaunchedSidecar::all_of(spec),
             };
@@ -393,7 +393,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
     let peers: BTreeMap<u32, &Launch> = others.chain(new_instances).collect();
     let peers: Vec<(u32, &str, &[PortAssignment])> = peers
         .into_iter()
-        .map(|(index, peer)| (index, peer.machine.hostname.as_str(), peer.ports.as_slice()))
+        .map(|(index, peer)| (index, peer.agent.hostname.as_str(), peer.ports.as_slice()))
         .collect();
     // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that
     // `truncate_to_call_limit` notices that there are more.
@@ -401,7 +401,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
     let tasks: Vec<_> = launches
         .iter()
         .map(|(_, launch)| {
-            let (count, total) = built.entry(&launch.machine.agent_id).or_default();
+            let (count, total) = built.entry(&launch.agent.agent_id).or_default();
             if *count > 1 && *total > LAUNCH_BYTES_MAX {
                 return None;
             }
@@ -411,7 +411,7 @@ fn build_instances(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<
                 task: &launch.task_id,
                 instance: Service::number(launch.instance.index),
                 instances: spec.instances,
-                machine: &launch.machine,
+                agent: &launch.agent,
                 ports: &launch.ports,
                 peers: &peers,
             };

@@ -108,6 +108,6 @@ pub struct Accepted {
     /// True if the service is new.
     pub created: bool,
     /// For a rollback, the version that was restored.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub again: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "again")]
+    pub restored_version: Option<u64>,
 }

@@ -51,7 +51,7 @@ impl Services {
             &self.counts,
         );
         for service in catalogue.services.values_mut() {
-            service.blocked = self
+            service.blocked_reason = self
                 .roles
                 .check(&service.role)
                 .err()

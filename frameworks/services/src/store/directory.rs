@@ -357,7 +357,7 @@ mod tests {
             task_id: task_id.to_owned(),
             instance: InstanceId::from_task_id(task_id).unwrap(),
             version: 1,
-            machine: crate::placement::AgentMetadata {
+            agent: crate::placement::AgentMetadata {
                 agent_id: "a1".to_owned(),
                 hostname: "h1".to_owned(),
                 ..Default::default()

@@ -346,10 +346,10 @@ mod tests {
     #[test]
     fn oversized_history_drops_the_oldest_but_keeps_the_last_completed() {
         let spec = |version: u64| ServiceSpec::command("web", format!("{version:02}").repeat(60_000));
-        let mut versions = Versions::first(spec(1), 1, 1, 0).settled();
+        let mut versions = Versions::first(spec(1), 1, 1, 0).marked_stable();
         for version in 2..=10 {
             versions = versions
-                .after(Change::Spec(Box::new(spec(version))), version, 0)
+                .with_change(Change::Spec(Box::new(spec(version))), version, 0)
                 .unwrap();
         }
         let (value, overflow) = encode_within_limit(versions).unwrap();

@@ -76,7 +76,7 @@ async fn a_service_over_half_a_mebibyte_can_be_updated_and_rolled_back() {
         .change("web", Change::Rollback(None), None)
         .await
         .unwrap();
-    assert_eq!((back.version, back.again), (4, Some(1)));
+    assert_eq!((back.version, back.restored_version), (4, Some(1)));
     assert_eq!(
         versions(&bench.services, "web").await.current.spec.env["V0"],
         "a".repeat(100_000)
@@ -124,7 +124,7 @@ async fn state_of_an_older_scheduler_is_read() {
         .change("web", Change::Rollback(None), Some(7))
         .await
         .unwrap();
-    assert_eq!((back.version, back.again), (8, Some(6)), "5 was reverted");
+    assert_eq!((back.version, back.restored_version), (8, Some(6)), "5 was reverted");
 }
 
 #[tokio::test]

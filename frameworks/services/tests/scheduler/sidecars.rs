@@ -152,7 +152,7 @@ async fn a_pod_runs_with_all_required_tasks_and_ends_with_the_last() {
     bench.master.call(call::Type::Revive).await;
     let first = bench.first(|one| one.task_id.is_none()).await;
     assert_eq!(
-        first.last_end.as_deref(),
+        first.last_exit.as_deref(),
         Some("sidecar tail terminated: TASK_FINISHED")
     );
     assert_eq!(first.failures, 1);

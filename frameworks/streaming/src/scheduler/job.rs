@@ -170,7 +170,7 @@ struct Active {
 enum Task {
     Launched,
     Running,
-    Over,
+    Terminated,
 }
 
 #[derive(Debug)]
@@ -416,7 +416,7 @@ impl Job {
         };
         let tasks = task_ids(attempt).zip(&active.tasks);
         let remaining: Vec<String> = tasks
-            .filter(|(_, task)| **task != Task::Over)
+            .filter(|(_, task)| **task != Task::Terminated)
             .map(|(id, _)| id)
             .collect();
         if !remaining.is_empty() {

@@ -24,7 +24,7 @@ use super::coordinator::Effect;
 use super::encryption::Duplex;
 use super::exit;
 use super::http_api::{ControlRequest, HttpError};
-use super::lead::{CommittedSnapshot, Lead};
+use super::lead::{CommittedSnapshot, Leader};
 use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
@@ -115,7 +115,7 @@ pub(super) struct EventLoop {
     /// The time of the dataflow's last event; `None` before the first and after its end.
     last_dataflow_event: Option<Instant>,
     /// Set on worker 0.
-    lead: Option<Lead>,
+    lead: Option<Leader>,
     /// On worker 0, the connections to the others. Elsewhere, `to_coordinator` is the one to worker 0.
     to_workers: BTreeMap<usize, mpsc::UnboundedSender<FromCoordinator>>,
     to_coordinator: Option<mpsc::UnboundedSender<ToCoordinator>>,
@@ -142,7 +142,7 @@ impl EventLoop {
     ) -> EventLoop {
         let now = Instant::now();
         EventLoop {
-            lead: (assignment.index == 0).then(|| Lead::new(&assignment, &state, &input_tx)),
+            lead: (assignment.index == 0).then(|| Leader::new(&assignment, &state, &input_tx)),
             state,
             inputs,
             input_tx,
@@ -523,7 +523,7 @@ impl EventLoop {
     }
 
     /// Checks that this worker can accept a control request now.
-    fn require_coordinator(&mut self) -> Result<&mut Lead, HttpError> {
+    fn require_coordinator(&mut self) -> Result<&mut Leader, HttpError> {
         let first = &self.assignment.peers[0];
         match (&mut self.lead, self.phase) {
             (None, _) => Err(HttpError::conflict(format!(

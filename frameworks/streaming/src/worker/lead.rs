@@ -28,7 +28,7 @@ pub(super) struct CommittedSnapshot {
 
 /// The leader role of worker 0.
 #[derive(Debug)]
-pub(super) struct Lead {
+pub(super) struct Leader {
     pub(super) coordinator: Coordinator,
     pub(super) worker_metrics: Vec<WorkerMetrics>,
     pub(super) savepoints: Vec<Savepoint>,
@@ -41,13 +41,13 @@ pub(super) struct Lead {
     last_progress_at: Instant,
 }
 
-impl Lead {
+impl Leader {
     /// Starts the committer.
-    pub(super) fn new(assignment: &Assignment, state: &State, input_tx: &mpsc::UnboundedSender<Input>) -> Lead {
+    pub(super) fn new(assignment: &Assignment, state: &State, input_tx: &mpsc::UnboundedSender<Input>) -> Leader {
         let store_tasks = snapshots::manifest_writer(assignment, trouble_reporter("manifests", input_tx));
         let (commit_requests, commit_rx) = mpsc::unbounded_channel();
         tokio::spawn(Committer::new(assignment, state.clone(), store_tasks, input_tx.clone()).serve(commit_rx));
-        Lead {
+        Leader {
             coordinator: Coordinator::new(assignment),
             worker_metrics: vec![WorkerMetrics::default(); assignment.peers.len()],
             savepoints: assignment.begin.savepoints.clone(),

@@ -37,7 +37,7 @@ impl Bench {
             spec,
             version: 1,
             instance_version: 1,
-            reverts: None,
+            rollback_reason: None,
             base: 0,
             is_stable: true,
         })));
@@ -90,7 +90,7 @@ impl Bench {
                 .filter(|agent| !silent.contains(agent))
                 .map(name)
                 .collect(),
-            any,
+            has_connected_agent: any,
         }));
     }
 

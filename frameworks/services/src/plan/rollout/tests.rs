@@ -141,7 +141,7 @@ struct World {
     kinds: BTreeMap<u64, Kind>,
     version: u64,
     stable: Option<u64>,
-    reverts: Option<String>,
+    rollback_reason: Option<String>,
     base: u32,
     next: u64,
     tasks: BTreeMap<String, (u64, Life)>,
@@ -159,23 +159,23 @@ impl World {
             kinds: [(1, Kind::Good)].into(),
             version: 1,
             stable: None,
-            reverts: None,
+            rollback_reason: None,
             base: 0,
             next: 2,
             tasks: BTreeMap::new(),
             obsolete: BTreeSet::new(),
             ended_ready: false,
         };
-        world.put();
+        world.apply_desired();
         world
     }
 
-    fn put(&mut self) {
+    fn apply_desired(&mut self) {
         let put = DesiredService {
             spec: self.spec.clone(),
             version: self.version,
             instance_version: self.version,
-            reverts: self.reverts.clone(),
+            rollback_reason: self.rollback_reason.clone(),
             base: self.base,
             is_stable: self.stable == Some(self.version),
         };
@@ -220,11 +220,13 @@ impl World {
                         base,
                     });
                 }
-                Effect::Settled { .. } => self.stable = Some(self.version),
-                Effect::Stuck { reason, reverts, .. } if !reverts => {
+                Effect::Completed { .. } => self.stable = Some(self.version),
+                Effect::Failed {
+                    reason, is_rollback, ..
+                } if !is_rollback => {
                     if let Some(stable) = self.stable.filter(|stable| *stable != self.version) {
-                        (self.version, self.reverts) = (stable, Some(reason));
-                        self.put();
+                        (self.version, self.rollback_reason) = (stable, Some(reason));
+                        self.apply_desired();
                     }
                 }
                 _ => {}
@@ -235,14 +237,14 @@ impl World {
     fn apply(&mut self, event: &Event) {
         match event {
             Event::Change(kind) => {
-                (self.version, self.reverts) = (self.next, None);
+                (self.version, self.rollback_reason) = (self.next, None);
                 self.next += 1;
                 self.kinds.insert(self.version, *kind);
-                self.put();
+                self.apply_desired();
             }
             Event::Scale(instances) => {
                 self.spec.instances = *instances;
-                self.put();
+                self.apply_desired();
             }
             Event::Offers(room) => self.launch(*room),
             Event::Hear(count, which) => (0..*count).for_each(|number| self.hear(which.wrapping_add(number))),
@@ -255,7 +257,7 @@ impl World {
     }
 
     fn launch(&mut self, room: usize) {
-        let missing: Vec<InstanceId> = self.plan.wanted(self.now).take(room).collect();
+        let missing: Vec<InstanceId> = self.plan.desired(self.now).take(room).collect();
         let version = self.plan.services()["web"].instance_version;
         let launches: Vec<_> = missing
             .into_iter()
@@ -335,7 +337,7 @@ impl World {
 
     fn restart(&mut self) {
         self.plan = Plan::new(self.now);
-        self.put();
+        self.apply_desired();
         self.obsolete.clear();
         let tasks: Vec<String> = self.tasks.keys().cloned().collect();
         for task_id in &tasks {
@@ -509,7 +511,7 @@ fn a_failed_canary_is_rolled_back_without_affecting_other_instances() {
         world.tell(&first, ObservedState::Ended, None);
         world.go_on();
         assert_eq!(
-            world.reverts.is_some(),
+            world.rollback_reason.is_some(),
             reverted,
             "{:?}",
             world.plan.services()["web"].rollout
@@ -542,7 +544,7 @@ fn a_canary_may_fail_as_often_as_the_old_version() {
         }
     }
     world.go_on();
-    assert_eq!(world.reverts, None);
+    assert_eq!(world.rollback_reason, None);
     world.apply(&Event::Time(31_000));
     world.go_on();
     assert_eq!(world.versions(), [new; 4]);
@@ -567,7 +569,7 @@ fn instances_on_a_draining_agent_are_replaced_first() {
             }));
         }
         world.step(Input::Drain("a1".to_owned()));
-        let wanted: Vec<_> = world.plan.wanted(world.now).collect();
+        let wanted: Vec<_> = world.plan.desired(world.now).collect();
         assert_eq!(wanted.len(), 1, "{wanted:?}");
         assert!(world.obsolete.is_empty(), "the replacement comes first");
         world.go_on();

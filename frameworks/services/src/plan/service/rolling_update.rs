@@ -12,7 +12,7 @@ impl Service {
         }
         let ready_since = self.counters.ready_since.first().zip(self.counters.ready_since.last());
         let count = InstanceCounts {
-            wanted: self.wanted(),
+            wanted: self.desired(),
             updated: self.counters.updated,
             ready: self.counters.current,
             outdated: self.outdated(),
@@ -27,24 +27,24 @@ impl Service {
         }
         if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
             let failure = self.last_failure();
-            if let (RolloutState::Stuck { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
+            if let (RolloutState::Failed { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
                 reason.push_str(&failure);
             }
             let (service, version) = (self.spec.id.clone(), self.version);
             match &self.rollout.state {
                 RolloutState::Rolling { .. } => {}
-                RolloutState::Done => effects.push(Effect::Settled { service, version }),
-                RolloutState::Stuck { reason } => effects.push(Effect::Stuck {
+                RolloutState::Done => effects.push(Effect::Completed { service, version }),
+                RolloutState::Failed { reason } => effects.push(Effect::Failed {
                     service,
                     reason: reason.clone(),
-                    reverts: self.rollout.reverts.is_some(),
+                    is_rollback: self.rollout.rollback_reason.is_some(),
                 }),
             }
         }
         if self.rollout.is_rolling() {
-            if self.sides.is_awaiting() {
+            if self.blue_green.is_awaiting() {
                 self.advance_blue_green(effects);
-            } else if self.sides.retires_at().is_none() {
+            } else if self.blue_green.retires_at().is_none() {
                 self.kill_outdated(effects);
             }
         }
@@ -55,8 +55,8 @@ impl Service {
     fn last_failure(&self) -> Option<String> {
         let slots = self.slots.iter();
         let failed = slots.filter(|(_, slot)| slot.failures > 0 || !slot.recent_restarts.is_empty());
-        let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_end_at))?;
-        let end = slot.last_end.as_deref().filter(|end| !end.is_empty())?;
+        let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_exit_at))?;
+        let end = slot.last_exit.as_deref().filter(|end| !end.is_empty())?;
         Some(match slot.failures {
             ..=1 => format!("; instance {index} failed with {end}"),
             failures => format!("; instance {index} failed {failures} times in a row, most recently with {end}"),
@@ -107,7 +107,7 @@ impl Service {
 
     /// Advances a blue-green update: kills leftovers on the new side, and switches when all new instances are ready.
     fn advance_blue_green(&mut self, effects: &mut Vec<Effect>) {
-        let aside = |index: &&u32| !self.sides.serves(**index);
+        let aside = |index: &&u32| !self.blue_green.serves(**index);
         let older = self
             .counters
             .outdated_unready
@@ -123,12 +123,12 @@ impl Service {
                 .get(&index)
                 .is_some_and(|summary| summary.current)
         };
-        let all = self.sides.standby_indices(self.wanted()).all(is_current);
-        if all && !self.rollout.is_observing() && !self.sides.is_switching() {
-            self.sides.begin_switch();
+        let all = self.blue_green.standby_indices(self.desired()).all(is_current);
+        if all && !self.rollout.is_observing() && !self.blue_green.is_switching() {
+            self.blue_green.begin_switch();
             effects.push(Effect::Switch {
                 service: self.spec.id.clone(),
-                base: self.sides.standby_base(),
+                base: self.blue_green.standby_base(),
             });
         }
     }

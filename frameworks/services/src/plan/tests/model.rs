@@ -99,8 +99,8 @@ impl World {
                 }
                 Effect::Forget(task_id) => self.kept.retain(|launch| launch.task_id != task_id),
                 Effect::Revive | Effect::Suppress | Effect::Removed(_) => {}
-                Effect::Settled { .. }
-                | Effect::Stuck { .. }
+                Effect::Completed { .. }
+                | Effect::Failed { .. }
                 | Effect::Switch { .. }
                 | Effect::Restarted { .. }
                 | Effect::SaveVolumeSet(_)
@@ -110,9 +110,9 @@ impl World {
         }
     }
 
-    fn put(&mut self) {
+    fn apply_desired(&mut self) {
         if let Some((instances, version)) = self.wanted {
-            self.step(put(spec("web", instances), version));
+            self.step(desired(spec("web", instances), version));
         }
     }
 
@@ -120,12 +120,12 @@ impl World {
         match event {
             Event::Scale(instances) => {
                 self.wanted = Some((*instances, self.version));
-                self.put();
+                self.apply_desired();
             }
             Event::Change => {
                 self.version += 1;
                 self.wanted = self.wanted.map(|(instances, _)| (instances, self.version));
-                self.put();
+                self.apply_desired();
             }
             Event::Remove => {
                 self.wanted = None;
@@ -167,7 +167,7 @@ impl World {
     }
 
     fn launch(&mut self, room: usize) {
-        for instance in self.plan.wanted(self.now).take(room).collect::<Vec<_>>() {
+        for instance in self.plan.desired(self.now).take(room).collect::<Vec<_>>() {
             self.unique += 1;
             let version = self.plan.services()[&instance.service].instance_version;
             let launch = Launch {
@@ -269,7 +269,7 @@ impl World {
             // Tasks that are no longer stored are killed.
             task.obsolete = !known.contains(task_id);
         }
-        self.put();
+        self.apply_desired();
         for launch in self.kept.clone().into_iter().rev() {
             self.step(Input::Recovered(launch));
         }

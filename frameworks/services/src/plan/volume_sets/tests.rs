@@ -20,11 +20,11 @@ impl Bench {
             effects: Vec::new(),
             version: 0,
         };
-        bench.put(0, instances, persistence);
+        bench.apply_desired(0, instances, persistence);
         bench
     }
 
-    fn put(&mut self, now: Millis, instances: u32, persistence: Persistence) {
+    fn apply_desired(&mut self, now: Millis, instances: u32, persistence: Persistence) {
         self.version += 1;
         let put = DesiredService {
             spec: ServiceSpec {
@@ -35,7 +35,7 @@ impl Bench {
             },
             version: self.version,
             instance_version: 1,
-            reverts: None,
+            rollback_reason: None,
             base: 0,
             is_stable: true,
         };
@@ -69,7 +69,7 @@ impl Bench {
                 id: id.to_owned(),
                 instance: instance.clone(),
                 role: None,
-                machine: machine.clone(),
+                agent: machine.clone(),
                 volumes: Vec::new(),
                 exists: false,
                 obsolete: false,
@@ -82,7 +82,7 @@ impl Bench {
             task_id: instance.task_id(task),
             instance,
             version: 1,
-            machine,
+            agent: machine,
             gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
@@ -177,7 +177,7 @@ fn volumes_and_their_instance_follow_a_renamed_agent() {
     let [Effect::SaveLaunches(launches), Effect::SaveVolumeSet(volume_set)] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert_eq!((&launches[0].machine, &volume_set.machine), (&machine, &machine));
+    assert_eq!((&launches[0].agent, &volume_set.agent), (&machine, &machine));
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn scale_down_follows_the_volume_policy() {
         let mut bench = Bench::new(2, policy(scale_down, None));
         bench.run(1, 0, "t0", "a1", Some("h0"));
         bench.run(1, 1, "t1", "a2", Some("h1"));
-        bench.put(2, 1, policy(scale_down, None));
+        bench.apply_desired(2, 1, policy(scale_down, None));
         assert_eq!(bench.volume_set(1), Some("h1"), "its task has not ended yet");
         bench.tell(3, 1, "t1", ObservedState::Ended);
         assert_eq!(bench.volume_set(1), (!obsolete).then_some("h1"));
@@ -224,7 +224,7 @@ fn scale_down_follows_the_volume_policy() {
 fn undestroyable_volumes_are_forgotten_after_a_month_across_restarts() {
     let mut bench = Bench::new(1, policy(ScaleDown::Delete, None));
     bench.run(1, 0, "t0", "a1", Some("h0"));
-    bench.put(2, 0, policy(ScaleDown::Delete, None));
+    bench.apply_desired(2, 0, policy(ScaleDown::Delete, None));
     bench.tell(1_000, 0, "t0", ObservedState::Ended);
     assert_eq!(bench.kept(), [("h0", true, true)]);
     let volume_set = bench.kept["h0"].clone();
@@ -246,7 +246,7 @@ fn an_instance_may_move_before_its_volumes_exist() {
         id: id.to_owned(),
         instance: instance(0),
         role: None,
-        machine: AgentMetadata::default(),
+        agent: AgentMetadata::default(),
         volumes: Vec::new(),
         exists: false,
         obsolete: false,

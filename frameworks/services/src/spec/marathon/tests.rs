@@ -376,7 +376,7 @@ fn double_braces_are_escaped() {
         task: "a.0.x",
         instance: 0,
         instances: 1,
-        machine: &crate::placement::AgentMetadata {
+        agent: &crate::placement::AgentMetadata {
             agent_id: "a1".to_owned(),
             hostname: "h1".to_owned(),
             attributes: Default::default(),

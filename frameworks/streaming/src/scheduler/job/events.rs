@@ -245,11 +245,11 @@ impl Job {
             }
             TaskEvent::Running => {}
             TaskEvent::Done => {
-                active.tasks[index] = Task::Over;
+                active.tasks[index] = Task::Terminated;
                 active.first_exit_at.get_or_insert(now);
             }
             TaskEvent::NoRoom => {
-                active.tasks[index] = Task::Over;
+                active.tasks[index] = Task::Terminated;
                 let failure = Failure::new(Fault::Others, "the resources were no longer available");
                 self.failures.count(0, &failure, None);
                 self.kill(effects);
@@ -257,7 +257,7 @@ impl Job {
                 self.enter_waiting(now, now + wait, None);
             }
             TaskEvent::Lost(failure) => {
-                active.tasks[index] = Task::Over;
+                active.tasks[index] = Task::Terminated;
                 let lost = (failure.fault == Fault::Agent).then_some(index);
                 let lost: Vec<usize> = lost.into_iter().collect();
                 self.fail(now, failure.of_worker(index), &lost, effects);

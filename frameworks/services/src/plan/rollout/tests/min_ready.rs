@@ -71,7 +71,7 @@ fn a_crash_during_the_observation_reverts_at_once() {
         let new = world.change(Kind::Good);
         world.pass(8_000);
         world.crash(new);
-        let reason = world.reverts.clone().unwrap();
+        let reason = world.rollback_reason.clone().unwrap();
         assert!(
             reason.starts_with(&format!("version {new} did not stay ready for 10 s")),
             "{reason}"
@@ -96,7 +96,7 @@ fn a_first_version_is_done_only_when_its_crashing_instance_stays_ready() {
         world.pass(8_000);
         world.crash(1);
         world.go_on();
-        assert!(matches!(world.web().rollout.state, RolloutState::Stuck { .. }));
+        assert!(matches!(world.web().rollout.state, RolloutState::Failed { .. }));
     }
     assert_eq!(world.stable, None);
     let wake_at = world.plan.wake_at(world.now).unwrap();
@@ -134,11 +134,11 @@ fn an_outage_of_the_scheduler_counts_for_neither_the_observation_nor_the_deadlin
     let deaf = world.change(Kind::Deaf);
     world.pass(50_000);
     stall(&mut world);
-    assert_eq!(world.reverts, None);
+    assert_eq!(world.rollback_reason, None);
     world.pass(5_000);
     let reason =
         format!("0 of 3 instances of version {deaf} are ready, with no progress for 60 s; 3 old instances still serve");
-    assert_eq!(world.reverts, Some(reason));
+    assert_eq!(world.rollback_reason, Some(reason));
 }
 
 #[test]
