@@ -66,9 +66,9 @@ impl Server {
     ) -> Result<Self, Error> {
         let zone = config.zone(role, config.address.ip())?;
         let started = listen(config.address).and_then(|sockets| Self::serve(sockets, zone, latest));
-        started.map_err(|SOURCE| {
+        started.map_err(|source| {
             let address = config.address;
-            Error::from(program::Error::Listen { address, SOURCE })
+            Error::from(program::Error::Listen { address, source })
         })
     }
 
