@@ -107,7 +107,7 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         for (_, task) in leader
             .tasks
             .iter()
-            .filter(|(_, task)| task.framework_role == slot && task.held)
+            .filter(|(_, task)| task.framework_role == slot && task.holds_resources)
         {
             held.add(&task.resources);
         }
@@ -154,7 +154,7 @@ fn check_all_offered(leader: &LeaderState) -> Result<(), String> {
     }
     for (framework_role, state) in leader.framework_roles.iter() {
         for (agent, agent_state) in leader.agents.iter() {
-            if let Ok(resources) = leader.allocator().verdict(framework_role, agent) {
+            if let Ok(resources) = leader.allocator().check_eligibility(framework_role, agent) {
                 return Err(format!(
                     "{resources} of agent {} could be offered to {}",
                     agent_state.id, state.role
@@ -212,7 +212,7 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
         }
         let unreachable = matches!(leader.agents[task.agent].phase, Phase::Unreachable { .. });
         let may_hold = !task.state().is_terminal() && !unreachable;
-        if task.held && !may_hold {
+        if task.holds_resources && !may_hold {
             return Err(format!("task {id} holds resources as {:?}", task.state()));
         }
     }
@@ -242,7 +242,7 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
             return Err(format!("agent {} is not in the registry", agent.id));
         };
         let unreachable = matches!(agent.phase, Phase::Unreachable { .. });
-        if unreachable != stored.unreachable_ms.is_some() && !agent.in_flight {
+        if unreachable != stored.unreachable_ms.is_some() && !agent.change_pending {
             return Err(format!(
                 "the leader and the registry disagree on whether agent {} is unreachable",
                 agent.id

@@ -82,12 +82,12 @@ impl Master {
 
     /// Returns a snapshot of the registry. This is cheap at any size.
     pub fn image(&self) -> RegistrySnapshot {
-        self.registry.image()
+        self.registry.snapshot()
     }
 
     /// Returns the whole registry as a protobuf message.
     pub fn registry(&self) -> wire::Registry {
-        self.registry.image().to_wire()
+        self.registry.snapshot().to_wire()
     }
 
     /// Returns the masters of the group, by id.
@@ -273,12 +273,12 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
     while let Some(timer) = leader.timers.pop_due(step.now) {
         match timer {
             Timer::Ping(agent) => agents::ping(leader, step, agent),
-            Timer::AgentAway(agent) => agents::check_timeout(leader, step, agent),
+            Timer::AgentTimeout(agent) => agents::check_timeout(leader, step, agent),
             Timer::Drain(agent) => drain::retry(leader, agent),
             Timer::Heartbeat(framework) => frameworks::send_heartbeat(leader, step, framework),
-            Timer::FrameworkAway(framework) => frameworks::check_timeout(leader, step, framework),
+            Timer::FrameworkTimeout(framework) => frameworks::check_timeout(leader, step, framework),
             Timer::Offers => offers::expire(leader, step),
-            Timer::Trust(framework) => offer_hoarding::start_trial(leader, step, framework),
+            Timer::HoardingPenalty(framework) => offer_hoarding::start_trial(leader, step, framework),
             Timer::Gang(gang) => gangs::cancel_unplaced(leader, step, gang),
             Timer::GangScan => gangs::request_full_scan(leader),
             Timer::Revocable => revocable::request_scan(leader),

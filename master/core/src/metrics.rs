@@ -119,7 +119,7 @@ impl PendingMetrics {
         for (_, agent) in self.agents.iter() {
             metrics.agents.add(agent, metrics.at);
             let silent_since = match &agent.phase {
-                Phase::Recovered | Phase::Disconnected => Some(agent.away_since),
+                Phase::Recovered | Phase::Disconnected => Some(agent.disconnected_since),
                 // The latest ping may still be in flight.
                 Phase::Attached(link) if link.unanswered > 1 => {
                     Some(metrics.at.minus(self.ping_interval * (link.unanswered - 1)))
@@ -164,10 +164,10 @@ impl Master {
             let counts = &mut metrics.frameworks;
             match framework.phase {
                 framework::Phase::Connected(_) => counts.connected += 1,
-                framework::Phase::Away { recovered: true } => counts.recovered += 1,
-                framework::Phase::Away { recovered: false } => counts.disconnected += 1,
+                framework::Phase::Disconnected { recovered: true } => counts.recovered += 1,
+                framework::Phase::Disconnected { recovered: false } => counts.disconnected += 1,
             }
-            if leader.framework_allocations[slot].trust.penalized_until().is_some() || framework.is_lagging {
+            if leader.framework_allocations[slot].hoarding.penalized_until().is_some() || framework.is_lagging {
                 counts.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }

@@ -19,7 +19,7 @@ use crate::state::slots::AgentSlot;
 pub(crate) struct AgentUsage {
     /// The sum of the agent's offers, tasks that hold resources, executors, orphans and parked resources.
     pub(crate) used: Resources,
-    /// The resources that back the revocable part of `used`.
+    /// The agent's real resources that are set aside for the revocable resources in `used`.
     pub(crate) backing: Resources,
     pub(crate) has_overlap: bool,
     pub(crate) offers: BTreeSet<OfferNumber>,
@@ -44,7 +44,8 @@ pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &
     refresh(allocation, slot);
 }
 
-/// Updates the agent's free resources in the allocator.
+/// Recomputes the agent's free resources, passes them to the allocator, and marks the agent for the next gang and
+/// revocable scans.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
     let usage = &mut allocation.agent_usage[slot];
@@ -55,7 +56,7 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     }
     let free = free(allocation, slot);
     allocation.allocator.set_free(slot, free);
-    allocation.gangs.touch(slot);
+    allocation.gangs.mark_changed(slot);
     revocable::mark_dirty(allocation, slot);
 }
 
@@ -70,7 +71,7 @@ pub(crate) fn recompute_usage(allocation: &Allocation, slot: AgentSlot) -> (Reso
     let agent = &allocation.agents[slot];
     for task in &agent.tasks {
         let task = &allocation.tasks[*task];
-        if task.held {
+        if task.holds_resources {
             add(&task.resources);
         }
     }

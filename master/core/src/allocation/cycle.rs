@@ -1,6 +1,8 @@
-//! The allocation cycle, which runs at the end of every step: offer free resources, rescind hoarded offers and preempt.
+//! The allocation cycle, which runs at the end of every step of the master. It offers free resources, rescinds offers
+//! that a framework holds for too long (*hoarded* offers), and preempts revocable resources.
 //!
-//! A policy never offers the resources that it frees. It returns true, and this module offers them.
+//! The functions that rescind or preempt never offer the resources that they free. They return true, and this module
+//! then makes the offers.
 
 use crate::allocation::offers::{self, NewOffers};
 use crate::allocation::{Allocation, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
@@ -17,13 +19,13 @@ pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
     evacuation::update_inverse_offers(allocation, step);
     quota::relax_limits(allocation, step);
     revocable::prepare(allocation, step);
-    gangs::review(allocation, step);
+    gangs::schedule_gangs(allocation, step);
     let mut new_offers = NewOffers::new();
     make_offers(allocation, step, &mut new_offers);
     let demand_changed = allocation.allocator.take_demand_changed();
     let mut hoarded = offer_hoarding::find_hoarded(allocation, step, demand_changed);
     while offer_hoarding::rescind_next(allocation, step, &mut hoarded) {
-        gangs::review(allocation, step);
+        gangs::schedule_gangs(allocation, step);
         make_offers(allocation, step, &mut new_offers);
     }
     optimistic::update_copies(allocation, step, demand_changed, &mut new_offers);
@@ -35,7 +37,8 @@ pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
             make_offers(allocation, step, &mut new_offers);
         }
         if revocable::lend(allocation, step, &scan, &mut new_offers) {
-            // Quota may now cut other ports or set items for the other frameworks, which their filters do not cover.
+            // Lending may have changed which ports or set items fit into the quota of other frameworks. Their offer
+            // filters do not cover the new selection, so it must be offered.
             make_offers(allocation, step, &mut new_offers);
         }
         revocable::end_scan(allocation, step);

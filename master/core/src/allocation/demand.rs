@@ -1,4 +1,5 @@
-//! Declared demand: the resource shapes and counts that a framework has requested.
+//! Declared demand: the resources that a framework has requested with REQUEST. Each request has a *shape*, the
+//! resources of one task, and a count.
 //!
 //! Each REQUEST replaces the previous one, and an empty one withdraws the demand. While a framework has declared
 //! demand, it is offered only agents on which a shape fits, and none once all demand is met. A launched task satisfies

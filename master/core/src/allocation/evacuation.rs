@@ -1,5 +1,5 @@
-//! Agent evacuation before maintenance. Every framework with tasks on the agent gets one inverse offer, and another
-//! when the filter of its answer expires.
+//! Agent evacuation before maintenance. Every framework with tasks on the agent gets one *inverse offer*, a request to
+//! vacate the agent. A framework that declines gets another when the filter of its response expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +77,10 @@ pub(crate) fn update_inverse_offers(allocation: &mut Allocation, step: &mut Step
             continue;
         };
         let tasks = allocation.tasks_on(agent);
-        let affected: BTreeSet<FrameworkSlot> = tasks.filter(|task| task.held).map(|task| task.framework).collect();
+        let affected: BTreeSet<FrameworkSlot> = tasks
+            .filter(|task| task.holds_resources)
+            .map(|task| task.framework)
+            .collect();
         for framework in inverse_offers::frameworks_on(allocation, agent, Cause::Maintenance) {
             if !affected.contains(&framework) {
                 inverse_offers::rescind(allocation, step, (agent, framework, Cause::Maintenance));

@@ -7,7 +7,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 use crate::allocation::demand::Demand;
-use crate::allocation::offer_hoarding::{self, Trust};
+use crate::allocation::offer_hoarding::{self, HoardingRecord};
 use crate::allocation::offer_preferences::{self, SubscriptionOptions};
 use crate::allocation::{Allocation, optimistic};
 use crate::state::framework::FrameworkRole;
@@ -17,7 +17,7 @@ use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
-    pub(crate) trust: Trust,
+    pub(crate) hoarding: HoardingRecord,
     pub(crate) options: SubscriptionOptions,
     /// The demand declared by REQUEST, if any.
     pub(crate) demand: Option<Demand>,

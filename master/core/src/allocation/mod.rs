@@ -181,7 +181,7 @@ pub(crate) fn deactivate_framework(allocation: &mut Allocation, step: &mut Step<
 
 /// Removes a framework that has left the registry. All its resources must have been released.
 pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) -> Option<Framework> {
-    allocation.timers.cancel(Timer::Trust(slot));
+    allocation.timers.cancel(Timer::HoardingPenalty(slot));
     optimistic::remove_framework(allocation, slot);
     let framework = allocation.frameworks.remove(slot)?;
     allocation.framework_allocations.reset(slot);

@@ -57,8 +57,8 @@ pub(crate) struct Hoarding {
 
 /// A framework's hoarding record.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Trust {
-    level: TrustLevel,
+pub(crate) struct HoardingRecord {
+    level: PenaltyState,
     /// The number of consecutive early rescinds.
     strikes: u32,
     /// The time at which the framework last became trusted.
@@ -66,7 +66,7 @@ pub(crate) struct Trust {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum TrustLevel {
+enum PenaltyState {
     #[default]
     Trusted,
     /// Served last until this time.
@@ -75,20 +75,20 @@ enum TrustLevel {
     Trial(Option<OfferNumber>),
 }
 
-impl Trust {
+impl HoardingRecord {
     /// Returns the end of the framework's penalty, if it has one.
     pub(crate) fn penalized_until(&self) -> Option<Timestamp> {
         match self.level {
-            TrustLevel::Penalized(until) => Some(until),
-            TrustLevel::Trusted | TrustLevel::Trial(_) => None,
+            PenaltyState::Penalized(until) => Some(until),
+            PenaltyState::Trusted | PenaltyState::Trial(_) => None,
         }
     }
 
     fn priority(&self) -> OfferPriority {
         match self.level {
-            TrustLevel::Trusted => OfferPriority::Regular,
-            TrustLevel::Trial(None) => OfferPriority::Once,
-            TrustLevel::Penalized(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Last,
+            PenaltyState::Trusted => OfferPriority::Regular,
+            PenaltyState::Trial(None) => OfferPriority::Once,
+            PenaltyState::Penalized(_) | PenaltyState::Trial(Some(_)) => OfferPriority::Last,
         }
     }
 
@@ -100,7 +100,7 @@ impl Trust {
 
 /// Sets the priority of the framework's roles in the allocator.
 pub(crate) fn update_priority(allocation: &mut Allocation, slot: FrameworkSlot) {
-    let priority = allocation.framework_allocations[slot].trust.priority();
+    let priority = allocation.framework_allocations[slot].hoarding.priority();
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.set_priority(*framework_role, priority);
     }
@@ -116,12 +116,12 @@ pub(crate) fn on_created(
     is_trial: bool,
 ) -> Option<Duration> {
     let timeout = step.config.contended_offer_timeout?;
-    let trust = &mut allocation.framework_allocations[slot].trust;
-    if !is_trial || trust.level != TrustLevel::Trial(None) {
+    let hoarding = &mut allocation.framework_allocations[slot].hoarding;
+    if !is_trial || hoarding.level != PenaltyState::Trial(None) {
         return Some(timeout);
     }
-    trust.level = TrustLevel::Trial(Some(number));
-    let allowance = trust.allowance(timeout);
+    hoarding.level = PenaltyState::Trial(Some(number));
+    let allowance = hoarding.allowance(timeout);
     update_priority(allocation, slot);
     Some(allowance)
 }
@@ -131,15 +131,15 @@ pub(crate) fn on_answered(allocation: &mut Allocation, step: &mut Step<'_>, numb
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].trust.level != TrustLevel::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].hoarding.level != PenaltyState::Trial(Some(number)) {
         return;
     }
     if step.now > offer.created_at.plus(timeout) && offers::is_held_for(allocation, step, offer, timeout) {
         return penalize_trial(allocation, step, offer, timeout);
     }
-    let trust = &mut allocation.framework_allocations[offer.framework].trust;
-    trust.level = TrustLevel::Trusted;
-    trust.trusted_since = step.now;
+    let hoarding = &mut allocation.framework_allocations[offer.framework].hoarding;
+    hoarding.level = PenaltyState::Trusted;
+    hoarding.trusted_since = step.now;
     allocation.hoarding.next_trial = step.now;
     update_priority(allocation, offer.framework);
 }
@@ -149,7 +149,7 @@ pub(crate) fn on_unanswered(allocation: &mut Allocation, step: &mut Step<'_>, nu
     let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].trust.level == TrustLevel::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].hoarding.level == PenaltyState::Trial(Some(number)) {
         penalize_trial(allocation, step, offer, timeout);
     }
 }
@@ -174,7 +174,7 @@ fn penalize_trial(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offe
     let hoarded = Duration::from_millis(step.now.0.saturating_sub(offer.created_at.0));
     let hoarded = hoarded.min(
         allocation.framework_allocations[offer.framework]
-            .trust
+            .hoarding
             .allowance(timeout),
     );
     penalize(allocation, offer.framework, step.now.plus(hoarded * PENALTY_FACTOR));
@@ -188,22 +188,22 @@ fn record_strike(
     number: OfferNumber,
     timeout: Duration,
 ) {
-    let trust = &mut allocation.framework_allocations[slot].trust;
-    match trust.level {
-        TrustLevel::Trusted if step.now >= trust.trusted_since.plus(STRIKE_RESET_AFTER) => trust.strikes = 0,
-        TrustLevel::Trusted => {}
-        TrustLevel::Trial(Some(trial_offer)) if trial_offer == number => {}
+    let hoarding = &mut allocation.framework_allocations[slot].hoarding;
+    match hoarding.level {
+        PenaltyState::Trusted if step.now >= hoarding.trusted_since.plus(STRIKE_RESET_AFTER) => hoarding.strikes = 0,
+        PenaltyState::Trusted => {}
+        PenaltyState::Trial(Some(trial_offer)) if trial_offer == number => {}
         // The offer was uncontended when it was made, so it does not count.
-        TrustLevel::Penalized(_) | TrustLevel::Trial(_) => return,
+        PenaltyState::Penalized(_) | PenaltyState::Trial(_) => return,
     }
-    trust.strikes = (trust.strikes + 1).min(STRIKES_MAX);
-    let until = step.now.plus(trust.allowance(timeout) * PENALTY_FACTOR);
+    hoarding.strikes = (hoarding.strikes + 1).min(STRIKES_MAX);
+    let until = step.now.plus(hoarding.allowance(timeout) * PENALTY_FACTOR);
     penalize(allocation, slot, until);
 }
 
 fn penalize(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
-    allocation.framework_allocations[slot].trust.level = TrustLevel::Penalized(until);
-    allocation.timers.set(Timer::Trust(slot), until);
+    allocation.framework_allocations[slot].hoarding.level = PenaltyState::Penalized(until);
+    allocation.timers.set(Timer::HoardingPenalty(slot), until);
     update_priority(allocation, slot);
 }
 
@@ -215,14 +215,14 @@ pub(crate) fn start_trial(allocation: &mut Allocation, step: &mut Step<'_>, slot
     if allocation.frameworks.get(slot).is_none() {
         return;
     }
-    let trust = &mut allocation.framework_allocations[slot].trust;
+    let hoarding = &mut allocation.framework_allocations[slot].hoarding;
     let next_trial = allocation.hoarding.next_trial;
     if step.now < next_trial {
-        trust.level = TrustLevel::Penalized(next_trial);
-        return allocation.timers.set(Timer::Trust(slot), next_trial);
+        hoarding.level = PenaltyState::Penalized(next_trial);
+        return allocation.timers.set(Timer::HoardingPenalty(slot), next_trial);
     }
-    trust.level = TrustLevel::Trial(None);
-    let trial_cost = trust.allowance(timeout) * PENALTY_FACTOR;
+    hoarding.level = PenaltyState::Trial(None);
+    let trial_cost = hoarding.allowance(timeout) * PENALTY_FACTOR;
     let agents = u32::try_from(allocation.agents.iter().count()).unwrap_or(u32::MAX);
     allocation.hoarding.next_trial = step.now.plus(trial_cost / agents.max(1));
     update_priority(allocation, slot);
@@ -313,7 +313,7 @@ fn collect_hoarded(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffer
     let mut holders: BTreeSet<FrameworkSlot> = BTreeSet::new();
     let mut next_trial_end: Option<Timestamp> = None;
     for (number, offer) in allocation.offers.range(..=allocation.hoarding.newest_aged) {
-        match offer.patient_until {
+        match offer.rescindable_after {
             // Backfill offers are preempted by their gang.
             _ if offer.backfill.is_some() => {}
             Some(until) if !offers::is_held_for(allocation, step, offer, until.since(offer.created_at)) => {

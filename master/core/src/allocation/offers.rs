@@ -32,7 +32,7 @@ pub(crate) struct Offer {
     /// The time at which the offer is rescinded unconditionally.
     pub(crate) deadline: Option<Timestamp>,
     /// After this time, the offer is rescinded as soon as another framework waits for it.
-    pub(crate) patient_until: Option<Timestamp>,
+    pub(crate) rescindable_after: Option<Timestamp>,
     /// Set for a backfill offer.
     pub(crate) backfill: Option<BackfillLease>,
 }
@@ -73,7 +73,7 @@ pub(crate) fn create(
         created_at: step.now,
         clock_reading: allocation.offer_clock.start(allowance),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
-        patient_until: allowance.map(|allowance| step.now.plus(allowance)),
+        rescindable_after: allowance.map(|allowance| step.now.plus(allowance)),
         backfill: None,
     };
     allocation.agent_usage[agent].offers.insert(number);
@@ -117,7 +117,7 @@ pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offe
         }),
         domain: agent.info.domain.clone(),
         deadline: offer.deadline.map(Timestamp::to_wire),
-        patient_until: offer.patient_until.map(Timestamp::to_wire),
+        patient_until: offer.rescindable_after.map(Timestamp::to_wire),
         shared: optimistic::is_shared(allocation, offer.framework_role).then_some(true),
         lent_until: offer.backfill.map(|backfill| backfill.until.to_wire()),
     }
@@ -170,7 +170,11 @@ pub(crate) fn release(allocation: &mut Allocation, offer: &Offer) {
 }
 
 /// Removes the offers that an ACCEPT names, and frees their resources.
-pub(crate) fn take_answered(allocation: &mut Allocation, step: &mut Step<'_>, numbers: &[OfferNumber]) -> Vec<Offer> {
+pub(crate) fn consume_accepted(
+    allocation: &mut Allocation,
+    step: &mut Step<'_>,
+    numbers: &[OfferNumber],
+) -> Vec<Offer> {
     let taken: Vec<Offer> = numbers.iter().filter_map(|number| take(allocation, *number)).collect();
     for (number, offer) in numbers.iter().zip(&taken) {
         release(allocation, offer);

@@ -203,7 +203,12 @@ fn create_copy(
 ) {
     let framework = allocation.framework_roles[framework_role].framework;
     let offer = &allocation.offers[&number];
-    let is_penalized = |slot: FrameworkSlot| allocation.framework_allocations[slot].trust.penalized_until().is_some();
+    let is_penalized = |slot: FrameworkSlot| {
+        allocation.framework_allocations[slot]
+            .hoarding
+            .penalized_until()
+            .is_some()
+    };
     // A penalized framework gets copies only of offers that no regular framework wants.
     if offer.framework_role == framework_role || (is_penalized(framework) && !is_penalized(offer.framework)) {
         return;
@@ -244,7 +249,7 @@ fn create_copy(
         created_at: step.now,
         clock_reading: offer.clock_reading,
         deadline: offer.deadline,
-        patient_until: offer.patient_until,
+        rescindable_after: offer.rescindable_after,
         backfill: None,
     };
     offers::announce(allocation, original, &copied_offer, new_offers);
@@ -322,15 +327,15 @@ pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1:
 
 /// Turns the copies named in an ACCEPT into real offers, where their resources are still available. Returns those
 /// offers.
-pub(crate) fn redeem(
+pub(crate) fn convert_copies(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     call: &mut Accept,
 ) -> Vec<OfferNumber> {
-    let mut redeemed = Vec::new();
+    let mut converted_offers = Vec::new();
     if allocation.optimistic.copies.is_empty() && allocation.optimistic.lost.is_empty() {
-        return redeemed;
+        return converted_offers;
     }
     let wanted = requested_resources(&call.operations);
     let mut ids: Vec<v1::OfferId> = Vec::new();
@@ -353,8 +358,8 @@ pub(crate) fn redeem(
         }
         let copy = allocation.optimistic.copies.get(&found);
         let is_own = copy.is_some_and(|copy| copy.framework == slot);
-        let taken = is_own.then(|| redeem_copy(allocation, step, found)).flatten();
-        redeemed.extend(taken);
+        let taken = is_own.then(|| convert_copy(allocation, step, found)).flatten();
+        converted_offers.extend(taken);
         let id = offers::offer_id(allocation, taken.unwrap_or(found));
         if found == original || !ids.contains(&id) {
             ids.push(id.clone());
@@ -362,7 +367,7 @@ pub(crate) fn redeem(
         resolved.insert(original, id);
     }
     call.offer_ids = ids;
-    redeemed
+    converted_offers
 }
 
 /// Returns `number`, or, if it has lost, a newer offer or copy on the same agent that contains the wanted resources.
@@ -411,7 +416,7 @@ fn requested_resources(operations: &[Operation]) -> Option<Resources> {
 }
 
 /// Redeems a copy: rescinds the lead's offer, and offers the usable part to the copy's framework role.
-fn redeem_copy(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
+fn convert_copy(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
     let copy = allocation.optimistic.remove(number)?;
     let offer = offers::take(allocation, copy.offer)?;
     offers::release(allocation, &offer);

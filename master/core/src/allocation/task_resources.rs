@@ -15,11 +15,11 @@ pub(crate) fn launch(
     slot: FrameworkSlot,
     agent: AgentSlot,
     framework_role: FrameworkRoleSlot,
-    (wire, resources): (v1::Task, Resources),
+    (message, resources): (v1::Task, Resources),
     backfill: Option<BackfillState>,
 ) {
     demand::record_launch(allocation, framework_role, agent, &resources);
-    let task = insert(allocation, slot, agent, framework_role, resources, wire, false);
+    let task = insert(allocation, slot, agent, framework_role, resources, message, false);
     allocation.tasks[task].backfill = backfill;
     allocation.counters.tasks += 1;
     hold(allocation, agent, &[task]);
@@ -32,20 +32,20 @@ pub(crate) fn insert(
     agent: AgentSlot,
     framework_role: FrameworkRoleSlot,
     resources: Resources,
-    mut wire: v1::Task,
-    reported: bool,
+    mut message: v1::Task,
+    reported_by_agent: bool,
 ) -> TaskSlot {
     // The stored task is shown to API readers, so it must not contain secrets.
-    secrets::hide_in_task(&mut wire);
-    let id = wire.task_id.clone();
+    secrets::hide_in_task(&mut message);
+    let id = message.task_id.clone();
     let task = allocation.tasks.insert(Task {
         framework,
         agent,
         framework_role,
         resources,
-        held: false,
-        record: TaskRecord::new(wire),
-        reported,
+        holds_resources: false,
+        record: TaskRecord::new(message),
+        reported_by_agent,
         pending: None,
         acknowledged: None,
         kill: None,
@@ -71,10 +71,10 @@ pub(crate) fn insert(
 pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskSlot]) {
     for slot in tasks {
         let task = &mut allocation.base.tasks[*slot];
-        if task.held || task.state().is_terminal() {
+        if task.holds_resources || task.state().is_terminal() {
             continue;
         }
-        task.held = true;
+        task.holds_resources = true;
         allocation.allocator.charge(task.framework_role, &task.resources);
         allocation.agent_usage[agent].hold(&task.resources);
     }
@@ -84,10 +84,10 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
 
 pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     let task = &mut allocation.base.tasks[slot];
-    if !task.held {
+    if !task.holds_resources {
         return;
     }
-    task.held = false;
+    task.holds_resources = false;
     let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
     allocation.allocator.credit(task.framework_role, &resources);
     agent_usage::release(allocation, agent, &resources);

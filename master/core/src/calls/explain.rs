@@ -115,7 +115,7 @@ fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -
         offered += &parked.resources;
     }
     for task in framework.tasks.iter().map(|task| &leader.tasks[task]) {
-        if task.held && task.framework_role == slot {
+        if task.holds_resources && task.framework_role == slot {
             allocated += &task.resources;
         }
     }
@@ -141,7 +141,7 @@ fn explain_role(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -
             .map(|(key, summary)| summary.into_wire(leader, key))
             .collect(),
         last_until: leader.framework_allocations[framework_role.framework]
-            .trust
+            .hoarding
             .penalized_until()
             .map(Timestamp::to_wire),
     }
@@ -167,7 +167,7 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot
         resources: free.available_to(role),
         ..Detail::default()
     };
-    let kind = match leader.allocator().verdict(slot, agent_slot) {
+    let kind = match leader.allocator().check_eligibility(slot, agent_slot) {
         Ok(resources) => {
             detail.resources = resources;
             Kind::Pending
@@ -276,7 +276,7 @@ struct Holder {
     framework_role: FrameworkRoleSlot,
     resources: Resources,
     since: Option<Timestamp>,
-    patient_until: Option<Timestamp>,
+    rescindable_after: Option<Timestamp>,
     deadline: Option<Timestamp>,
 }
 
@@ -286,7 +286,7 @@ impl Holder {
             framework_role,
             resources,
             since: None,
-            patient_until: None,
+            rescindable_after: None,
             deadline,
         }
     }
@@ -296,7 +296,7 @@ impl Holder {
             framework_role: offer.framework_role,
             resources: offer.resources.clone(),
             since: Some(offer.created_at),
-            patient_until: offer.patient_until,
+            rescindable_after: offer.rescindable_after,
             deadline: offer.deadline,
         }
     }
@@ -326,7 +326,7 @@ impl Holding {
         self.resources += &holder.resources;
         self.since = earlier(self.since, holder.since);
         // An offer that outlives its contended timeout is protected, so only its deadline counts.
-        let protected_until = holder.patient_until.filter(|until| *until > now);
+        let protected_until = holder.rescindable_after.filter(|until| *until > now);
         self.until = earlier(self.until, earlier(protected_until, holder.deadline));
     }
 }

@@ -117,7 +117,7 @@ fn query(
         let filter = VisibilityFilter {
             visibility: &visibility,
             allocation: leader,
-            registry: &step.registry.image(),
+            registry: &step.registry.snapshot(),
             access: &step.registry.access,
         };
         return Ok(Response {

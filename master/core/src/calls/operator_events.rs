@@ -65,7 +65,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
         return;
     }
     let leader = &*leader;
-    let (registry, access) = (step.registry.image(), step.registry.access.clone());
+    let (registry, access) = (step.registry.snapshot(), step.registry.access.clone());
     let streams = leader.subscribers.0.iter();
     let streams = streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.reader(*stream)?))));
     let streams: Vec<(StreamId, Visibility)> = streams.collect();

@@ -85,13 +85,13 @@ pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     while let Some((id, continuation)) = leader.ready_continuations.pop_front() {
         let slot = leader.agent_ids.get(&id).copied();
         if let Some(slot) = slot {
-            leader.agents[slot].in_flight = false;
+            leader.agents[slot].change_pending = false;
         }
         match continuation {
             Continuation::Accept(parked, pending_accept) => operations::resume(leader, step, parked, pending_accept),
             Continuation::Convert(operation) => operation.start(leader, step, &id),
         }
-        if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.in_flight)) {
+        if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.change_pending)) {
             agents::run_deferred(leader, step, slot);
         }
     }

@@ -73,7 +73,7 @@ pub(crate) fn handle_request(
         Err(unknown) => return step.effects.answer(request, Answer::Rejected(unknown)),
     };
     let agent = &mut cluster.agents[slot];
-    if agent.in_flight {
+    if agent.change_pending {
         return cluster.agent_queues.push(slot, Deferred::Drain(drain_request, request));
     }
     let current = &agent.drain_state;
@@ -118,7 +118,7 @@ fn propose_state(
     request: Option<RequestId>,
 ) {
     let agent = &mut cluster.agents[slot];
-    agent.in_flight = true;
+    agent.change_pending = true;
     let change = wire::SetStanding {
         agent_id: agent.id.clone(),
         standing: drain_state,
@@ -137,7 +137,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
         step.effects.answer(request, Answer::Accepted);
     }
     let agent = &mut cluster.agents[slot];
-    agent.in_flight = false;
+    agent.change_pending = false;
     if let Some(current) = step.registry.agents.get(&agent.id) {
         agent.drain_state = current.standing.unwrap_or_default();
     }
@@ -145,7 +145,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
         allocation::deactivate_agent(cluster, step, slot);
     } else if agent.connection().is_some() {
         allocation::reactivate_agent(cluster, slot);
-        cluster.gangs.touch(slot);
+        cluster.gangs.mark_changed(slot);
     }
     resume(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
@@ -206,7 +206,7 @@ pub(crate) fn advance(cluster: &mut Cluster, step: &mut Step<'_>) {
             cluster.draining.remove(&slot);
             continue;
         };
-        if draining.retry_pending || agent.in_flight {
+        if draining.retry_pending || agent.change_pending {
             continue;
         }
         if agent.drain_state.drain.is_some_and(|drain| drain.drained()) {

@@ -8,7 +8,7 @@ use proffer_proto::v1::MachineId;
 use crate::cluster::proposals::{Proposal, Removal};
 use crate::cluster::{Cluster, maintenance};
 use crate::state::agent::{Agent, Phase};
-use crate::state::framework::Phase::Away;
+use crate::state::framework::Phase::Disconnected;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
@@ -62,10 +62,10 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             framework_id: put.framework.id.clone(),
             ..event(step, "framework-joined", &put.framework.name)
         },
-        (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].absence_recorded => {
+        (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].disconnection_recorded => {
             framework_event(cluster, step, *slot, "framework-back", "")
         }
-        (_, Proposal::SetDeadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
+        (_, Proposal::SetDeadline(slot)) if cluster.frameworks[*slot].phase == (Disconnected { recovered: false }) => {
             let timeout = cluster.frameworks[*slot].failover_timeout().as_secs();
             let message = format!("its scheduler has {timeout} s to reconnect");
             framework_event(cluster, step, *slot, "framework-away", &message)

@@ -209,7 +209,7 @@ pub(crate) fn acknowledge(
 /// Proposes to remove an operation whose final status was acknowledged.
 pub(crate) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, uuid: Vec<u8>) {
     let agent = &mut cluster.agents[slot];
-    if agent.in_flight {
+    if agent.change_pending {
         cluster.agent_queues.push(slot, Deferred::RemoveOperation(uuid));
         return;
     }

@@ -19,7 +19,7 @@ use crate::state::task::{Orphan, Task};
 
 /// Turns a task of a removed framework into an orphan.
 pub(crate) fn adopt(cluster: &mut Cluster, task: Task) {
-    if !task.held {
+    if !task.holds_resources {
         return;
     }
     framework_roles::uncharge(cluster, task.framework_role, &task.resources);

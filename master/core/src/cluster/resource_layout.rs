@@ -140,7 +140,7 @@ pub(crate) fn volume_name(entry: &Entry) -> Option<(String, String)> {
 /// Builds the change for a new layout, and marks the agent as having a pending change.
 pub(crate) fn to_change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layout) -> Body {
     let agent = &mut cluster.agents[slot];
-    agent.in_flight = true;
+    agent.change_pending = true;
     let agent_id = agent.id.clone();
     Body::SetLayout(wire::SetLayout { agent_id, layout })
 }

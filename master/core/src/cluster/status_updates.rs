@@ -42,7 +42,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         return handle_unknown_task(cluster, step, framework, agent, status);
     };
     let task = &mut cluster.tasks[slot];
-    task.reported = true;
+    task.reported_by_agent = true;
     task.advance(latest);
     let preempted = task.preempted || task.backfill == Some(BackfillState::Preempting);
     if preempted && status.state() == TaskState::TaskKilled {
@@ -184,7 +184,7 @@ fn check_acknowledge(
         return Err(CallError::NoEffect(rejection));
     }
     let found = task.record.unacknowledged() == Some(&call.uuid) || task.is_acknowledged(&call.uuid);
-    if !found && agent.connection().is_some() && task.reported {
+    if !found && agent.connection().is_some() && task.reported_by_agent {
         let accepted = "the `status.uuid` of the task's latest update";
         let rejection = Rejection::new("uuid", "does not match an unacknowledged update", accepted);
         return Err(CallError::NoEffect(rejection));

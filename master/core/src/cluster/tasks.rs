@@ -130,30 +130,30 @@ pub(crate) fn reconcile_reported(
     orphans::remove_all(cluster, agent);
     let mut unreported = cluster.agents[agent].tasks.clone();
     let mut held = Vec::new();
-    for wire in reported {
-        let Some(&framework) = cluster.framework_ids.get(&wire.framework_id) else {
-            unknown_frameworks.insert(wire.framework_id.clone());
-            orphans::add_reported(cluster, agent, wire);
+    for message in reported {
+        let Some(&framework) = cluster.framework_ids.get(&message.framework_id) else {
+            unknown_frameworks.insert(message.framework_id.clone());
+            orphans::add_reported(cluster, agent, message);
             continue;
         };
         // The task was launched under the agent's former id, whose tasks were all given up.
-        let has_former_agent_id = !wire.agent_id.value.is_empty() && wire.agent_id != cluster.agents[agent].id;
-        match cluster.frameworks[framework].tasks.get(&wire.task_id) {
+        let has_former_agent_id = !message.agent_id.value.is_empty() && message.agent_id != cluster.agents[agent].id;
+        match cluster.frameworks[framework].tasks.get(&message.task_id) {
             Some(slot) if cluster.tasks[slot].agent == agent => {
                 unreported.remove(&slot);
-                update_from_report(cluster, step, slot, wire);
+                update_from_report(cluster, step, slot, message);
                 held.push(slot);
             }
             None if !has_former_agent_id => {
-                let slot = adopt(cluster, framework, agent, wire);
+                let slot = adopt(cluster, framework, agent, message);
                 if was_unreachable && !cluster.tasks[slot].state().is_terminal() {
                     report_reachable(cluster, step, slot, v1::TaskStatus::default());
                 }
                 held.push(slot);
             }
             _ => {
-                kill_orphan(cluster, step, agent, &wire);
-                orphans::add_reported(cluster, agent, wire);
+                kill_orphan(cluster, step, agent, &message);
+                orphans::add_reported(cluster, agent, message);
             }
         }
     }
@@ -162,7 +162,7 @@ pub(crate) fn reconcile_reported(
         send::shut_down_framework(cluster, step, agent, &id);
     }
     for slot in unreported {
-        let state = if cluster.tasks[slot].reported {
+        let state = if cluster.tasks[slot].reported_by_agent {
             TaskState::TaskGone
         } else {
             TaskState::TaskDropped
@@ -178,19 +178,20 @@ pub(crate) fn reconcile_reported(
 }
 
 /// Updates a known task from the agent's report.
-fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: v1::Task) {
+fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut message: v1::Task) {
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;
-    let state = wire.state();
+    let state = message.state();
     task.advance(state);
-    task.reported = true;
-    task.record.mark_sent(wire.status_update_state, wire.status_update_uuid);
+    task.reported_by_agent = true;
+    task.record
+        .mark_sent(message.status_update_state, message.status_update_uuid);
     if task.state().is_terminal() {
         task_resources::release(cluster, slot);
         return;
     }
     if was_unreachable {
-        report_reachable(cluster, step, slot, wire.statuses.pop().unwrap_or_default());
+        report_reachable(cluster, step, slot, message.statuses.pop().unwrap_or_default());
     }
 }
 
@@ -215,27 +216,27 @@ fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, 
 }
 
 /// Adds a reported task that this newly elected master does not know.
-fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut wire: v1::Task) -> TaskSlot {
-    let resources = Resources::from_wire(&wire.resources).unwrap_or_default();
+fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut message: v1::Task) -> TaskSlot {
+    let resources = Resources::from_wire(&message.resources).unwrap_or_default();
     let role = task_resources::role_of(cluster, framework, task_resources::allocation_role(&resources));
     let framework_role = framework_roles::get_or_create(cluster, framework, &role);
-    wire.agent_id = cluster.agents[agent].id.clone();
+    message.agent_id = cluster.agents[agent].id.clone();
     task_resources::insert(
         cluster,
         framework,
         agent,
         framework_role,
         resources.unallocate(),
-        wire,
+        message,
         true,
     )
 }
 
 /// Kills a reported task whose id is in use on another agent, or that belongs to the agent's former id.
-fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &v1::Task) {
+fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, message: &v1::Task) {
     let kill = link::Kill {
-        framework_id: wire.framework_id.clone(),
-        task_id: wire.task_id.clone(),
+        framework_id: message.framework_id.clone(),
+        task_id: message.task_id.clone(),
         ..link::Kill::default()
     };
     send::to_agent(cluster, step, agent, ToAgent::Kill(kill));

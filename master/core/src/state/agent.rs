@@ -22,13 +22,13 @@ pub(crate) struct Agent {
     /// True if the agent was unreachable before its current reregistration.
     pub(crate) was_unreachable: bool,
     /// The time at which the agent disconnected, possibly under an earlier leader. Meaningless while it is attached.
-    pub(crate) away_since: Timestamp,
+    pub(crate) disconnected_since: Timestamp,
     /// True if the current disconnection needs no further `agent-away` event.
-    pub(crate) absence_recorded: bool,
+    pub(crate) disconnection_recorded: bool,
     /// True if the agent reported a full disk on its current connection.
     pub(crate) disk_full: bool,
     /// True while a registry change for this agent is pending. Further changes wait for it.
-    pub(crate) in_flight: bool,
+    pub(crate) change_pending: bool,
     pub(crate) total: Resources,
     pub(crate) tasks: BTreeSet<TaskSlot>,
     pub(crate) orphans: Orphans,
@@ -91,7 +91,7 @@ impl Agent {
             id,
             info,
             phase,
-            away_since: registered,
+            disconnected_since: registered,
             total,
             registered,
             layout_epoch: registered.as_millis_i64(),

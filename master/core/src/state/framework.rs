@@ -28,7 +28,7 @@ pub(crate) struct Framework {
     /// True once its removal is proposed. It gets no more offers.
     pub(crate) removing: bool,
     /// True while a registry change for this framework is pending. Further changes wait for it.
-    pub(crate) in_flight: bool,
+    pub(crate) change_pending: bool,
     /// Keyed by role. A role that the framework has left stays here, but gets no offers.
     pub(crate) framework_roles: BTreeMap<String, FrameworkRoleSlot>,
     pub(crate) tasks: TaskIndex,
@@ -40,7 +40,7 @@ pub(crate) struct Framework {
     /// The time of its last disconnection from this master.
     pub(crate) disconnected_at: Timestamp,
     /// True if the scheduler disconnected, as opposed to being away because of a master failover.
-    pub(crate) absence_recorded: bool,
+    pub(crate) disconnection_recorded: bool,
     /// The rate limiter for reported events: the time at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,
     /// The workloads that its scheduler has published.
@@ -54,14 +54,14 @@ pub(crate) enum Phase {
     Connected(StreamId),
     /// Disconnected; the registry has the failover deadline. `recovered` is true if it has not subscribed since the
     /// election.
-    Away {
+    Disconnected {
         recovered: bool,
     },
 }
 
 impl Default for Phase {
     fn default() -> Self {
-        Phase::Away { recovered: false }
+        Phase::Disconnected { recovered: false }
     }
 }
 
@@ -85,7 +85,7 @@ impl Framework {
         Framework {
             id,
             info,
-            phase: Phase::Away { recovered },
+            phase: Phase::Disconnected { recovered },
             registered,
             ..Framework::default()
         }
@@ -95,7 +95,7 @@ impl Framework {
     pub(crate) fn stream(&self) -> Option<StreamId> {
         match self.phase {
             Phase::Connected(stream) => Some(stream),
-            Phase::Away { .. } => None,
+            Phase::Disconnected { .. } => None,
         }
     }
 

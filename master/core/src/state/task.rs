@@ -18,11 +18,11 @@ pub(crate) struct Task {
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
     /// True while the resources count as in use.
-    pub(crate) held: bool,
+    pub(crate) holds_resources: bool,
     /// The state is UNREACHABLE while the agent is, even if the framework is sent TASK_LOST.
     pub(crate) record: TaskRecord,
     /// True once the agent has reported the task.
-    pub(crate) reported: bool,
+    pub(crate) reported_by_agent: bool,
     /// The unacknowledged update. It is stored encoded, which takes one allocation instead of one per string.
     pub(crate) pending: Option<Box<[u8]>>,
     /// The uuid of the last acknowledged update.

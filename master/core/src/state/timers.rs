@@ -12,17 +12,17 @@ pub(crate) enum Timer {
     /// The next ping of an attached agent.
     Ping(AgentSlot),
     /// The timeout of a disconnected agent.
-    AgentAway(AgentSlot),
+    AgentTimeout(AgentSlot),
     /// The retry of a dropped drain proposal.
     Drain(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),
     /// The failover deadline of a framework, or the retry of its proposal.
-    FrameworkAway(FrameworkSlot),
+    FrameworkTimeout(FrameworkSlot),
     /// The next offer deadline or hoarding check.
     Offers,
     /// The end of a framework's hoarding penalty.
-    Trust(FrameworkSlot),
+    HoardingPenalty(FrameworkSlot),
     /// The deadline of a waiting gang.
     Gang(GangNumber),
     /// The next full scan for waiting gangs.

@@ -1,5 +1,5 @@
-//! Contention checks: would another framework use the resources of an offer that is held too long? A *framework role*
-//! is one framework in one of its roles, the recipient of offers.
+//! Contention checks: a test of whether another framework would use the resources of an offer that is held too long. A
+//! *framework role* is one framework in one of its roles, the recipient of offers.
 //!
 //! The check is a dry run of the allocator. It counts the offers as free, chooses a framework role, and restores the
 //! previous state.
@@ -13,17 +13,17 @@ use super::{AgentSlot, FrameworkRoleSlot, Slot};
 /// Selects the framework roles that are considered.
 #[derive(Debug)]
 pub(super) enum CandidateFilter {
-    /// Those that are served in policy order.
+    /// The framework roles that are served in the order of the allocation policy.
     Regular,
-    /// Those that are served after all others.
+    /// The framework roles that are penalized for hoarding offers, and so are served after all others.
     Last,
-    /// `Regular`, except for these.
+    /// Like `Regular`, without the framework roles in the set.
     RegularExcept(BitSet),
 }
 
 impl CandidateFilter {
-    /// Returns the bit mask of the 64 framework roles that start at `64 * index`. `last` holds those that are served
-    /// last.
+    /// Returns the bit mask of the selected framework roles among the 64 that start at `64 * index`. `last` is the set
+    /// of framework roles that are served last.
     #[inline]
     pub(super) fn word(&self, last: &BitSet, index: usize) -> u64 {
         match self {
@@ -35,8 +35,9 @@ impl CandidateFilter {
 }
 
 impl HierarchicalAllocator {
-    /// Called when the framework role was chosen for the agent. If its priority is `Once` and another framework role
-    /// would also take resources, demotes it to `Last` and returns true.
+    /// Handles a framework role that was chosen for the agent. The priority `Once` allows one offer of contended
+    /// resources. So if the framework role has that priority, and another framework role would also take the resources,
+    /// this demotes it to `Last` and returns true.
     pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all_roles: bool) -> bool {
         if !self.once.contains(framework_role.index()) {
             return false;
@@ -89,7 +90,7 @@ impl HierarchicalAllocator {
         dry_run: impl FnOnce(&mut Self) -> T,
     ) -> T {
         let previous_free = self.agent(slot).map(|agent| agent.free.clone()).unwrap_or_default();
-        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.awake);
+        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.dirty_roles);
         let headroom_grew = self.roles.take_headroom_grew();
         for (framework_role, resources) in offers {
             self.credit(*framework_role, resources);
@@ -100,8 +101,9 @@ impl HierarchicalAllocator {
         for (framework_role, resources) in offers {
             self.charge(*framework_role, resources);
         }
-        // Wake the framework roles whose limit was relaxed during the dry run. They will find it unchanged.
-        self.roles.take_relaxed_limits(&mut self.awake);
+        // The dry run may have relaxed quota limits. Mark the affected framework roles for the next allocation, which
+        // finds their limits unchanged.
+        self.roles.take_relaxed_limits(&mut self.dirty_roles);
         self.roles.set_headroom_grew(headroom_grew);
         result
     }

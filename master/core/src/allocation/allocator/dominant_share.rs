@@ -9,7 +9,7 @@ impl ResourceVector {
     pub(super) fn dominant_share(&self, total: &ResourceVector) -> u64 {
         let (mut max_amount, mut max_total) = (0u64, 1u64);
         let mut update_max = |amount: u64, total: u64| {
-            // amount / total > held / of, without a division.
+            // Tests amount / total > max_amount / max_total without a division.
             if total > 0 && u128::from(amount) * u128::from(max_total) > u128::from(max_amount) * u128::from(total) {
                 (max_amount, max_total) = (amount, total);
             }

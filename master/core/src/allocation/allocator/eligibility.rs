@@ -14,7 +14,7 @@ use crate::state::time::Timestamp;
 pub(super) enum Stage {
     /// Serves framework roles under an unmet guarantee, up to that guarantee.
     Guaranteed,
-    /// Serves all framework roles from what is not set aside for guarantees.
+    /// Serves all framework roles from the resources that are not kept free for quota guarantees.
     Fair,
 }
 
@@ -44,7 +44,8 @@ pub(super) struct FrameworkRole {
     pub(super) shapes: Option<Vec<(Option<AgentSlot>, ResourceVector)>>,
 }
 
-/// The grant, and whether a limit or the guarantee headroom reduced it.
+/// The resources to grant, and whether a quota limit or the headroom reduced them. The *headroom* is the amount that is
+/// kept free for unmet quota guarantees.
 #[derive(Debug)]
 pub(super) struct Eligibility {
     pub(super) grant: Result<Grant, Ineligible>,
@@ -57,7 +58,7 @@ impl FrameworkRole {
         let mut to_vector = |quantities: &Quantities| {
             let mut amounts = ResourceVector::default();
             for (name, amount) in quantities.iter() {
-                amounts.raise(kinds.intern(name), amount);
+                amounts.increase(kinds.intern(name), amount);
             }
             amounts
         };
@@ -112,7 +113,7 @@ impl HierarchicalAllocator {
     /// Returns the free amount of a resource kind that is not set aside for guarantees.
     pub(super) fn surplus(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
-        // Lent resources can be preempted, so they count towards the headroom.
+        // Resources that are lent as revocable can be preempted at any time, so they count as part of the headroom.
         let headroom = required.saturating_sub(self.lent.get(kind));
         self.available.get(kind).saturating_sub(headroom)
     }
@@ -206,7 +207,7 @@ impl HierarchicalAllocator {
             let kind = self.kinds.find(entry.name())?;
             let (bound, amount) = (remaining.get(kind), entry.thousandths());
             if amount <= bound || !entry.is_indivisible() {
-                remaining.lower(kind, amount.min(bound));
+                remaining.decrease(kind, amount.min(bound));
             }
             Some(bound)
         })
@@ -272,7 +273,7 @@ impl HierarchicalAllocator {
     ///
     /// # Errors
     /// The first [`Reason`] that applies, in the order of its variants, except that limits precede filters and sizes.
-    pub fn verdict(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot) -> Result<Resources, Reason> {
+    pub fn check_eligibility(&self, slot: FrameworkRoleSlot, agent_slot: AgentSlot) -> Result<Resources, Reason> {
         let agent = self
             .agent(agent_slot)
             .filter(|agent| agent.active)

@@ -1,5 +1,5 @@
-//! Allocator queries for EXPLAIN, in addition to `verdict`. A *framework role* is one framework in one of its roles,
-//! the recipient of offers.
+//! Allocator queries for the EXPLAIN call, which tells an operator why a framework gets no offers. A *framework role*
+//! is one framework in one of its roles, the recipient of offers.
 
 use proffer_proto::resources::Resources;
 
@@ -11,15 +11,16 @@ impl HierarchicalAllocator {
     pub(super) fn amounts(&self, resources: &Resources) -> ResourceVector {
         let mut amounts = ResourceVector::default();
         for entry in resources {
-            // No preference can mention an unknown resource kind.
+            // Skip a resource kind that the allocator has never seen: no offer preference can mention it.
             if let Some(kind) = self.kinds.find(entry.name()) {
-                amounts.raise(kind, entry.thousandths());
+                amounts.increase(kind, entry.thousandths());
             }
         }
         amounts
     }
 
-    /// Returns true if these resources meet the framework role's minimum and declared demand, ignoring quota.
+    /// Returns true if the resources meet the framework role's minimum offer size, and fit one of the shapes that it
+    /// has requested. Ignores quota.
     pub fn meets_preferences(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let Some(framework_role) = self.framework_role(framework_role) else {
             return false;
@@ -30,7 +31,7 @@ impl HierarchicalAllocator {
             && shapes.is_none_or(|shapes| shapes.iter().any(|(_, shape)| amounts.contains(shape)))
     }
 
-    /// Returns true if the framework role declared demand and all of it is met.
+    /// Returns true if the framework role has requested resources with REQUEST, and has launched all that it requested.
     pub fn is_demand_met(&self, framework_role: FrameworkRoleSlot) -> bool {
         let framework_role = self.framework_role(framework_role);
         let shapes = framework_role.and_then(|framework_role| framework_role.shapes.as_ref());

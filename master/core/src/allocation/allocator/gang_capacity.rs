@@ -10,7 +10,8 @@ use super::resource_vector::{ResourceVector, is_plain};
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
-    /// Looks up both, if the agent is active and matches the framework role's preferences.
+    /// Returns the allocator's records of the framework role and the agent, if the agent is active and matches the
+    /// framework role's offer preferences.
     pub(super) fn find_eligible(
         &self,
         slot: FrameworkRoleSlot,
@@ -32,13 +33,13 @@ impl HierarchicalAllocator {
         };
         let (mut all, mut plain) = (ResourceVector::default(), ResourceVector::default());
         for entry in resources {
-            // Free resources only have known kinds.
+            // The allocator has interned every resource kind that an agent has, so this lookup succeeds.
             let Some(kind) = self.kinds.find(entry.name()) else {
                 continue;
             };
-            all.raise(kind, entry.thousandths());
+            all.increase(kind, entry.thousandths());
             if is_plain(entry) {
-                plain.raise(kind, entry.thousandths());
+                plain.increase(kind, entry.thousandths());
             }
         }
         let free = Agent::from_free(resources.clone(), all, plain);

@@ -1,14 +1,14 @@
 //! The hierarchical, event-driven allocator. A *framework role* is one framework in one of its roles, the recipient of
 //! offers.
 //!
-//! An agent is *dirty* if a decision about it may have changed for any framework role: its free resources grew, an
-//! offer filter on it expired, or it became active. A framework role is *awake* if its decisions may have changed for
-//! any agent with free resources: it became active, its preferences changed, or a limit has more room. `allocate`
-//! visits dirty agents with all framework roles, and other agents that have free resources with only the awake ones. It
-//! grants the free resources to the first eligible framework role.
+//! The allocator revisits only what has changed. An agent is *dirty* if its free resources grew, an offer filter on it
+//! expired, or it became active. A framework role is *dirty* if it became active, its preferences changed, or its quota
+//! limit has more room. `allocate` matches each dirty agent against all framework roles, and each other agent with free
+//! resources against the dirty framework roles only. It grants an agent's free resources to the first eligible
+//! framework role.
 //!
-//! Candidates are found 64 at a time: activity, filters, GPUs, regions, constraints, exhausted limits and unmet
-//! guarantees are bit sets. The role tree orders only the remaining candidates.
+//! Each condition for an offer, such as "is active" or "accepts GPUs", is a bit set over the framework roles, so one
+//! AND tests 64 of them. The role tree then orders the remaining candidates by fair share.
 
 use proffer_proto::resources::{Kind, Resources};
 use proffer_proto::v1;
@@ -59,13 +59,13 @@ pub(super) struct Agent {
     /// Framework roles whose offer constraints reject this agent.
     pub(super) rejected_by: BitSet,
     pub(super) free: Resources,
-    /// The amounts of `free`.
+    /// The amounts in `free`, by resource kind.
     pub(super) all: ResourceVector,
-    /// The part of `all` that is neither reserved nor revocable.
+    /// The amounts of the *plain* free resources: those that are neither reserved nor revocable.
     pub(super) plain: ResourceVector,
     /// True if all free resources are plain.
     pub(super) is_plain: bool,
-    /// Plain resources that are lent, and can be preempted.
+    /// The plain resources that are lent to other roles as revocable resources, and can be preempted.
     pub(super) lent: ResourceVector,
     /// Framework roles with an offer filter that covers all free resources.
     filtered_by: BitSet,
@@ -119,8 +119,8 @@ pub struct HierarchicalAllocator {
     pub(super) filters: OfferFilters,
     dirty: BitSet,
     /// Active agents with free resources.
-    idle: BitSet,
-    pub(super) awake: BitSet,
+    with_free_resources: BitSet,
+    pub(super) dirty_roles: BitSet,
     /// Framework roles with priority `Last`.
     pub(super) last: BitSet,
     /// Framework roles with priority `Once`.
@@ -170,15 +170,15 @@ impl HierarchicalAllocator {
 
     /// Marks all agents with free resources as dirty.
     pub fn touch(&mut self) {
-        self.dirty.extend(&self.idle);
+        self.dirty.extend(&self.with_free_resources);
     }
 
     fn update_idle(&mut self, slot: AgentSlot) {
-        let idle = self
+        let has_free = self
             .agent(slot)
             .is_some_and(|agent| agent.active && !agent.free.is_empty());
-        self.idle.set(slot.index(), idle);
-        if !idle {
+        self.with_free_resources.set(slot.index(), has_free);
+        if !has_free {
             self.dirty.remove(slot.index());
         }
     }
@@ -228,11 +228,11 @@ impl HierarchicalAllocator {
     /// Refreshes derived state before an allocation.
     fn prepare(&mut self) {
         self.roles.refresh();
-        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.awake);
+        self.demand_changed |= self.roles.take_relaxed_limits(&mut self.dirty_roles);
         let headroom_grew = self.roles.take_headroom_grew();
         if self.withheld && (headroom_grew || self.surplus_grew()) {
             self.withheld = false;
-            self.dirty.extend(&self.idle);
+            self.dirty.extend(&self.with_free_resources);
         }
     }
 
@@ -243,12 +243,12 @@ impl HierarchicalAllocator {
     /// Fills `visited` with the agents to visit, in order, and returns their number. An agent's flag is true if all
     /// framework roles are candidates, and false if only the awake ones are.
     fn plan_visits(&mut self) -> usize {
-        let (active, awake) = (&self.active, &self.awake);
-        let any_awake = (0..awake.words()).any(|index| awake.word(index) & active.word(index) != 0);
+        let (active, dirty_roles) = (&self.active, &self.dirty_roles);
+        let any_awake = (0..dirty_roles.words()).any(|index| dirty_roles.word(index) & active.word(index) != 0);
         let slot = |index: usize| AgentSlot::from_index(index as u32);
         if any_awake {
             let dirty = &self.dirty;
-            let idle_agents = self.idle.iter();
+            let idle_agents = self.with_free_resources.iter();
             self.visited
                 .extend(idle_agents.map(|index| (0, slot(index), dirty.contains(index))));
         } else {
@@ -412,7 +412,7 @@ impl HierarchicalAllocator {
             }
             word &= !agent.rejected_by.word(index);
             if !all_roles {
-                word &= self.awake.word(index);
+                word &= self.dirty_roles.word(index);
             }
             if gpus {
                 word &= self.gpus.word(index);
@@ -496,7 +496,7 @@ impl HierarchicalAllocator {
                 agent.remote = remote;
             }
         }
-        self.dirty.extend(&self.idle);
+        self.dirty.extend(&self.with_free_resources);
     }
 
     /// Adds an agent, or updates its total (including reservations), attributes or domain.
@@ -623,7 +623,7 @@ impl HierarchicalAllocator {
         let compiled = FrameworkRole::new(preferences, &mut self.kinds);
         match insert_at(&mut self.framework_roles, index, compiled) {
             None => self.roles.insert(framework_role, &role),
-            Some(_) => self.awake.insert(index),
+            Some(_) => self.dirty_roles.insert(index),
         }
         self.demand_changed = true;
         self.evaluate_constraints(framework_role);
@@ -642,7 +642,7 @@ impl HierarchicalAllocator {
             &mut self.gpus,
             &mut self.regions,
             &mut self.with_minimum,
-            &mut self.awake,
+            &mut self.dirty_roles,
         ];
         for set in preferences
             .into_iter()
@@ -656,7 +656,7 @@ impl HierarchicalAllocator {
     pub fn set_framework_role_active(&mut self, framework_role: FrameworkRoleSlot, active: bool) {
         if self.roles.set_active(framework_role, active) {
             self.active.set(framework_role.index(), active);
-            self.awake.set(framework_role.index(), active);
+            self.dirty_roles.set(framework_role.index(), active);
             self.demand_changed |= active;
         }
     }
@@ -694,7 +694,7 @@ impl HierarchicalAllocator {
     ) -> Option<Resources> {
         let held = held.map(|holder| (holder, resources));
         self.simulate_free(agent, held.as_slice(), resources.clone(), |allocator| {
-            allocator.verdict(framework_role, agent).ok()
+            allocator.check_eligibility(framework_role, agent).ok()
         })
     }
 
@@ -732,7 +732,7 @@ impl HierarchicalAllocator {
         let quota = quota.map(|quota| {
             let mut guarantees = ResourceVector::default();
             for (name, amount) in &quota.guarantees {
-                guarantees.raise(self.kinds.intern(name), amount.thousandths());
+                guarantees.increase(self.kinds.intern(name), amount.thousandths());
             }
             let limits = quota.limits.iter();
             let limits = limits.map(|(name, amount)| (self.kinds.intern(name), amount.thousandths()));
@@ -776,7 +776,7 @@ impl HierarchicalAllocator {
             }
         }
         if !agents.is_empty() {
-            self.awake.insert(framework_role.index());
+            self.dirty_roles.insert(framework_role.index());
             self.demand_changed = true;
         }
     }
@@ -808,7 +808,7 @@ impl HierarchicalAllocator {
             self.visited = visited;
             self.visited.clear();
         }
-        self.awake.clear();
+        self.dirty_roles.clear();
         if self.withheld {
             for kind in 0..self.kinds.len() {
                 *self.surplus_when_withheld.at(kind) = self.surplus(kind);
@@ -821,7 +821,7 @@ impl HierarchicalAllocator {
     }
 
     /// Returns true if the agent is active and matches the framework role's preferences.
-    pub fn is_open(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
+    pub fn is_agent_eligible(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
         self.find_eligible(framework_role, agent).is_some()
     }
 
@@ -838,12 +838,12 @@ impl HierarchicalAllocator {
         let (mut available, mut lent) = (ResourceVector::default(), ResourceVector::default());
         for (index, agent) in self.agents.iter().enumerate() {
             let slot = AgentSlot::from_index(index as u32);
-            let idle = agent
+            let has_free = agent
                 .as_ref()
                 .is_some_and(|agent| agent.active && !agent.free.is_empty());
-            if idle != self.idle.contains(index) {
+            if has_free != self.with_free_resources.contains(index) {
                 return Err(format!(
-                    "the idle set disagrees with {slot:?}, for which idle is {idle}"
+                    "the idle set disagrees with {slot:?}, for which idle is {has_free}"
                 ));
             }
             let Some(agent) = agent else { continue };
@@ -900,7 +900,7 @@ impl HierarchicalAllocator {
     fn to_quantities(&self, amounts: &ResourceVector) -> Quantities {
         let mut to_quantities = Quantities::default();
         for (kind, amount) in amounts.iter() {
-            to_quantities.raise(self.kinds.name(kind), amount);
+            to_quantities.increase(self.kinds.name(kind), amount);
         }
         to_quantities
     }

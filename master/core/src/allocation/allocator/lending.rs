@@ -1,8 +1,8 @@
 //! Allocator queries for revocable resources: what can be lent, to whom, and who would preempt it. A *framework role*
 //! is one framework in one of its roles, the recipient of offers.
 //!
-//! Like the contention checks, these are dry runs: lent resources are counted as free, framework roles are chosen, and
-//! the state is restored.
+//! The queries are dry runs: they count lent resources as free, choose framework roles as an allocation would, and then
+//! restore the allocator's state.
 
 use proffer_proto::resources::{Entry, Resources};
 use proffer_proto::roles::is_below;
@@ -26,15 +26,16 @@ impl HierarchicalAllocator {
         (0..self.active.words()).any(|index| self.active.word(index) & self.borrowers.word(index) != 0)
     }
 
-    /// Returns the headroom of a resource kind that is not yet lent.
+    /// Returns the part of a resource kind's headroom that is not lent yet. The *headroom* is the amount that is kept
+    /// free for unmet quota guarantees.
     fn unlent_headroom(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
         required.saturating_sub(self.lent.get(kind))
     }
 
-    /// Returns the agent's free resources that are set aside but unwanted: reservations and guarantee headroom. A
-    /// framework role counts as wanting them if its filter on the agent expires before `until`, or if it is in
-    /// `returning`.
+    /// Returns the agent's free resources that may be lent: reservations and headroom that their owners do not want
+    /// now. An owner is assumed to want its resources if its offer filter on the agent expires before `until`, or if it
+    /// is in `returning`, the recently disconnected framework roles.
     pub fn lendable(&self, slot: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Resources::new();
@@ -65,7 +66,7 @@ impl HierarchicalAllocator {
             let kind = self.kinds.find(entry.name()).filter(|_| !wanted && is_plain(entry));
             let Some(kind) = kind else { return Some(0) };
             let remaining = self.unlent_headroom(kind).saturating_sub(used.get(kind));
-            used.raise(kind, entry.thousandths().min(remaining));
+            used.increase(kind, entry.thousandths().min(remaining));
             Some(remaining)
         })
     }
@@ -83,8 +84,9 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// Returns the grants, in order, that would be made on the agent if its lent resources were free.
-    pub fn reclaim(&mut self, slot: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
+    /// Returns the grants that the allocator would make on the agent, in order, if the agent's lent resources were
+    /// free.
+    pub fn simulate_reclaim(&mut self, slot: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
         let Some(agent) = self.agent(slot).filter(|agent| agent.active) else {
             return Vec::new();
         };

@@ -74,7 +74,8 @@ pub struct Decision {
     pub framework_role: FrameworkRoleSlot,
     /// The resources, without an allocation role.
     pub resources: Resources,
-    /// True if this used up the priority `Once`, because another framework role would have taken some of the resources.
+    /// True if the recipient had the priority `Once` and lost it with this decision, because another framework role
+    /// would have taken some of the resources.
     pub consumed_priority: bool,
 }
 

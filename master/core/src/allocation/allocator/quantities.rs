@@ -24,11 +24,11 @@ impl Quantities {
 
     pub fn add(&mut self, resources: &Resources) {
         for entry in resources {
-            self.raise(entry.name(), entry.thousandths());
+            self.increase(entry.name(), entry.thousandths());
         }
     }
 
-    pub(super) fn raise(&mut self, name: &str, delta: u64) {
+    pub(super) fn increase(&mut self, name: &str, delta: u64) {
         if delta == 0 {
             return;
         }
@@ -44,7 +44,7 @@ impl Quantities {
     pub fn plus(&self, other: &Self) -> Self {
         let mut sum = self.clone();
         for (name, amount) in other.iter() {
-            sum.raise(name, amount);
+            sum.increase(name, amount);
         }
         sum
     }

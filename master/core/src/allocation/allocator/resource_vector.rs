@@ -61,7 +61,7 @@ impl ResourceKinds {
         let mut sum = ResourceVector::default();
         for entry in resources {
             if predicate(entry) {
-                sum.raise(self.intern(entry.name()), entry.thousandths());
+                sum.increase(self.intern(entry.name()), entry.thousandths());
             }
         }
         sum
@@ -72,9 +72,9 @@ impl ResourceKinds {
         let mut sums = (ResourceVector::default(), ResourceVector::default());
         for entry in resources {
             let (kind, amount) = (self.intern(entry.name()), entry.thousandths());
-            sums.0.raise(kind, amount);
+            sums.0.increase(kind, amount);
             if is_plain(entry) {
-                sums.1.raise(kind, amount);
+                sums.1.increase(kind, amount);
             }
         }
         sums
@@ -120,12 +120,12 @@ impl ResourceVector {
         &mut self.overflow[kind]
     }
 
-    pub(super) fn raise(&mut self, kind: usize, delta: u64) {
+    pub(super) fn increase(&mut self, kind: usize, delta: u64) {
         let amount = self.at(kind);
         *amount = amount.saturating_add(delta);
     }
 
-    pub(super) fn lower(&mut self, kind: usize, delta: u64) {
+    pub(super) fn decrease(&mut self, kind: usize, delta: u64) {
         let amount = self.at(kind);
         *amount = amount.saturating_sub(delta);
     }
@@ -137,7 +137,7 @@ impl ResourceVector {
             self.inline[kind] = self.inline[kind].saturating_add(other.inline[kind]);
         }
         for (kind, other) in other.overflow.iter().enumerate().filter(|(_, other)| **other > 0) {
-            self.raise(kind + INLINE_KINDS, *other);
+            self.increase(kind + INLINE_KINDS, *other);
         }
     }
 

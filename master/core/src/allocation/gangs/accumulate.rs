@@ -1,17 +1,18 @@
 //! Accumulates resources for gang members incrementally, to prevent starvation.
 //!
-//! If smaller tasks keep starting and finishing, room for a whole member is never free at once. So each unplaced member
-//! picks one agent, and holds the resources it needs there as they become free. A gang never holds more than its
-//! members need, and an agent never accumulates for more members than it could run. A member that is placed elsewhere
-//! releases its partial resources.
+//! If smaller tasks keep starting and finishing, the resources for a whole gang member are never free at once. So each
+//! unplaced member picks one agent, and holds the resources that it needs on that agent as they become free. A gang
+//! never holds more than its members need, and an agent never accumulates for more members than it could run. A member
+//! that is placed on another agent releases what it has accumulated.
 
 use proffer_proto::resources::Resources;
 
 use super::Member;
 use super::placement::Remaining;
 
-/// Assigns the agent's remaining resources to the members that accumulate there, then to those that have no agent yet.
-/// `capacity` is the agent's total that the gang may use.
+/// Assigns the agent's remaining resources first to the members that already accumulate on this agent, and then, if
+/// `may_grow` is set, to the members that have no agent yet. `capacity` is the part of the agent's total resources that
+/// the gang may use.
 pub(super) fn accumulate(members: &mut [Member], remaining: &mut Remaining, capacity: &Resources, may_grow: bool) {
     let placements = members.iter().filter_map(|member| member.placement.as_ref());
     let local = placements.filter(|placement| placement.agent == remaining.agent);

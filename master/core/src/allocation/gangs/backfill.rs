@@ -46,7 +46,7 @@ pub(super) fn lent_resources(allocation: &Allocation, agent: AgentSlot) -> Resou
         .sum();
     let tasks = allocation.tasks_on(agent);
     let used: Resources = tasks
-        .filter(|task| task.backfill.is_some() && task.held)
+        .filter(|task| task.backfill.is_some() && task.holds_resources)
         .map(|task| &task.resources)
         .sum();
     offered + &used
@@ -151,7 +151,7 @@ fn lend_on(
         if let Some(offer) = allocation.offers.get_mut(&number) {
             offer.backfill = Some(backfill);
             // No other framework can wait for a gang's resources.
-            offer.patient_until = None;
+            offer.rescindable_after = None;
         }
         let offer = &allocation.offers[&number];
         let (framework, offer) = (offer.framework, offers::to_wire(allocation, number, offer));
@@ -201,7 +201,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
             Some((
                 allocation.tasks[slot]
                     .backfill
-                    .filter(|_| allocation.tasks[slot].held)?,
+                    .filter(|_| allocation.tasks[slot].holds_resources)?,
                 slot,
             ))
         })

@@ -14,7 +14,7 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Launches the members whose resources are held, and drops the others.
+/// Launches the members whose resources the gang holds, and reports the other members as dropped.
 pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let Some(gang) = dequeue(allocation, step, number) else {
         return;

@@ -6,12 +6,12 @@
 //! waiting --deadline; a member is killed; the framework leaves--> (cancelled: none is launched, each gets an update)
 //! ```
 //!
-//! *Launched* means that all members become tasks in one step, and the driver gets the messages for all agents
-//! together. From then on they are ordinary tasks, which can fail, for example if an agent is lost before its message
-//! arrives. With `together`, such a failure kills the other members.
+//! *Launched* means that all members become tasks in one step, and the messages to their agents are sent together. From
+//! then on they are ordinary tasks, which can fail, for example if an agent is lost before its message arrives. If the
+//! gang has the option `together`, such a failure kills the other members.
 //!
-//! While a gang waits, the resources for its members are *held*: they are not offered, and they count towards the
-//! gang's role. Freed resources go to gangs first, oldest first, so two gangs cannot deadlock by holding half each.
+//! While a gang waits, the resources for its members are *held* (parked): they are not offered, and they count towards
+//! the gang's role. Freed resources go to gangs first, oldest first, so two gangs cannot deadlock by holding half each.
 //! Meanwhile, held resources are lent to short tasks: see [`backfill`].
 //!
 //! Gangs are not in the registry, so a failover loses them. Reconciliation shows the framework that the members are not
@@ -36,7 +36,7 @@ use proffer_proto::v1;
 pub(crate) use backfill::{BackfillLease, check_backfill_task};
 pub(crate) use cancel::{cancel_for_framework, cancel_unplaced, kill_member, leave_roles};
 pub(crate) use placement::leave_agent;
-pub(crate) use schedule::{request_full_scan, review};
+pub(crate) use schedule::{request_full_scan, schedule_gangs};
 pub(crate) use startup::{forget_framework, task_state_changed};
 pub(crate) use status::{holders, status};
 pub(crate) use submit::{GangSubmission, submit};
@@ -118,7 +118,7 @@ pub(crate) struct Placement {
 
 impl Gangs {
     /// Records that an agent's free resources changed.
-    pub(crate) fn touch(&mut self, agent: AgentSlot) {
+    pub(crate) fn mark_changed(&mut self, agent: AgentSlot) {
         if !self.placing && !self.waiting.is_empty() {
             self.changed.insert(agent);
         }

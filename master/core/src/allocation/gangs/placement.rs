@@ -1,8 +1,9 @@
 //! Places gang members, one agent at a time.
 //!
-//! All gangs release their resources on the agent and then reacquire them, oldest first. Each gang keeps its placements
-//! while there is room, and then places more members. So an older gang takes resources from a younger one. A placement
-//! may use resources that are lent to backfill; it is not held until they return.
+//! To place members on an agent, all gangs release what they hold on that agent, and then reacquire it, oldest gang
+//! first. Each gang keeps its existing placements while there is room, and then places more members. So an older gang
+//! can take resources from a younger one. A placement may use resources that are lent to backfill tasks. It counts as
+//! held only once those resources have returned.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +25,8 @@ pub(super) fn occupied_agents(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     agents
 }
 
-/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_occupied` must be true if a
-/// gang may have a placement there.
+/// Redistributes an agent's resources among the waiting gangs. Returns true if a gang lost a placement. `is_occupied`
+/// must be true if any gang may have a placement on the agent.
 pub(super) fn place_on_agent(allocation: &mut Allocation, agent: AgentSlot, is_occupied: bool, now: Timestamp) -> bool {
     let is_full = allocation.allocator.free(agent).is_none_or(Resources::is_empty);
     let mut backfill_lent = backfill::lent_resources(allocation, agent);
@@ -86,7 +87,8 @@ impl Remaining {
     }
 }
 
-/// Places a gang on an agent, using free resources first and lent ones second.
+/// Places a gang's members on an agent, using free resources first and `backfill_lent` second. New members are placed
+/// only if `may_grow` is set. Returns true if the gang lost a placement.
 pub(super) fn place_gang(
     allocation: &mut Allocation,
     number: GangNumber,
@@ -104,7 +106,7 @@ pub(super) fn place_gang(
         return false;
     }
     // An agent that cannot be offered gets no placements, even on lent resources.
-    let is_eligible = allocation.allocator.is_open(gang.framework_role, agent);
+    let is_eligible = allocation.allocator.is_agent_eligible(gang.framework_role, agent);
     let available = allocation.allocator.usable_part(gang.framework_role, agent, &free);
     let is_quota_limited = available != free.available_to(&allocation.base.framework_roles[gang.framework_role].role);
     let mut remaining = Remaining {

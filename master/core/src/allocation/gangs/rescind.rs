@@ -22,7 +22,8 @@ pub(super) fn rescind_blocking_offers(allocation: &mut Allocation, step: &mut St
     }
 }
 
-/// Rescinds offers for one gang, on at most `missing` agents.
+/// Rescinds the offers that block one gang, on at most `missing` agents: one agent for each member that the gang still
+/// needs.
 fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, mut missing: usize) {
     for agent in allocation.agents.keys() {
         if missing == 0 {
@@ -51,7 +52,7 @@ fn stale_offers(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> V
 /// Returns true if rescinding these offers would make room for an unplaced member.
 fn would_fit(allocation: &Allocation, number: GangNumber, agent: AgentSlot, offers: &[OfferNumber]) -> bool {
     let gang = &allocation.gangs.waiting[&number];
-    if !allocation.allocator.is_open(gang.framework_role, agent) {
+    if !allocation.allocator.is_agent_eligible(gang.framework_role, agent) {
         return false;
     }
     let offered: Resources = offers.iter().map(|number| &allocation.offers[number].resources).sum();

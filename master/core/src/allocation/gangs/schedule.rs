@@ -16,7 +16,7 @@ const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const ROUNDS_MAX: usize = 4;
 
 /// Gives freed resources to the gangs, launches those that are ready, and backfills the rest.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
+pub(crate) fn schedule_gangs(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.gangs.waiting.is_empty() {
         allocation.gangs.changed.clear();
         allocation.gangs.full_scan = false;
@@ -77,7 +77,8 @@ fn scan(allocation: &mut Allocation, step: &Step<'_>, agents: &[AgentSlot], full
     allocation.gangs.full_scan |= lost_placement;
 }
 
-/// Returns true if the gang may not hold resources at present.
+/// Returns true if the gang's framework is in a cooldown, so that the gang may launch but may not hold resources while
+/// it waits.
 pub(super) fn in_cooldown(allocation: &Allocation, number: GangNumber, now: Timestamp) -> bool {
     let gang = allocation.gangs.waiting.get(&number);
     let until = gang.and_then(|gang| allocation.gangs.cooldowns.get(&gang.framework));

@@ -37,7 +37,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         filter_duration,
         ..
     } = submission;
-    let accepted = offers::take_answered(allocation, step, &offers);
+    let accepted = offers::consume_accepted(allocation, step, &offers);
     let members = sort_members(allocation, submission.members);
     let number = allocation.gangs.insert(Gang {
         id: submission.id,

@@ -64,7 +64,7 @@ pub(crate) fn for_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) 
             }
         }
         for task in agent.tasks.iter().map(|task| &allocation.tasks[*task]) {
-            if task.held {
+            if task.holds_resources {
                 sums.allocated(&allocation.framework_roles[task.framework_role].role, &task.resources);
             }
         }

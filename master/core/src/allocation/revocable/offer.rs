@@ -68,8 +68,8 @@ fn recently_disconnected(allocation: &Allocation, step: &Step<'_>) -> Vec<Framew
     let disconnected = frameworks.filter(|framework| {
         let disconnected_at = match framework.phase {
             Phase::Connected(_) => return false,
-            Phase::Away { recovered: true } => allocation.elected,
-            Phase::Away { recovered: false } => framework.disconnected_at,
+            Phase::Disconnected { recovered: true } => allocation.elected,
+            Phase::Disconnected { recovered: false } => framework.disconnected_at,
         };
         !framework.removing && step.now < disconnected_at.plus(step.config.idle_after)
     });

@@ -54,7 +54,9 @@ impl Preemption {
         let holds_resources = |slot: TaskSlot, (framework, id): &(v1::FrameworkId, v1::TaskId)| {
             let task = allocation.tasks.get(slot);
             task.is_some_and(|task| {
-                task.held && task.record.id() == *id && allocation.frameworks[task.framework].id == *framework
+                task.holds_resources
+                    && task.record.id() == *id
+                    && allocation.frameworks[task.framework].id == *framework
             })
         };
         tasks
@@ -181,7 +183,7 @@ fn find_preemptors(
     if backing.is_empty() {
         return Vec::new();
     }
-    let grants = allocation.allocator.reclaim(agent, &backing);
+    let grants = allocation.allocator.simulate_reclaim(agent, &backing);
     let mut free = allocation.allocator.free(agent).cloned().unwrap_or_default();
     let mut promised = Vec::new();
     for (framework_role, resources) in grants {
@@ -272,7 +274,7 @@ fn start(
         .tasks
         .iter()
         .map(|slot| (*slot, &allocation.tasks[*slot]));
-    let tasks = tasks.filter(|(_, task)| task.held);
+    let tasks = tasks.filter(|(_, task)| task.holds_resources);
     let mut tasks: Vec<(f64, TaskSlot, &Task)> = tasks.map(|(slot, task)| (start_time(task), slot, task)).collect();
     tasks.sort_by(|(a, ..), (b, ..)| b.total_cmp(a));
     let mut victims = BTreeMap::new();

@@ -30,7 +30,7 @@ pub(crate) struct Loans {
 /// Returns the revocable resources that tasks hold on an agent.
 pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
     let tasks = allocation.tasks_on(agent);
-    let held = tasks.filter(|task| task.held);
+    let held = tasks.filter(|task| task.holds_resources);
     let lent = held.map(|task| (task.framework_role, task.resources.revocable()));
     Loans {
         borrowers: lent.filter(|(_, resources)| !resources.is_empty()).collect(),
@@ -60,7 +60,7 @@ pub(crate) fn status(allocation: &Allocation) -> GetLoans {
 
 fn agent_status(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loans::Agent {
     let tasks = agent.tasks.iter().map(|task| &allocation.tasks[*task]);
-    let task_loans = tasks.filter(|task| task.held).map(|task| get_loans::Loan {
+    let task_loans = tasks.filter(|task| task.holds_resources).map(|task| get_loans::Loan {
         task_id: Some(task.record.id()),
         ..loan(allocation, task.framework_role, &task.resources)
     });

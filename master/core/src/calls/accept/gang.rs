@@ -22,7 +22,7 @@ use crate::state::step::Step;
 const MEMBERS_MAX: usize = 10_000;
 const WAITING_MAX: usize = 64;
 
-/// Handles an ACCEPT whose gang has been taken out of `call`. `redeemed` are the offers created from optimistic copies.
+/// Handles an ACCEPT whose gang has been taken out of `call`. `converted_offers` are the offers created from optimistic copies.
 pub(super) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -30,7 +30,7 @@ pub(super) fn accept(
     request: RequestId,
     call: &Accept,
     gang: &accept::Gang,
-    redeemed: Vec<OfferNumber>,
+    converted_offers: Vec<OfferNumber>,
 ) {
     match check(leader, step, framework, call, gang) {
         Ok(submission) => {
@@ -38,7 +38,7 @@ pub(super) fn accept(
             gangs::submit(leader, step, submission);
         }
         Err(rejection) => {
-            offers::release_all(leader, redeemed);
+            offers::release_all(leader, converted_offers);
             let rejection = rejection.within("accept");
             step.effects.answer(request, Answer::Rejected(rejection));
         }

@@ -57,9 +57,9 @@ pub(crate) fn accept(
     if let Err(rejection) = size_limits::check_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    let redeemed = optimistic::redeem(leader, step, slot, &mut call);
+    let converted_offers = optimistic::convert_copies(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
-        return gang::accept(leader, step, slot, request, &call, &gang, redeemed);
+        return gang::accept(leader, step, slot, request, &call, &gang, converted_offers);
     }
     if leader.frameworks[slot].uses_mesos_api() {
         drop_malformed(leader, step, slot, &mut call.operations);
@@ -67,12 +67,12 @@ pub(crate) fn accept(
     let checked = match check(leader, slot, &call) {
         Ok(checked) => checked,
         Err(error) => {
-            offers::release_all(leader, redeemed);
+            offers::release_all(leader, converted_offers);
             return step.effects.answer(request, error.within("accept").into());
         }
     };
     step.effects.answer(request, Answer::Accepted);
-    let accepted = offers::take_answered(leader, step, &checked.offers);
+    let accepted = offers::consume_accepted(leader, step, &checked.offers);
     if let Some(stale) = checked.stale {
         let conflict = optimistic::has_lost(leader, slot, &call.offer_ids);
         let (reason, stale) = if conflict {

@@ -36,7 +36,7 @@ const SHA256_BYTES: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct AdminQueue {
     /// True while a change is pending. Further calls wait in `queue`.
-    in_flight: bool,
+    change_pending: bool,
     queue: VecDeque<(RequestId, Caller, wire::Call)>,
 }
 
@@ -84,14 +84,14 @@ pub(crate) fn call(
     if let Err(reason) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
-    if leader.access.admin_queue.in_flight {
+    if leader.access.admin_queue.change_pending {
         let admin_queue = &mut leader.access.admin_queue;
         return admin_queue.queue.push_back((request, caller.clone(), call));
     }
     match plan_change(leader, step, body) {
         Ok(Outcome::Answer(body)) => respond(step, request, body),
         Ok(Outcome::Change(change, answer)) => {
-            leader.access.admin_queue.in_flight = true;
+            leader.access.admin_queue.change_pending = true;
             let event = match &*change {
                 Body::SetAccess(set) => {
                     let kind = if set.access.closed() {
@@ -134,8 +134,8 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, reques
 }
 
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
-    leader.access.admin_queue.in_flight = false;
-    while !leader.access.admin_queue.in_flight
+    leader.access.admin_queue.change_pending = false;
+    while !leader.access.admin_queue.change_pending
         && let Some((request, caller, waiting)) = leader.access.admin_queue.queue.pop_front()
     {
         call(leader, step, request, &caller, waiting);

@@ -84,7 +84,7 @@ pub(crate) fn propose_conversions(
     mut pending_accept: Box<PendingAccept>,
 ) -> Option<Box<PendingAccept>> {
     let slot = pending_accept.launcher.agent;
-    if leader.agents[slot].in_flight {
+    if leader.agents[slot].change_pending {
         let operations = pending_accept.ids();
         let parked = park(leader, &pending_accept, operations);
         let continuation = Continuation::Accept(parked, pending_accept);
@@ -226,7 +226,7 @@ fn update_volumes(volumes: &mut BTreeSet<(String, String)>, conversion: &Convers
 
 /// Applies a committed layout, and continues the waiting call.
 pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, pending: PendingConversion) {
-    leader.agents[slot].in_flight = false;
+    leader.agents[slot].change_pending = false;
     match pending {
         PendingConversion::Accept {
             parked,
@@ -250,7 +250,7 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: 
             step.effects.answer(request, Answer::Accepted);
         }
     }
-    if !leader.agents[slot].in_flight {
+    if !leader.agents[slot].change_pending {
         agents::run_deferred(leader, step, slot);
     }
 }

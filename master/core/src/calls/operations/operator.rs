@@ -112,7 +112,7 @@ impl OperatorOperation {
             let message = format!("agent {agent} is disconnected");
             return step.effects.answer(self.request, Answer::Refused(message));
         }
-        if state.in_flight {
+        if state.change_pending {
             let continuation = Continuation::Convert(Box::new(self));
             return leader.agent_queues.push(slot, Deferred::Continue(continuation));
         }

@@ -38,7 +38,7 @@ const LEVEL: u32 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct RoleUpdates {
     /// True while an update is pending. Further ones wait in `queue`.
-    in_flight: bool,
+    change_pending: bool,
     queue: VecDeque<(RoleUpdate, RequestId)>,
 }
 
@@ -60,12 +60,12 @@ pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: Role
     if let Err(reason) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
-    if leader.roles.in_flight {
+    if leader.roles.change_pending {
         return leader.roles.queue.push_back((change, request));
     }
     match plan_change(leader, step, change) {
         Ok(Some(body)) => {
-            leader.roles.in_flight = true;
+            leader.roles.change_pending = true;
             let roles = affected_roles(&body);
             let kind = match body {
                 Body::SetWeights(_) => "weight-set",
@@ -153,8 +153,8 @@ pub(crate) fn on_committed(leader: &mut LeaderState, step: &mut Step<'_>, reques
 }
 
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
-    leader.roles.in_flight = false;
-    while !leader.roles.in_flight
+    leader.roles.change_pending = false;
+    while !leader.roles.change_pending
         && let Some((waiting, request)) = leader.roles.queue.pop_front()
     {
         update(leader, step, waiting, request);

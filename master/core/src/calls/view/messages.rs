@@ -124,7 +124,7 @@ fn build_framework(allocation: &Allocation, slot: FrameworkSlot, held: Resources
         framework_info: framework.info.clone(),
         active: connected && !framework.removing,
         connected,
-        recovered: framework.phase == framework::Phase::Away { recovered: true },
+        recovered: framework.phase == framework::Phase::Disconnected { recovered: true },
         registered_time: Some(framework.registered.to_wire()),
         reregistered_time: framework.reregistered.map(Timestamp::to_wire),
         offers: state

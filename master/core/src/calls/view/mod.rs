@@ -72,7 +72,7 @@ impl View {
         View {
             visibility: Visibility::everything(),
             allocation: Arc::new(leader.snapshot()),
-            registry: Arc::new(context.registry.image()),
+            registry: Arc::new(context.registry.snapshot()),
             access: context.registry.access.clone(),
             version: config.version.clone(),
             master_info: config.master_info.clone(),

@@ -64,7 +64,7 @@ impl RoleUsage {
 
 /// Sums the resources that tasks hold, with their allocation roles.
 pub(super) fn held_by<'a>(allocation: &Allocation, tasks: impl Iterator<Item = &'a Task>) -> Resources {
-    let tasks = tasks.filter(|task| task.held);
+    let tasks = tasks.filter(|task| task.holds_resources);
     sum_by_role(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
 }
 

@@ -58,7 +58,7 @@ impl TaskTotals {
                 agent_total.count(task);
                 let framework_role = task_totals.framework_roles.entry(task.framework_role).or_default();
                 framework_role.count(task);
-                if task.held {
+                if task.holds_resources {
                     framework_role.held += &task.resources;
                 }
             }

@@ -23,7 +23,7 @@ use crate::state::{scheduler_events, send};
 
 pub(super) fn start_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if cluster.agents[slot].phase != Phase::Recovered {
-        cluster.agents[slot].away_since = step.now;
+        cluster.agents[slot].disconnected_since = step.now;
     }
     timeout::schedule(cluster, step, slot);
 }
@@ -66,9 +66,9 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
     if link.unanswered >= step.config.ping_misses {
         detach(cluster, step, slot);
         registration::close(cluster, step, connection);
-        cluster.timers.cancel(Timer::AgentAway(slot));
+        cluster.timers.cancel(Timer::AgentTimeout(slot));
         let agent = &mut cluster.agents[slot];
-        (agent.away_since, agent.absence_recorded) = (step.now.minus(step.config.agent_timeout), true);
+        (agent.disconnected_since, agent.disconnection_recorded) = (step.now.minus(step.config.agent_timeout), true);
         check_timeout(cluster, step, slot);
         return;
     }
@@ -99,11 +99,11 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
         return;
     }
     let agent = &mut cluster.agents[slot];
-    if agent.in_flight {
-        cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
+    if agent.change_pending {
+        cluster.timers.set(Timer::AgentTimeout(slot), step.now.plus(RETRY));
         return;
     }
-    agent.in_flight = true;
+    agent.change_pending = true;
     let change = wire::MarkUnreachable {
         agent_id: agent.id.clone(),
         at_ms: step.now.as_millis_i64(),
@@ -125,9 +125,9 @@ pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, 
         .get(&agent.id)
         .and_then(|stored| stored.unreachable_ms);
     let since = since.map_or(step.now, Timestamp::from_millis_i64);
-    (agent.phase, agent.absence_recorded) = (Phase::Unreachable { since }, false);
+    (agent.phase, agent.disconnection_recorded) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();
-    cluster.timers.cancel(Timer::AgentAway(slot));
+    cluster.timers.cancel(Timer::AgentTimeout(slot));
     tasks::mark_unreachable(cluster, step, slot, since);
     orphans::remove_all(cluster, slot);
     executors::remove_all(cluster, slot);

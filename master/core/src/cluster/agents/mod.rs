@@ -81,7 +81,7 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
         allocation::deactivate_agent(cluster, step, slot);
     } else {
         allocation::reactivate_agent(cluster, slot);
-        cluster.gangs.touch(slot);
+        cluster.gangs.mark_changed(slot);
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn resize(
     resources: Vec<v1::Resource>,
 ) {
     let agent = &mut cluster.agents[slot];
-    if agent.in_flight {
+    if agent.change_pending {
         cluster.agent_queues.push(slot, Deferred::Resize(connection, resources));
         return;
     }
@@ -107,7 +107,7 @@ pub(crate) fn resize(
         registration::reject(cluster, step, connection, message, false);
         return;
     }
-    agent.in_flight = true;
+    agent.change_pending = true;
     let change = wire::UpdateAgent {
         agent: v1::AgentInfo {
             resources,
@@ -143,7 +143,7 @@ pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, sl
     match cluster.agents[slot].phase {
         Phase::Attached(_) => allocation::reactivate_agent(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
-            cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
+            cluster.timers.set(Timer::AgentTimeout(slot), step.now.plus(RETRY));
         }
         Phase::Unreachable { .. } => {}
     }
@@ -152,8 +152,8 @@ pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, sl
 
 /// Runs the deferred work of an agent once it has no pending registry change.
 pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    cluster.agents[slot].in_flight = false;
-    while cluster.agents.get(slot).is_some_and(|agent| !agent.in_flight) {
+    cluster.agents[slot].change_pending = false;
+    while cluster.agents.get(slot).is_some_and(|agent| !agent.change_pending) {
         let Some(deferred) = cluster.agent_queues.pop(slot) else {
             return;
         };
@@ -170,7 +170,7 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
             Deferred::RemoveOperation(uuid) => operation_status::propose_removal(cluster, step, slot, uuid),
             Deferred::Continue(continuation) => {
                 // Keep the order: the agent stays blocked until the calls layer has run the continuation.
-                agent.in_flight = true;
+                agent.change_pending = true;
                 cluster.ready_continuations.push_back((id, continuation));
             }
         }

@@ -212,7 +212,7 @@ pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registrati
 }
 
 fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
-    if cluster.agents[slot].in_flight {
+    if cluster.agents[slot].change_pending {
         let queues = &mut cluster.agent_queues;
         let superseded = queues.remove_first(slot, |deferred| matches!(deferred, Deferred::Register(_)));
         queues.push(slot, Deferred::Register(registration));
@@ -242,7 +242,7 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
     } else {
         return attach(cluster, step, slot, *registration);
     };
-    agent.in_flight = true;
+    agent.change_pending = true;
     propose(cluster, step, change, Proposal::Reregister(slot, registration));
 }
 
@@ -254,7 +254,7 @@ pub(crate) fn resume_reregistration(
     registration: Registration,
 ) {
     let agent = &mut cluster.agents[slot];
-    agent.in_flight = false;
+    agent.change_pending = false;
     if let Some(stored) = step.registry.agents.get(&agent.id) {
         agent.info = SharedAgentInfo::from(stored.clone());
         if stored.unreachable_ms.is_none() && agent.unreachable_since().is_some() {
@@ -267,7 +267,7 @@ pub(crate) fn resume_reregistration(
     } else {
         disconnection::start_timeout(cluster, step, slot);
     }
-    if !cluster.agents[slot].in_flight {
+    if !cluster.agents[slot].change_pending {
         super::run_deferred(cluster, step, slot);
     }
 }

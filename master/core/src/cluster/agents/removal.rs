@@ -35,11 +35,11 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
         }
     };
     let agent = &mut cluster.agents[slot];
-    if agent.in_flight {
+    if agent.change_pending {
         cluster.agent_queues.push(slot, Deferred::MarkGone(request));
         return;
     }
-    agent.in_flight = true;
+    agent.change_pending = true;
     let is_down = maintenance::is_down(&step.registry.maintenance, &agent.info.hostname, &agent.address);
     let change = wire::MarkGone {
         agent_id: agent.id.clone(),
@@ -70,7 +70,7 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
 
 /// Handles an attached agent's graceful shutdown.
 pub(crate) fn unregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, connection: ConnectionId) {
-    if cluster.agents[slot].in_flight {
+    if cluster.agents[slot].change_pending {
         cluster.agent_queues.push(slot, Deferred::Unregister(connection));
     } else if cluster.agents[slot].connection() == Some(connection) {
         propose_removal(cluster, step, slot);
@@ -79,7 +79,7 @@ pub(crate) fn unregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
 
 pub(super) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
-    agent.in_flight = true;
+    agent.change_pending = true;
     let change = wire::RemoveAgent {
         agent_id: agent.id.clone(),
     };
@@ -112,7 +112,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
         super::timeout::on_detached(cluster);
     }
     cluster.timers.cancel(Timer::Ping(slot));
-    cluster.timers.cancel(Timer::AgentAway(slot));
+    cluster.timers.cancel(Timer::AgentTimeout(slot));
     cluster.timers.cancel(Timer::Drain(slot));
     let queue = cluster.agent_queues.take(slot);
     let Some(agent) = allocation::remove_agent(cluster, slot) else {

@@ -61,17 +61,20 @@ pub(super) fn start_after_election(
     // An older record predates an outage of the masters, or comes from a wrong clock.
     let since = recorded.filter(|since| step.now.since(*since) < step.config.agent_reregister_timeout);
     let agent = &mut cluster.agents[slot];
-    agent.away_since = since.map_or(step.now, |since| since.min(step.now));
-    agent.absence_recorded = recorded.is_some();
+    agent.disconnected_since = since.map_or(step.now, |since| since.min(step.now));
+    agent.disconnection_recorded = recorded.is_some();
     schedule(cluster, step, slot);
 }
 
 /// Cancels the timeout of an agent that has attached.
 pub(super) fn on_attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    cluster.timers.cancel(Timer::AgentAway(slot));
+    cluster.timers.cancel(Timer::AgentTimeout(slot));
     let agent = &mut cluster.agents[slot];
-    if std::mem::take(&mut agent.absence_recorded) {
-        let message = format!("disconnected for {} s", step.now.since(agent.away_since).as_secs());
+    if std::mem::take(&mut agent.disconnection_recorded) {
+        let message = format!(
+            "disconnected for {} s",
+            step.now.since(agent.disconnected_since).as_secs()
+        );
         let event = event_recording::agent_event(cluster, step, slot, "agent-back", &message);
         proposals::record_event(cluster, step, event);
     }
@@ -98,21 +101,21 @@ pub(super) fn on_detached(cluster: &mut Cluster) {
 pub(super) fn schedule(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     let mut wake_at = deadline(cluster, step, agent);
-    if !agent.absence_recorded {
-        wake_at = wake_at.min(agent.away_since.plus(min_absence(step)));
+    if !agent.disconnection_recorded {
+        wake_at = wake_at.min(agent.disconnected_since.plus(min_absence(step)));
     }
-    cluster.timers.set(Timer::AgentAway(slot), wake_at);
+    cluster.timers.set(Timer::AgentTimeout(slot), wake_at);
 }
 
 /// Handles the timer. Returns true if the agent has timed out.
 pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) -> bool {
     let agent = &cluster.agents[slot];
     let is_expired = deadline(cluster, step, agent) <= step.now;
-    if agent.absence_recorded && is_expired {
+    if agent.disconnection_recorded && is_expired {
         return true;
     }
-    if !agent.absence_recorded && (is_expired || agent.away_since.plus(min_absence(step)) <= step.now) {
-        cluster.agents[slot].absence_recorded = true;
+    if !agent.disconnection_recorded && (is_expired || agent.disconnected_since.plus(min_absence(step)) <= step.now) {
+        cluster.agents[slot].disconnection_recorded = true;
         // Otherwise the event `agent-unreachable` follows in this step.
         if !is_expired {
             let event = event_recording::agent_event(cluster, step, slot, "agent-away", "");
@@ -126,13 +129,13 @@ pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
 fn deadline(cluster: &Cluster, step: &Step<'_>, agent: &Agent) -> Timestamp {
     let config = step.config;
     let deadline = if agent.phase == Phase::Recovered {
-        let elapsed = cluster.elected.since(agent.away_since);
+        let elapsed = cluster.elected.since(agent.disconnected_since);
         let remaining = |timeout: Duration| timeout.saturating_sub(elapsed).max(timeout.min(min_absence(step)));
         let latest = cluster.elected.plus(remaining(config.agent_reregister_timeout));
         let half_since = cluster.reregistration.half_since;
         half_since.map_or(latest, |since| latest.min(since.plus(remaining(config.agent_timeout))))
     } else {
-        agent.away_since.plus(config.agent_timeout)
+        agent.disconnected_since.plus(config.agent_timeout)
     };
     deadline.max(cluster.timeouts_resume_at)
 }

@@ -28,15 +28,15 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream
     cluster.streams.remove(&stream);
     let id = cluster.frameworks[slot].id.clone();
     cluster.changes.track(|| TrackedChange::FrameworkUpdated(id));
-    cluster.frameworks[slot].phase = Phase::Away { recovered: false };
+    cluster.frameworks[slot].phase = Phase::Disconnected { recovered: false };
     cluster.frameworks[slot].is_lagging = false;
     cluster.frameworks[slot].disconnected_at = step.now;
-    cluster.frameworks[slot].absence_recorded = true;
+    cluster.frameworks[slot].disconnection_recorded = true;
     cluster.replays.remove(&slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     allocation::deactivate_framework(cluster, step, slot);
     framework_roles::update_active(cluster, slot);
-    if !cluster.frameworks[slot].in_flight {
+    if !cluster.frameworks[slot].change_pending {
         start_timeout(cluster, step, slot);
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn start_after_election(cluster: &mut Cluster, step: &mut Step<'_>, s
 
 fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, deadline: Timestamp) {
     let framework = &mut cluster.frameworks[slot];
-    framework.in_flight = true;
+    framework.change_pending = true;
     let change = wire::FrameworkDisconnected {
         framework_id: framework.id.clone(),
         deadline_ms: deadline.as_millis_i64(),
@@ -84,7 +84,7 @@ fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
 /// Sets the timer for a committed failover deadline.
 pub(crate) fn on_deadline_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     if let Some(deadline) = stored_deadline(cluster, step, slot) {
-        cluster.timers.set(Timer::FrameworkAway(slot), deadline);
+        cluster.timers.set(Timer::FrameworkTimeout(slot), deadline);
     }
     super::run_deferred(cluster, step, slot);
 }
@@ -102,11 +102,11 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
     if framework.stream().is_some() {
         return;
     }
-    if framework.in_flight {
-        cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
+    if framework.change_pending {
+        cluster.timers.set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY));
         return;
     }
-    let recovered = framework.phase == Phase::Away { recovered: true };
+    let recovered = framework.phase == Phase::Disconnected { recovered: true };
     let deadline = stored_deadline(cluster, step, slot);
     if recovered && deadline.is_none_or(|deadline| deadline < cluster.elected) {
         // The deadline proposed at the election was dropped.
@@ -115,6 +115,6 @@ pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
     match deadline.map(|deadline| deadline.max(cluster.timeouts_resume_at)) {
         None => start_timeout(cluster, step, slot),
         Some(expires_at) if expires_at <= step.now => removal::remove(cluster, step, slot, Removal::Timeout),
-        Some(expires_at) => cluster.timers.set(Timer::FrameworkAway(slot), expires_at),
+        Some(expires_at) => cluster.timers.set(Timer::FrameworkTimeout(slot), expires_at),
     }
 }

@@ -1,8 +1,8 @@
 //! The life cycle of frameworks: subscription, failover, updates and removal.
 //!
 //! ```text
-//! (new) --SUBSCRIBE, PutFramework committed--> Connected <--SUBSCRIBE with the id-- Away (also after an election)
-//! Connected --stream ends, FrameworkDisconnected committed--> Away --deadline, RemoveFramework committed--> (completed)
+//! (new) --SUBSCRIBE, PutFramework committed--> Connected <--SUBSCRIBE with the id-- Disconnected (also after an election)
+//! Connected --stream ends, FrameworkDisconnected committed--> Disconnected --deadline, RemoveFramework committed--> (completed)
 //! any --teardown, RemoveFramework committed--> (completed)
 //! ```
 //!
@@ -67,7 +67,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     for (id, stored) in step.registry.frameworks.iter() {
         let registered = Timestamp::from_millis_i64(stored.registered_ms);
         let framework = Framework {
-            absence_recorded: stored.failover_deadline_ms.is_some(),
+            disconnection_recorded: stored.failover_deadline_ms.is_some(),
             ..Framework::new(id.clone(), stored.info.clone(), true, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
@@ -112,7 +112,7 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fra
     let Some(framework) = cluster.frameworks.get(slot) else {
         return;
     };
-    let is_disconnected = framework.stream().is_none() && !framework.in_flight;
+    let is_disconnected = framework.stream().is_none() && !framework.change_pending;
     if is_disconnected && failover::stored_deadline(cluster, step, slot).is_none() {
         // The scheduler disconnected while another change was pending.
         failover::start_timeout(cluster, step, slot);
@@ -120,11 +120,11 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fra
 }
 
 fn run_queue(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    cluster.frameworks[slot].in_flight = false;
+    cluster.frameworks[slot].change_pending = false;
     while cluster
         .frameworks
         .get(slot)
-        .is_some_and(|framework| !framework.in_flight)
+        .is_some_and(|framework| !framework.change_pending)
     {
         let Some(deferred) = cluster.framework_queues.pop(slot) else {
             return;
@@ -141,7 +141,7 @@ fn run_queue(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
 pub(crate) fn on_proposal_dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     cluster.frameworks[slot].removing = false;
     if cluster.frameworks[slot].stream().is_none() {
-        cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
+        cluster.timers.set(Timer::FrameworkTimeout(slot), step.now.plus(RETRY));
     }
     framework_roles::update_active(cluster, slot);
     run_queue(cluster, step, slot);

@@ -18,11 +18,11 @@ use crate::state::{scheduler_events, send};
 
 pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     let framework = &mut cluster.frameworks[slot];
-    if framework.in_flight {
+    if framework.change_pending {
         cluster.framework_queues.push(slot, Deferred::Remove(removal));
         return;
     }
-    framework.in_flight = true;
+    framework.change_pending = true;
     framework.removing = true;
     let change = wire::RemoveFramework {
         framework_id: framework.id.clone(),
@@ -64,7 +64,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
     tasks::orphan_all(cluster, slot);
     executors::detach_framework(cluster, slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
-    cluster.timers.cancel(Timer::FrameworkAway(slot));
+    cluster.timers.cancel(Timer::FrameworkTimeout(slot));
     cluster.timers.cancel(Timer::Workloads(slot));
     cluster.replays.remove(&slot);
     let queue = cluster.framework_queues.take(slot);

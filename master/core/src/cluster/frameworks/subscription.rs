@@ -122,7 +122,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
         Err(rejection) => return reject(cluster, step, &subscription, rejection),
     };
     let framework = &mut cluster.frameworks[slot];
-    if framework.in_flight {
+    if framework.change_pending {
         cluster.framework_queues.push(slot, Deferred::Subscribe(subscription));
         return;
     }
@@ -148,7 +148,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
     } else {
         return connect(cluster, step, slot, *subscription);
     };
-    framework.in_flight = true;
+    framework.change_pending = true;
     propose(cluster, step, change, Proposal::Resubscribe(slot, subscription));
 }
 
@@ -243,7 +243,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework.dialect = dialect;
     framework.caller = Some(caller);
     framework.is_lagging = false;
-    framework.absence_recorded = false;
+    framework.disconnection_recorded = false;
     // The new scheduler publishes its workloads again.
     framework.workloads = Arc::default();
     framework.takes_requests = false;
@@ -252,7 +252,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
         cluster.changes.track(|| TrackedChange::FrameworkUpdated(id.clone()));
     }
     let previous = cluster.streams.insert(stream, StreamState::Open(slot));
-    cluster.timers.cancel(Timer::FrameworkAway(slot));
+    cluster.timers.cancel(Timer::FrameworkTimeout(slot));
     let heartbeat_at = step.now.plus(step.config.heartbeat_interval);
     cluster.timers.set(Timer::Heartbeat(slot), heartbeat_at);
     step.effects.answer(request, Answer::Accepted);

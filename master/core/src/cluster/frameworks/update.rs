@@ -56,7 +56,7 @@ pub(crate) fn update(
 
 pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Box<Update>) {
     let framework = &mut cluster.frameworks[slot];
-    if framework.in_flight {
+    if framework.change_pending {
         cluster.framework_queues.push(slot, Deferred::Update(update));
         return;
     }
@@ -71,7 +71,7 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     if framework.info == update.info {
         return apply_update(cluster, step, slot, *update);
     }
-    framework.in_flight = true;
+    framework.change_pending = true;
     let change = subscription::put_framework(&update.info, step.now);
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }

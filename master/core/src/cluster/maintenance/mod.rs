@@ -29,7 +29,7 @@ use crate::state::step::Step;
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance {
     /// True while a change of the schedule is pending. Further requests wait in `queue`.
-    in_flight: bool,
+    change_pending: bool,
     queue: VecDeque<(MaintenanceRequest, RequestId)>,
 }
 

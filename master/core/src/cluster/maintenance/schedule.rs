@@ -36,13 +36,13 @@ pub(crate) fn handle_request(
     if let Err(reason) = feature_level::check(step, "scheduling maintenance") {
         return step.effects.answer(request, Answer::Refused(reason));
     }
-    if cluster.maintenance.in_flight {
+    if cluster.maintenance.change_pending {
         return cluster.maintenance.queue.push_back((update, request));
     }
     match apply_request(&step.registry.maintenance, update) {
         Ok(plan) if plan == step.registry.maintenance => step.effects.answer(request, Answer::Accepted),
         Ok(maintenance) => {
-            cluster.maintenance.in_flight = true;
+            cluster.maintenance.change_pending = true;
             let change = wire::SetMaintenance { maintenance };
             propose(
                 cluster,
@@ -178,8 +178,8 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, request: 
 }
 
 pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>) {
-    cluster.maintenance.in_flight = false;
-    while !cluster.maintenance.in_flight
+    cluster.maintenance.change_pending = false;
+    while !cluster.maintenance.change_pending
         && let Some((waiting, request)) = cluster.maintenance.queue.pop_front()
     {
         handle_request(cluster, step, waiting, request);

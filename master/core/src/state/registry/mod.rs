@@ -101,7 +101,7 @@ impl Registry {
     }
 
     /// Returns a cheap point-in-time copy.
-    pub(crate) fn image(&self) -> RegistrySnapshot {
+    pub(crate) fn snapshot(&self) -> RegistrySnapshot {
         RegistrySnapshot {
             agents: self.agents.clone(),
             frameworks: self.frameworks.clone(),

@@ -1,9 +1,10 @@
 //! The role tree: hierarchical weighted fair sharing, like the DRF sorter of Mesos. A *framework role* is one framework
 //! in one of its roles, the recipient of offers.
 //!
-//! Every node except the root has a rank among its siblings. Under DRF, the rank is the subtree's dominant share
-//! divided by its weight. Under strict priority, the weight is compared first. The leaves are framework roles. A role's
-//! own frameworks share one node beside its child roles.
+//! The tree has a node for each role, and a leaf for each framework role. The leaves of a role hang under one extra
+//! node, which is a sibling of the role's child roles. Every node except the root has a rank among its siblings. Under
+//! dominant resource fairness (DRF), the rank is the subtree's dominant share divided by its weight. Under strict
+//! priority, the weight is compared first.
 //!
 //! Each node keeps its active children sorted by rank. A walk down the tree finds the next framework role, and a change
 //! of one framework role moves one node per level.
@@ -22,7 +23,7 @@ use crate::state::registry::WEIGHT_DEFAULT;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
 use quota::QuotaState;
 
-/// Marks a node in `only_active` that has no active framework role, or several.
+/// The value in `RoleTree::only_active` for a subtree with no active framework role, or with several.
 const NONE_OR_MANY: u32 = u32::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +39,8 @@ impl Slot for NodeSlot {
     }
 }
 
-/// The order among siblings: lower tier first, then lower share.
+/// The order among siblings: lower tier first, then lower share. The tier is derived from the weight under strict
+/// priority, and is 0 under DRF.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     tier: u64,
@@ -59,7 +61,7 @@ struct Node {
     active_xor: u32,
     /// The allocation of the subtree.
     held: ResourceVector,
-    /// The quota consumption of the subtree: its plain allocation plus its reservations.
+    /// The quota consumption of the subtree: its unreserved, non-revocable allocation plus its reservations.
     consumed: ResourceVector,
     /// Set if this role or a descendant has quota.
     quota_state: Option<Box<QuotaState>>,
@@ -80,7 +82,8 @@ pub(super) struct RoleTree {
     nodes: Slots<NodeSlot, Node>,
     root: NodeSlot,
     leaves: Vec<Option<NodeSlot>>,
-    /// For each node, the only active framework role in its subtree.
+    /// For each node, the index of the only active framework role in its subtree, or `NONE_OR_MANY`. It lets a walk
+    /// skip the subtree.
     only_active: Vec<u32>,
     /// The cluster total, the denominator of all shares.
     total: ResourceVector,
@@ -331,7 +334,7 @@ impl RoleTree {
             return;
         }
         for slot in self.nodes.keys() {
-            if self.nodes[slot].rank.share > 0 || !self.nodes[slot].held.is_zero() {
+            if self.nodes[slot].rank.share > 0 || !self.nodes[slot].holds_resources.is_zero() {
                 self.reorder(slot);
             }
         }
@@ -470,7 +473,9 @@ impl RoleTree {
             }
             for (_, child) in &node.order {
                 if self.nodes.get(*child).is_none_or(|child| child.parent != Some(slot)) {
-                    return Err(format!("{slot:?} orders {child:?}, which is not its child"));
+                    return Err(format!(
+                        "role tree node {slot:?} lists {child:?} among its sorted children, but is not its parent"
+                    ));
                 }
             }
             if (node.active == 1) != (self.only_active[slot.index()] != NONE_OR_MANY) {

@@ -1,10 +1,12 @@
 //! Quota in the role tree: guarantees, headroom and limits.
 //!
-//! A role's *need* is its guarantee minus its consumption, and at least the sum of its children's needs. Its *own* need
-//! is the part that no child needs. The sum of all own needs is the headroom that must stay free. A framework role is
-//! *entitled* to the own needs on its path to the root: allocating that much lowers the headroom by the same amount.
+//! A role's *need* is its guarantee minus its consumption, but at least the sum of its children's needs. Its *own need*
+//! is its need minus its children's needs. The *headroom* is the sum of all own needs: the amount that must stay free
+//! so that every guarantee can be met. A framework role is *entitled* to the own needs of the roles on its path to the
+//! root, because allocating that amount to it lowers the headroom by the same amount.
 //!
-//! Every limit on the path applies, so the smallest remainder wins.
+//! A framework role is subject to the limits of all roles on its path to the root, so the limit with the least room
+//! applies.
 
 use super::{BitSet, Node, NodeSlot, ResourceVector, RoleTree};
 use crate::allocation::allocator::resource_vector::{CPUS, MEM};
@@ -14,7 +16,7 @@ use crate::state::slots::{FrameworkRoleSlot, Slot};
 /// A role's quota, and its unmet part.
 #[derive(Debug, Clone, Default)]
 pub(super) struct QuotaState {
-    set: bool,
+    is_configured: bool,
     guarantees: ResourceVector,
     limits: Vec<(usize, u64)>,
     /// The sum of the children's needs.
@@ -62,7 +64,10 @@ impl RoleTree {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let had_quota = self.nodes[node].quota_state.as_ref().is_some_and(|state| state.set);
+        let had_quota = self.nodes[node]
+            .quota_state
+            .as_ref()
+            .is_some_and(|state| state.is_configured);
         if quota.is_none() && !had_quota {
             return;
         }
@@ -74,14 +79,14 @@ impl RoleTree {
         self.update_path(node, |node| {
             node.quota_state.get_or_insert_default();
         });
-        let set = quota.is_some();
+        let is_configured = quota.is_some();
         if let Some(state) = &mut self.nodes[node].quota_state {
-            state.set = set;
+            state.is_configured = is_configured;
             (state.guarantees, state.limits) = quota.unwrap_or_default();
         }
         self.consumed_changed(node, true);
         self.relax_limit(node);
-        if !set {
+        if !is_configured {
             self.quotas -= 1;
             self.release_node(node);
         }

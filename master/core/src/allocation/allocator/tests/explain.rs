@@ -17,7 +17,7 @@ use crate::state::time::Timestamp;
 fn every_reason_is_told() {
     let mut allocator = HierarchicalAllocator::default();
     put_framework_role(&mut allocator, 0, "a");
-    let why = |allocator: &HierarchicalAllocator, at: u32| allocator.verdict(framework_role(0), agent(at));
+    let why = |allocator: &HierarchicalAllocator, at: u32| allocator.check_eligibility(framework_role(0), agent(at));
     assert_eq!(why(&allocator, 0), Err(Reason::AgentInactive));
     put_agent(&mut allocator, 0, "cpus:2;mem:64");
     assert_eq!(why(&allocator, 0), Ok(resources("cpus:2;mem:64")));
@@ -65,7 +65,7 @@ fn quota_is_told_with_role_and_resource() {
     let mut allocator = HierarchicalAllocator::default();
     put_framework_role(&mut allocator, 0, "a/x");
     put_agent(&mut allocator, 0, "cpus:2;mem:64");
-    let why = |allocator: &HierarchicalAllocator| allocator.verdict(framework_role(0), agent(0));
+    let why = |allocator: &HierarchicalAllocator| allocator.check_eligibility(framework_role(0), agent(0));
     allocator.set_quota("a", Some(quota("| cpus:0;mem:20")));
     let limit = |resource: &str| {
         Err(Reason::Limit {
@@ -109,7 +109,10 @@ fn constraints_and_demand_are_told() {
             ..preferences("a")
         },
     );
-    assert_eq!(allocator.verdict(framework_role(0), agent(0)), Err(Reason::Constraints));
+    assert_eq!(
+        allocator.check_eligibility(framework_role(0), agent(0)),
+        Err(Reason::Constraints)
+    );
     let demand = Some(vec![Shape {
         agent: None,
         resources: quantities("cpus:3"),
@@ -122,5 +125,8 @@ fn constraints_and_demand_are_told() {
             ..preferences("a")
         },
     );
-    assert_eq!(allocator.verdict(framework_role(0), agent(0)), Err(Reason::NoShapeFits));
+    assert_eq!(
+        allocator.check_eligibility(framework_role(0), agent(0)),
+        Err(Reason::NoShapeFits)
+    );
 }

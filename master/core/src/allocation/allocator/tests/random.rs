@@ -369,7 +369,7 @@ impl Pair {
     fn check_verdicts(&self) {
         for by in self.twin.framework_roles.keys().copied() {
             for on in self.twin.agents.keys().copied() {
-                let ours = self.ours.verdict(framework_role(by), agent(on));
+                let ours = self.ours.check_eligibility(framework_role(by), agent(on));
                 let theirs = self.twin.part(by, on, Stage::Fair);
                 assert_eq!(ours.clone().ok(), theirs, "claim {by} on agent {on}: {ours:?}");
             }
