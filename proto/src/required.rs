@@ -98,10 +98,10 @@ impl Required {
         if fast_path::is_complete(self.0, bytes, DEPTH_MAX) {
             return Ok(());
         }
-        let mut walk = Checker {
+        let mut checker = Checker {
             parts: vec![(0, bytes)],
         };
-        walk.message(self.0, 0, 1, DEPTH_MAX)
+        checker.message(self.0, 0, 1, DEPTH_MAX)
     }
 }
 
@@ -337,8 +337,8 @@ mod tests {
         fn arbitrary_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let complete = check::<Call>(&bytes).is_ok();
             let rule = Required::of::<Call>().unwrap().0;
-            let mut walk = Checker { parts: vec![(0, &bytes)] };
-            prop_assert_eq!(walk.message(rule, 0, 1, DEPTH_MAX).is_ok(), complete);
+            let mut checker = Checker { parts: vec![(0, &bytes)] };
+            prop_assert_eq!(checker.message(rule, 0, 1, DEPTH_MAX).is_ok(), complete);
         }
 
         #[test]

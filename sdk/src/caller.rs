@@ -63,7 +63,7 @@ impl Caller {
     }
 
     /// The caller of a request that the masters or the control port have authorized.
-    pub(crate) fn of(ask: &Ask) -> Self {
+    pub(crate) fn from_request_event(ask: &Ask) -> Self {
         let mut grants = Grants::read_from(ask);
         // A role is repeated for each right that includes `list`.
         for grant in &mut grants.rights {

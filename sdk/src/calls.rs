@@ -11,7 +11,7 @@ use proffer_proto::v1::{
 };
 use prost::Message as _;
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::{Request as Wrapped, Status, Streaming};
+use tonic::{Request as GrpcRequest, Status, Streaming};
 
 use crate::batched_calls::{BatchError, CALL_BYTES_MAX, CallProtocol, CallStream, Outgoing, ResponseFuture};
 use crate::cluster_channel::MasterChannel;
@@ -92,8 +92,8 @@ struct Subscription {
 }
 
 impl Subscription {
-    fn with_stream_id<T>(&self, message: T) -> Wrapped<T> {
-        let mut request = Wrapped::new(message);
+    fn with_stream_id<T>(&self, message: T) -> GrpcRequest<T> {
+        let mut request = GrpcRequest::new(message);
         let stream_id = self.stream_id.clone();
         request.metadata_mut().insert(STREAM_ID_METADATA, stream_id);
         request

@@ -101,7 +101,7 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         content_type: Some("application/json".to_owned()),
         content_encoding: None,
     };
-    let caller = Caller::of(&ask);
+    let caller = Caller::from_request_event(&ask);
     let request = Request::builder()
         .method(ask.method.as_str())
         .uri(ask.path)

@@ -29,7 +29,7 @@ struct Inner {
     search: LeaderSearch,
     current: Option<Connection>,
     /// The number of connections opened so far.
-    opened: u64,
+    connection_count: u64,
     /// The end of the current backoff.
     next_attempt_at: Instant,
     /// The last error for each address, since a leader last responded.
@@ -84,7 +84,7 @@ impl Leader {
             search: LeaderSearch::new(masters.addresses().to_vec(), SearchPolicy::LOW_LATENCY),
             masters,
             current: None,
-            opened: 0,
+            connection_count: 0,
             next_attempt_at: Instant::now(),
             last_errors: BTreeMap::new(),
         })))
@@ -107,9 +107,9 @@ impl Leader {
                     .await
                 {
                     Ok(channel) => {
-                        inner.opened += 1;
+                        inner.connection_count += 1;
                         let connection = Connection {
-                            number: inner.opened,
+                            number: inner.connection_count,
                             address,
                             calls: Arc::new(CallStream::new(StateCalls(channel.clone()))),
                             channel,

@@ -26,7 +26,7 @@ pub(crate) struct CallQueues {
 
 impl CallQueues {
     pub(crate) fn start(calls: Calls) -> (Self, mpsc::UnboundedReceiver<FailedCall>) {
-        let (failures, failed) = mpsc::unbounded_channel();
+        let (failures, failure_receiver) = mpsc::unbounded_channel();
         let mut senders = JoinSet::new();
         let mut queue_sender = || {
             let (sender, queue) = mpsc::unbounded_channel::<Call>();
@@ -47,7 +47,7 @@ impl CallQueues {
             acknowledgements,
             senders,
         };
-        (queues, failed)
+        (queues, failure_receiver)
     }
 
     pub(crate) fn send(&self, call: Call) {
@@ -69,7 +69,7 @@ impl CallQueues {
         drop((ordered, acknowledgements));
         let all_sent = async { while senders.join_next().await.is_some() {} };
         if tokio::time::timeout(timeout, all_sent).await.is_err() {
-            tracing::warn!("timed out sending the queued calls");
+            tracing::warn!("timed out sending the scheduler's queued calls to the master");
         }
     }
 }

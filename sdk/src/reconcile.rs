@@ -37,12 +37,12 @@ impl Reconciler {
         }
     }
 
-    /// Schedules an immediate reconciliation of all known tasks. With `all`, also schedules an implicit one.
-    pub(crate) fn subscribed(&mut self, now: Instant, tasks: &TaskTable, all: bool) {
+    /// Schedules an immediate reconciliation of all known tasks. With `include_implicit`, also schedules an implicit one.
+    pub(crate) fn subscribed(&mut self, now: Instant, tasks: &TaskTable, include_implicit: bool) {
         self.unanswered = tasks.iter().map(|task| task.task_id.value.clone()).collect();
         self.backoff.reset();
         self.next = now;
-        if all {
+        if include_implicit {
             self.implicit_next = now;
         }
     }
@@ -137,7 +137,7 @@ mod tests {
             "what is gone needs no answer"
         );
         assert_eq!(reconciler.wake_at(), start + Duration::from_secs(900));
-        let all = reconciler.due(reconciler.wake_at(), &tasks);
-        assert_eq!(all.iter().map(ids).collect::<Vec<_>>(), [Vec::<String>::new()]);
+        let implicit = reconciler.due(reconciler.wake_at(), &tasks);
+        assert_eq!(implicit.iter().map(ids).collect::<Vec<_>>(), [Vec::<String>::new()]);
     }
 }

@@ -33,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// ```
 #[derive(Debug)]
 pub struct Roles {
-    own: String,
+    default_role: String,
     subscribed: BTreeSet<String>,
     framework: Framework,
     masters: Masters,
@@ -46,10 +46,10 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Creates the roles of an unsubscribed framework. `own` is the default role for workloads.
-    pub fn new(own: impl Into<String>, framework: Framework, masters: Masters) -> Self {
+    /// Creates the roles of an unsubscribed framework. `default_role` is the default role for workloads.
+    pub fn new(default_role: impl Into<String>, framework: Framework, masters: Masters) -> Self {
         Self {
-            own: own.into(),
+            default_role: default_role.into(),
             subscribed: BTreeSet::new(),
             framework,
             masters,
@@ -62,7 +62,7 @@ impl Roles {
 
     /// Returns the default role for workloads. It always counts as in use.
     pub fn own(&self) -> &str {
-        &self.own
+        &self.default_role
     }
 
     /// Returns the roles in the most recently returned [`Framework`].
@@ -100,8 +100,8 @@ impl Roles {
             let mut operator = OperatorClient::new(self.masters.clone()).timeout(TIMEOUT);
             let frameworks = operator.get_frameworks().await?.frameworks;
             let mut infos = frameworks.into_iter().map(|framework| framework.framework_info);
-            let own = infos.find(|info| info.id.as_ref() == context.framework_id());
-            self.user = own.map(|info| info.user);
+            let framework_info = infos.find(|info| info.id.as_ref() == context.framework_id());
+            self.user = framework_info.map(|info| info.user);
         }
         let unknown = || CallError::NotSubscribed("the framework is not subscribed".to_owned());
         self.user.clone().ok_or_else(unknown)
@@ -109,9 +109,9 @@ impl Roles {
 
     /// Returns the framework for the next SUBSCRIBE. Call this at start-up and after a disconnection.
     pub fn reset<'a>(&mut self, in_use: impl IntoIterator<Item = &'a str>) -> Framework {
-        let only_default = in_use.into_iter().all(|role| role == self.own);
+        let only_default = in_use.into_iter().all(|role| role == self.default_role);
         self.refreshed_at = None;
-        self.build_framework(only_default.then(|| self.own.clone()).into_iter().collect())
+        self.build_framework(only_default.then(|| self.default_role.clone()).into_iter().collect())
     }
 
     /// Returns the framework for an UPDATE_FRAMEWORK, if the granted roles in use differ from the subscribed ones or
@@ -121,7 +121,7 @@ impl Roles {
         if !context.is_connected() {
             return None;
         }
-        in_use.insert(self.own.clone());
+        in_use.insert(self.default_role.clone());
         let is_due = self.refreshed_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL);
         let is_retry = is_due && std::mem::take(&mut self.is_update_rejected);
         if is_retry || is_due && !in_use.is_subset(&self.subscribed) {

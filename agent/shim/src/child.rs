@@ -49,7 +49,7 @@ impl InheritedDescriptors {
 }
 
 /// The input of the child.
-pub(crate) struct Task<'a> {
+pub(crate) struct ChildLaunch<'a> {
     plan: &'a Plan<'static>,
     /// The directory for the `state` record. `None` for a process that enters a container, which has no record.
     state_dir: Option<Descriptor>,
@@ -62,7 +62,7 @@ pub(crate) struct Task<'a> {
     outcome: &'static Outcome,
 }
 
-impl<'a> Task<'a> {
+impl<'a> ChildLaunch<'a> {
     pub(crate) fn new(
         plan: &'a Plan<'static>,
         state_dir: Option<Descriptor>,
@@ -84,7 +84,7 @@ impl<'a> Task<'a> {
             .environment
             .iter()
             .find_map(|text| text.to_bytes().strip_prefix(b"PATH="));
-        Ok(Task {
+        Ok(ChildLaunch {
             plan,
             state_dir,
             inherited,
@@ -111,7 +111,7 @@ impl<'a> Task<'a> {
 }
 
 /// Creates the child, and returns after its `execve`. The pid is in the supervisor's namespace.
-pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
+pub(crate) fn start(task: &ChildLaunch<'_>) -> Result<i32, (Stage, Errno)> {
     task.stage(Stage::Clone);
     task.inherited.streams.into_iter().for_each(share_pipe);
     let cgroup = task.plan.cgroup();
@@ -155,7 +155,7 @@ fn share_pipe(stream: Descriptor) {
     }
 }
 
-fn run(task: &Task<'_>) -> Result<(), Errno> {
+fn run(task: &ChildLaunch<'_>) -> Result<(), Errno> {
     task.stage(Stage::Record);
     // SAFETY: a plain system call.
     unsafe { libc::setsid() };
@@ -164,7 +164,7 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
         directory: None,
         rules: None,
         users: None,
-        volumes: volumes::NONE,
+        volumes: volumes::EMPTY_SLOTS,
     };
     for (index, step) in task.plan.steps().enumerate() {
         task.stage(Stage::Step(index as u32));
@@ -177,7 +177,7 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
 
 /// Writes the `state` record before anything runs. An agent that has abandoned this launch has already created that
 /// file, so the write fails and the program never starts.
-fn record(task: &Task<'_>) -> Result<(), Errno> {
+fn record(task: &ChildLaunch<'_>) -> Result<(), Errno> {
     let process = syscalls::current_process()?;
     task.outcome.pid.store(process.pid, Relaxed);
     task.outcome.start_time.store(process.start_time, Relaxed);
@@ -205,7 +205,7 @@ struct StepState {
     volumes: volumes::MountSlots,
 }
 
-fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), Errno> {
+fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), Errno> {
     match *step {
         Step::JoinCgroup(procs) => syscalls::write_file(procs, b"0"),
         Step::Mount {
@@ -245,7 +245,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
             root,
             path,
             resolve,
-        } => volumes::hold(&mut state.volumes, slot, root, path, resolve),
+        } => volumes::clone_into_slot(&mut state.volumes, slot, root, path, resolve),
         Step::AttachBeneath {
             slot,
             root,
@@ -294,7 +294,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), 
         }
         Step::WriteFile { path, text } => syscalls::write_file(path, text.to_bytes()),
         Step::CreateRuleset { files, scoped } => {
-            sandboxing::rules(files, scoped).map(|rules| state.rules = Some(rules))
+            sandboxing::create_ruleset(files, scoped).map(|rules| state.rules = Some(rules))
         }
         Step::AllowPath { path, files } => sandboxing::allow(state.rules.ok_or(libc::EBADF)?, path, files),
         Step::EnforceRuleset => sandboxing::restrict(state.rules.take().ok_or(libc::EBADF)?),
@@ -456,7 +456,7 @@ fn create_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> 
 }
 
 /// Calls `execve`. A name without a slash is searched in `PATH`, as shells do.
-fn execute(task: &Task<'_>) -> Result<(), Errno> {
+fn execute(task: &ChildLaunch<'_>) -> Result<(), Errno> {
     let name = task.program.to_bytes();
     if name.contains(&b'/') {
         return Err(execute_file(task, task.program));
@@ -479,7 +479,7 @@ fn execute(task: &Task<'_>) -> Result<(), Errno> {
     Err(result)
 }
 
-fn execute_file(task: &Task<'_>, file: &CStr) -> Errno {
+fn execute_file(task: &ChildLaunch<'_>, file: &CStr) -> Errno {
     // SAFETY: both lists end with a null pointer, and they and their strings are never unmapped.
     unsafe { libc::execve(file.as_ptr(), task.argv, task.environment) };
     syscalls::errno()

@@ -53,7 +53,7 @@ impl StdinSetup {
     }
 
     /// After `execve`, moves the supervisor's end to the descriptor number that agents expect.
-    pub(crate) fn keep(self) -> Option<Console> {
+    pub(crate) fn into_console(self) -> Option<Console> {
         let [child_end, supervisor_end] = self.ends?;
         syscalls::close(child_end);
         if !self.terminal {
@@ -76,7 +76,7 @@ impl StdinSetup {
 impl Console {
     /// Copies the available terminal output to the log. Returns false once no process has the terminal open. Output
     /// that does not fit on the disk is counted as lost, and does not block the task.
-    pub(crate) fn pump(&self) -> bool {
+    pub(crate) fn copy_output(&self) -> bool {
         let mut buffer = [0; 4096];
         // The loop is bounded, so that signals are handled between bursts.
         for _ in 0..READS_MAX {

@@ -10,8 +10,8 @@ use std::ffi::CStr;
 use proffer_shim::plan::Plan;
 use proffer_shim::record::{Process, Report, Stage, Text, number};
 
-use crate::child::{self, InheritedDescriptors, Task};
-use crate::startup::{failure, read_plan};
+use crate::child::{self, ChildLaunch, InheritedDescriptors};
+use crate::startup::{read_plan, stage_report};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 
@@ -37,7 +37,7 @@ pub(crate) fn fork(
             pid: pid as u32,
             start_time: 0,
         };
-        let _ = syscalls::write(report_pipe, &failure(supervisor, Stage::Supervisor, 0).to_bytes());
+        let _ = syscalls::write(report_pipe, &stage_report(supervisor, Stage::Supervisor, 0).to_bytes());
     }
     syscalls::close(barrier_read);
     syscalls::close(barrier_write);
@@ -52,7 +52,7 @@ pub(crate) fn fork(
 pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: InheritedDescriptors) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
     let exit_with_error = |report_pipe: Descriptor, stage: Stage, errno: Errno| -> ! {
-        let _ = syscalls::write(report_pipe, &failure(shim, stage, errno).to_bytes());
+        let _ = syscalls::write(report_pipe, &stage_report(shim, stage, errno).to_bytes());
         syscalls::exit(1)
     };
     let plan = match read_plan(plan, report_pipe) {
@@ -63,7 +63,7 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
     let watch = supervise::detach().and_then(|signals| {
         let mut watch = supervise::watch(&plan, signals)?;
         watch.agent = Some(crate::REPORT);
-        Task::new(&plan, None, inherited, shim).map(|task| (watch, task))
+        ChildLaunch::new(&plan, None, inherited, shim).map(|task| (watch, task))
     });
     let (watch, task) = match watch {
         Ok(ready) => ready,

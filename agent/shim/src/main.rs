@@ -58,7 +58,7 @@ pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc:
         unsafe { CStr::from_ptr(*arguments.add(1)) }
     });
     if argument.is_some_and(|argument| argument.to_bytes() == USERS_ARGUMENT.as_bytes()) {
-        user_namespace::hold();
+        user_namespace::create_and_wait();
     }
     starter::run(argument.and_then(capabilities))
 }

@@ -83,19 +83,19 @@ const RULE_PATH_BENEATH: libc::c_int = 1;
 /// `EXECUTE`, `WRITE_FILE`, `READ_FILE`, `TRUNCATE` and `IOCTL_DEV`: the access rights that apply to non-directories.
 const FILE_ACCESS_RIGHTS: u64 = 0b111 | 1 << 14 | 1 << 15;
 
-pub(crate) fn rules(files: u64, scoped: u64) -> Result<Descriptor, Errno> {
+pub(crate) fn create_ruleset(access_rights: u64, scoped: u64) -> Result<Descriptor, Errno> {
     let attributes = RulesetAttributes {
-        handled_access_fs: files,
+        handled_access_fs: access_rights,
         handled_access_net: 0,
         scoped,
     };
     let size = size_of::<RulesetAttributes>();
     // SAFETY: the attributes and their size belong together and outlive the call.
-    let rules = check(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, &attributes, size, 0) })?;
-    Ok(Descriptor(rules as libc::c_int))
+    let ruleset = check(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, &attributes, size, 0) })?;
+    Ok(Descriptor(ruleset as libc::c_int))
 }
 
-pub(crate) fn allow(rules: Descriptor, path: &CStr, files: u64) -> Result<(), Errno> {
+pub(crate) fn allow(ruleset: Descriptor, path: &CStr, access_rights: u64) -> Result<(), Errno> {
     let parent = syscalls::open(path, libc::O_PATH, 0)?;
     let add = |allowed_access: u64| {
         let rule = PathBeneath {
@@ -103,20 +103,20 @@ pub(crate) fn allow(rules: Descriptor, path: &CStr, files: u64) -> Result<(), Er
             parent: parent.0,
         };
         // SAFETY: the rule has the kernel's layout and outlives the call.
-        check(unsafe { libc::syscall(libc::SYS_landlock_add_rule, rules.0, RULE_PATH_BENEATH, &rule, 0) }).map(drop)
+        check(unsafe { libc::syscall(libc::SYS_landlock_add_rule, ruleset.0, RULE_PATH_BENEATH, &rule, 0) }).map(drop)
     };
-    let added = match add(files) {
-        Err(libc::EINVAL) => add(files & FILE_ACCESS_RIGHTS),
+    let added = match add(access_rights) {
+        Err(libc::EINVAL) => add(access_rights & FILE_ACCESS_RIGHTS),
         result => result,
     };
     syscalls::close(parent);
     added
 }
 
-pub(crate) fn restrict(rules: Descriptor) -> Result<(), Errno> {
+pub(crate) fn restrict(ruleset: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
-    let restricted = check(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, rules.0, 0) }).map(drop);
-    syscalls::close(rules);
+    let restricted = check(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, ruleset.0, 0) }).map(drop);
+    syscalls::close(ruleset);
     restricted
 }
 

@@ -9,7 +9,7 @@ use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, Plan};
 use proffer_shim::record::{Process, Stage};
 
 use crate::child::InheritedDescriptors;
-use crate::startup::{INPUT, failure, install_descriptors, map_plan};
+use crate::startup::{INPUT, install_descriptors, map_plan, stage_report};
 use crate::syscalls::{self, Descriptor, Errno};
 use crate::{REPORT, enter, supervise};
 
@@ -58,7 +58,7 @@ pub(crate) fn run(capabilities: Option<u64>) -> ! {
 
 fn report_fork_failure(report_pipe: Descriptor, forked: Result<i64, Errno>) {
     if let Err(errno) = forked {
-        let report = failure(Process::default(), Stage::Supervisor, errno);
+        let report = stage_report(Process::default(), Stage::Supervisor, errno);
         let _ = syscalls::write(report_pipe, &report.to_bytes());
     }
 }
@@ -69,7 +69,7 @@ fn supervisor(input: Descriptor, report_pipe: Descriptor, is_preforked: bool) ->
     match start(input, report_pipe, is_preforked, shim) {
         Ok((plan, state_dir, signals)) => supervise::run(&plan, state_dir, signals, shim),
         Err((stage, errno)) => {
-            let _ = syscalls::write(REPORT, &failure(shim, stage, errno).to_bytes());
+            let _ = syscalls::write(REPORT, &stage_report(shim, stage, errno).to_bytes());
             syscalls::exit(1)
         }
     }
@@ -86,7 +86,7 @@ fn start(
     syscalls::close_from(3);
     let signals = supervise::detach().map_err(|errno| (Stage::Watch, errno))?;
     if is_preforked {
-        let _ = syscalls::write(REPORT, &failure(shim, Stage::Supervisor, 0).to_bytes());
+        let _ = syscalls::write(REPORT, &stage_report(shim, Stage::Supervisor, 0).to_bytes());
         match syscalls::receive(INPUT, &mut [0]) {
             Ok(Some(files)) => {
                 let plan = files.as_slice().first().copied().unwrap_or(INPUT);

@@ -25,7 +25,7 @@ pub(crate) fn map_plan() -> Result<Plan<'static>, Errno> {
     Plan::parse(syscalls::map(INPUT, PLAN_BYTES_MAX)?).ok_or(libc::EINVAL)
 }
 
-pub(crate) fn failure(shim: Process, stage: Stage, errno: Errno) -> Report {
+pub(crate) fn stage_report(shim: Process, stage: Stage, errno: Errno) -> Report {
     Report {
         errno,
         stage,

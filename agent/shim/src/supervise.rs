@@ -9,7 +9,7 @@ use std::ffi::CStr;
 use proffer_shim::plan::Plan;
 use proffer_shim::record::{Oom, Process, Report, Stage, Text, keyed, number};
 
-use crate::child::{self, Task};
+use crate::child::{self, ChildLaunch};
 use crate::console::{Console, StdinSetup, close_stdin};
 use crate::log_rotation::{Logs, lost_bytes};
 use crate::syscalls::{self, Descriptor, Errno, check};
@@ -49,7 +49,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     if let Some(logs) = &logs {
         [inherited.streams[1], inherited.streams[2]] = logs.task();
     }
-    let task = match Task::new(plan, Some(state_dir), inherited, shim) {
+    let task = match ChildLaunch::new(plan, Some(state_dir), inherited, shim) {
         Ok(task) => task,
         Err(errno) => fail(state_dir, report, errno),
     };
@@ -60,7 +60,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
             fail(state_dir, report, errno)
         }
     };
-    let console = input.keep();
+    let console = input.into_console();
     report.stage = Stage::Exec;
     report.task = task.process();
     crate::report(report);
@@ -70,7 +70,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     let _mounts = open_mount_namespace(report.task);
     let (status, oom_seen) = supervise(plan, &watch, main, (console, &mut logs), &kill_all);
     if let Some(console) = console {
-        console.pump();
+        console.copy_output();
     }
     if let Some(logs) = &mut logs {
         logs.finish();
@@ -175,7 +175,7 @@ pub(crate) fn supervise(
             (oom_seen, is_stopping) = (true, false);
             kill_all(plan);
         }
-        if console.is_some_and(|console| !console.pump()) {
+        if console.is_some_and(|console| !console.copy_output()) {
             console = None;
         }
         let mut signal = [0; size_of::<libc::signalfd_siginfo>()];

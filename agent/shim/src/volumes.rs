@@ -11,10 +11,16 @@ pub(crate) const COUNT_MAX: usize = SLOTS as usize;
 /// The cloned mounts, by slot.
 pub(crate) type MountSlots = [Option<Descriptor>; COUNT_MAX];
 
-pub(crate) const NONE: MountSlots = [const { None }; COUNT_MAX];
+pub(crate) const EMPTY_SLOTS: MountSlots = [const { None }; COUNT_MAX];
 
 /// Clones the mount at a path recursively into a slot.
-pub(crate) fn hold(slots: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
+pub(crate) fn clone_into_slot(
+    slots: &mut MountSlots,
+    slot: u32,
+    root: &CStr,
+    path: &CStr,
+    resolve: u64,
+) -> Result<(), Errno> {
     let slot = slots.get_mut(slot as usize).ok_or(libc::EBADF)?;
     let path_fd = open(root, path, resolve)?;
     let flags =
@@ -26,24 +32,29 @@ pub(crate) fn hold(slots: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, 
     Ok(())
 }
 
-/// Attaches the mount in a slot with `nodev` and `nosuid`, and optionally read-only. With `users` it becomes an
+/// Attaches the mount in a slot with `nodev` and `nosuid`, and optionally read-only. With `user_namespace` it becomes an
 /// ID-mapped mount of that namespace (mount_setattr(2)).
 pub(crate) fn attach(
     slots: &mut MountSlots,
     slot: u32,
     (root, path, resolve): (&CStr, &CStr, u64),
     read_only: bool,
-    users: Option<Descriptor>,
+    user_namespace: Option<Descriptor>,
 ) -> Result<(), Errno> {
     let slot = slots.get_mut(slot as usize).ok_or(libc::EBADF)?;
     let tree = slot.take().ok_or(libc::EBADF)?;
     let set = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
     let attributes = libc::mount_attr {
-        attr_set: set | if users.is_some() { libc::MOUNT_ATTR_IDMAP } else { 0 },
+        attr_set: set
+            | if user_namespace.is_some() {
+                libc::MOUNT_ATTR_IDMAP
+            } else {
+                0
+            },
         attr_clr: 0,
         // The clone is a peer of the host's mount. Without this, mounts inside it would propagate to the host.
         propagation: libc::MS_SLAVE,
-        userns_fd: users.map_or(0, |users| users.0 as u64),
+        userns_fd: user_namespace.map_or(0, |user_namespace| user_namespace.0 as u64),
     };
     let path_fd = open(root, path, resolve)?;
     // SAFETY: the paths are C strings; the attributes and their size belong together and outlive the call.

@@ -64,11 +64,17 @@ pub(super) async fn subscribe(
         let mut events = Events(calls.client.subscribe(request).await?.into_inner());
         let first = events.next().await?;
         let subscribed = first.subscribed;
-        let subscribed = subscribed.ok_or_else(|| Failure::Unavailable("the first event is not SUBSCRIBED".into()))?;
+        let subscribed = subscribed.ok_or_else(|| {
+            Failure::Unavailable("the agent's first event on the subscription is not SUBSCRIBED".into())
+        })?;
         Ok((subscribed, events, calls))
     };
     let result = tokio::time::timeout(TIMEOUT, attempt).await;
-    result.unwrap_or_else(|_| Err(Failure::Unavailable("SUBSCRIBE timed out".into())))
+    result.unwrap_or_else(|_| {
+        Err(Failure::Unavailable(
+            "the agent did not respond to SUBSCRIBE in time".into(),
+        ))
+    })
 }
 
 async fn channel(options: &Options) -> Result<Channel, Failure> {

@@ -93,7 +93,7 @@ impl<E: Executor> Driver<E> {
     async fn subscribe(&mut self, was_registered: &mut bool) -> Result<Option<(Events, Calls)>, RunError> {
         let recovery_deadline = Instant::now() + self.options.recovery_timeout;
         let mut backoff = Backoff::doubling(BACKOFF_MIN, self.options.subscription_backoff_max);
-        let mut last_error = String::from("no connection");
+        let mut last_error = String::from("no connection to the agent was established");
         loop {
             let payload = self.context.outbound.subscribe();
             let options = self.options.clone();

@@ -29,7 +29,7 @@ pub struct ControlListener {
 #[derive(Clone, Debug)]
 enum Backend {
     /// The active scheduler is unknown, so requests wait.
-    Closed,
+    Unknown,
     /// Another scheduler is active at this address.
     Redirect(String),
     /// This scheduler is active.
@@ -39,7 +39,7 @@ enum Backend {
 impl ControlListener {
     /// Starts the server. Requests wait until the active scheduler is known.
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
-        let (backend, backend_updates) = watch::channel(Backend::Closed);
+        let (backend, backend_updates) = watch::channel(Backend::Unknown);
         let router = Router::new().fallback(dispatch).with_state(backend_updates);
         let server = proffer_http::serve(listener, router, |_, address| address);
         Self { backend, server }
@@ -55,20 +55,20 @@ impl ControlListener {
         self.backend.send_if_modified(|backend| {
             let current = match backend {
                 Backend::Redirect(current) => Some(current.as_str()),
-                Backend::Closed | Backend::Local(_) => None,
+                Backend::Unknown | Backend::Local(_) => None,
             };
             if current == active && !matches!(backend, Backend::Local(_)) {
                 return false;
             }
             tracing::info!(active, "standing by");
-            *backend = active.map_or(Backend::Closed, |active| Backend::Redirect(active.to_owned()));
+            *backend = active.map_or(Backend::Unknown, |active| Backend::Redirect(active.to_owned()));
             true
         });
     }
 
     /// Makes requests wait until the active scheduler is known again.
     pub fn close(&self) {
-        self.backend.send_replace(Backend::Closed);
+        self.backend.send_replace(Backend::Unknown);
     }
 
     /// Stops the server immediately.
@@ -86,13 +86,13 @@ impl Drop for ControlListener {
 async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
     let resolved = tokio::time::timeout(
         ELECTION_TIMEOUT,
-        backend.wait_for(|backend| !matches!(backend, Backend::Closed)),
+        backend.wait_for(|backend| !matches!(backend, Backend::Unknown)),
     );
     let resolved = resolved.await.ok().and_then(|resolved| Some(resolved.ok()?.clone()));
     let active = match resolved {
         Some(Backend::Local(router)) => return router.oneshot(request).await.into_response(),
         Some(Backend::Redirect(active)) => active,
-        Some(Backend::Closed) | None => {
+        Some(Backend::Unknown) | None => {
             let body = json!({ "error": "the active scheduler is not known yet; retry later" });
             return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
         }

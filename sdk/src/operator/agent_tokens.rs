@@ -20,13 +20,13 @@ const USABLE_FOR: Duration = Duration::from_secs(55);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The token for each right, or `None` if the agent needs none.
-type TokenCache = BTreeMap<Right, (Issued, Option<String>)>;
+type TokenCache = BTreeMap<Right, (RequestTime, Option<String>)>;
 
 /// The request time on both clocks. The monotonic clock stops during suspend, and the wall clock can be set back.
 #[derive(Debug, Clone, Copy)]
-struct Issued(Instant, SystemTime);
+struct RequestTime(Instant, SystemTime);
 
-impl Issued {
+impl RequestTime {
     fn elapsed(self) -> Duration {
         self.0.elapsed().max(self.1.elapsed().unwrap_or_default())
     }
@@ -104,13 +104,13 @@ impl AgentTokens {
             return Ok(None);
         }
         let cached = self.cached().get(&right).cloned();
-        let cached = cached.filter(|(issued, _)| issued.elapsed() < USABLE_FOR);
+        let cached = cached.filter(|(requested_at, _)| requested_at.elapsed() < USABLE_FOR);
         let access = match &cached {
-            Some((issued, token)) if issued.elapsed() < REFRESH_AFTER => return Ok(token.clone()),
+            Some((requested_at, token)) if requested_at.elapsed() < REFRESH_AFTER => return Ok(token.clone()),
             Some(_) => self.access.clone().timeout(REFRESH_TIMEOUT),
             None => self.access.clone(),
         };
-        let requested_at = Issued(Instant::now(), SystemTime::now());
+        let requested_at = RequestTime(Instant::now(), SystemTime::now());
         match (self.fetch_with(access, Some(right)).await, cached) {
             (Ok(answer), _) => {
                 self.cached().insert(right, (requested_at, answer.token.clone()));
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_pass_ages_while_the_machine_sleeps() {
-        let slept = Issued(Instant::now(), SystemTime::now() - Duration::from_secs(3600));
+        let slept = RequestTime(Instant::now(), SystemTime::now() - Duration::from_secs(3600));
         assert!(slept.elapsed() > USABLE_FOR);
     }
 }

@@ -68,7 +68,8 @@ fn decompress_response(answer: master::response::Ask) -> Result<master::response
         return Ok(answer);
     }
     let body = decompress(answer.body());
-    let body = body.map_err(|error| CallError::Disconnected(format!("failed to decompress the response: {error}")))?;
+    let body = body
+        .map_err(|error| CallError::Disconnected(format!("failed to decompress the scheduler's response: {error}")))?;
     Ok(master::response::Ask {
         body: Some(body),
         content_encoding: None,

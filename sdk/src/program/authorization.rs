@@ -42,40 +42,40 @@ pub(super) struct Guard(Arc<Shared>);
 struct Shared {
     config: Config,
     /// Path prefixes that need no credential from this host.
-    open: Vec<&'static str>,
+    open_paths: Vec<&'static str>,
     framework: watch::Receiver<FrameworkInfo>,
     publisher: Publisher,
-    cluster: watch::Sender<Cluster>,
+    cluster: watch::Sender<ClusterAccess>,
     credential_cache: Mutex<HashMap<String, (Instant, Me)>>,
 }
 
 /// The masters' latest answer about this process.
 #[derive(Debug)]
-struct Cluster {
-    is_closed: bool,
+struct ClusterAccess {
+    requires_authentication: bool,
     /// True if the masters' release supports credentials.
     supports_credentials: bool,
     /// The roles for which this process has `run`.
-    served: Vec<String>,
+    granted_roles: Vec<String>,
 }
 
 impl Guard {
     /// Until the masters respond, the cluster counts as closed if this process has a credential.
     pub(super) fn new(
         config: Config,
-        open: Vec<&'static str>,
+        open_paths: Vec<&'static str>,
         framework: watch::Receiver<FrameworkInfo>,
         publisher: Publisher,
     ) -> Self {
         let has_credential = matches!(config.masters.credential(), Ok(Some(_)));
         Self(Arc::new(Shared {
-            cluster: watch::Sender::new(Cluster {
-                is_closed: has_credential,
+            cluster: watch::Sender::new(ClusterAccess {
+                requires_authentication: has_credential,
                 supports_credentials: has_credential,
-                served: vec![ALL.to_owned()],
+                granted_roles: vec![ALL.to_owned()],
             }),
             config,
-            open,
+            open_paths,
             framework,
             publisher,
             credential_cache: Mutex::default(),
@@ -86,22 +86,22 @@ impl Guard {
     pub(super) async fn refresh(&self) {
         let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(REQUEST_TIMEOUT);
         match access.whoami().await {
-            Ok(me) => self.update_cluster(&me),
+            Ok(identity) => self.update_cluster(&identity),
             // Older masters do not know the call. Others refuse this process only if the cluster is closed or its token is revoked.
             Err(CallError::Rejected(_)) => {
                 self.0
                     .cluster
-                    .send_modify(|cluster| cluster.is_closed = cluster.supports_credentials);
+                    .send_modify(|cluster| cluster.requires_authentication = cluster.supports_credentials);
             }
             Err(_) => {}
         }
     }
 
-    fn update_cluster(&self, me: &Me) {
-        self.0.cluster.send_replace(Cluster {
-            is_closed: me.closed,
+    fn update_cluster(&self, identity: &Me) {
+        self.0.cluster.send_replace(ClusterAccess {
+            requires_authentication: identity.closed,
             supports_credentials: true,
-            served: me.grants.roles(Right::Run).map(str::to_owned).collect(),
+            granted_roles: identity.grants.roles(Right::Run).map(str::to_owned).collect(),
         });
     }
 
@@ -117,57 +117,57 @@ impl Guard {
     }
 
     /// Returns true if a request needs no credential.
-    fn is_open(&self, request: &Request) -> bool {
+    fn is_open_path(&self, request: &Request) -> bool {
         let path = request.uri().path();
-        let is_under = |open: &&'static str| {
-            let rest = path.strip_prefix(open);
+        let is_under = |prefix: &&'static str| {
+            let rest = path.strip_prefix(prefix);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let peer = peer.map(|ConnectInfo(address)| *address);
         let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-        path == "/health" || (is_local || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_under)
+        path == "/health" || (is_local || self.0.config.opens_to_hosts) && self.0.open_paths.iter().any(is_under)
     }
 
     /// Resolves a token to its principal, through the masters.
     async fn identify(&self, token: &str) -> Result<Me, (StatusCode, String)> {
         let unauthorized = |reason: String| (StatusCode::UNAUTHORIZED, reason);
         let credential_cache = || self.0.credential_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, me)) = credential_cache().get(token)
+        if let Some((at, identity)) = credential_cache().get(token)
             && at.elapsed() < CREDENTIAL_CACHE_TTL
         {
-            return Ok(me.clone());
+            return Ok(identity.clone());
         }
         let credential = Credential::read(token).map_err(|error| unauthorized(error.to_string()))?;
         let masters = self.0.config.masters.clone().with_credential(Some(credential));
-        let me = AccessClient::new(masters).timeout(REQUEST_TIMEOUT).whoami().await;
-        let me = me.map_err(|error| match error {
+        let identity = AccessClient::new(masters).timeout(REQUEST_TIMEOUT).whoami().await;
+        let identity = identity.map_err(|error| match error {
             CallError::Rejected(reason) => unauthorized(reason),
             error => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         })?;
         let mut credential_cache = credential_cache();
         credential_cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_CACHE_TTL);
         if credential_cache.len() < CREDENTIAL_CACHE_ENTRIES_MAX {
-            credential_cache.insert(token.to_owned(), (Instant::now(), me.clone()));
+            credential_cache.insert(token.to_owned(), (Instant::now(), identity.clone()));
         }
-        Ok(me)
+        Ok(identity)
     }
 
-    fn authorize(&self, method: &Method, path: &str, me: &Me) -> Result<Caller, (StatusCode, String)> {
-        let name = me.name.as_deref().filter(|name| *name != ADMINISTRATOR);
+    fn authorize(&self, method: &Method, path: &str, identity: &Me) -> Result<Caller, (StatusCode, String)> {
+        let name = identity.name.as_deref().filter(|name| *name != ADMINISTRATOR);
         let subject_role = self.0.publisher.role_at(path);
         let (framework, cluster) = (self.0.framework.borrow(), self.0.cluster.borrow());
-        let served: Vec<&str> = cluster.served.iter().map(String::as_str).collect();
+        let served: Vec<&str> = cluster.granted_roles.iter().map(String::as_str).collect();
         let recipient = Recipient {
             framework: &framework,
             served: &served,
             subject_role: subject_role.as_deref(),
         };
-        if path == "/metrics" && method.is_safe() && me.grants.has(Right::Metrics) {
+        if path == "/metrics" && method.is_safe() && identity.grants.has(Right::Metrics) {
             return Ok(list_only_caller(name.map(str::to_owned)));
         }
-        let reason = match me.grants.forward(name, method.as_str(), recipient) {
-            Ok(ask) => return Ok(Caller::of(&ask)),
+        let reason = match identity.grants.forward(name, method.as_str(), recipient) {
+            Ok(ask) => return Ok(Caller::from_request_event(&ask)),
             Err(NotForwarded::Forbidden(reason)) => reason,
             // The masters would pretend that the scheduler does not exist, but its own port cannot.
             Err(NotForwarded::Hidden) => {
@@ -205,27 +205,27 @@ fn list_only_caller(name: Option<String>) -> Caller {
 }
 
 async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
-    let is_closed = guard.0.cluster.borrow().is_closed;
-    if guard.is_open(&request) {
+    let requires_authentication = guard.0.cluster.borrow().requires_authentication;
+    if guard.is_open_path(&request) {
         // Handlers of unshared schedulers expect no `Caller` extension at an open path.
-        if is_closed && is_shared(&guard.0.framework.borrow()) {
+        if requires_authentication && is_shared(&guard.0.framework.borrow()) {
             request.extensions_mut().insert(list_only_caller(None));
-        } else if is_closed {
+        } else if requires_authentication {
             request.extensions_mut().insert(AtOpenPath(list_only_caller(None)));
         }
         return next.run(request).await;
     }
     let unauthenticated = |reason: &str| Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
-    let me = match token(&request) {
+    let identity = match token(&request) {
         // As at the masters, a token restricts its caller even in an open cluster.
         Some(token) => guard.identify(&token).await,
-        None if !is_closed => return next.run(request).await,
+        None if !requires_authentication => return next.run(request).await,
         None if request.headers().contains_key(header::AUTHORIZATION) => {
             unauthenticated("this credential is not accepted")
         }
         None => unauthenticated(WITHOUT_CREDENTIAL),
     };
-    match me.and_then(|me| guard.authorize(request.method(), request.uri().path(), &me)) {
+    match identity.and_then(|identity| guard.authorize(request.method(), request.uri().path(), &identity)) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await

@@ -62,9 +62,9 @@ impl<P: Program> Handle<P> {
         }
     }
 
-    pub(super) async fn begun(&mut self) -> Result<(), P::Error> {
+    pub(super) async fn notify_started(&mut self) -> Result<(), P::Error> {
         match &mut self.standby {
-            Some(standby) => standby.begun(&self.remote).await,
+            Some(standby) => standby.notify_started(&self.remote).await,
             None => Ok(()),
         }
     }

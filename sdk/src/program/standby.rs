@@ -95,14 +95,14 @@ impl<P: Program> Standby<P> {
                 .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
             state,
             is_new_framework: std::mem::take(&mut self.is_new_framework),
-            open: vec!["/metrics"],
+            open_paths: vec!["/metrics"],
             router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
             background_tasks: JoinSet::new(),
         };
         let (mut driver, remote) = self.program.begin(&mut term).await?;
         let guard = Guard::new(
             self.config.clone(),
-            term.open,
+            term.open_paths,
             driver.framework_info(),
             driver.publisher(),
         );
@@ -114,11 +114,11 @@ impl<P: Program> Standby<P> {
         let stopper = driver.stopper();
         let scheduler = tokio::spawn(drive::<P>(driver, lease));
         let mut handle = Handle::new(self, remote, stopper, scheduler, term.background_tasks);
-        handle.begun().await?;
+        handle.notify_started().await?;
         Ok(handle)
     }
 
-    pub(super) async fn begun(&mut self, remote: &P::Remote) -> Result<(), P::Error> {
+    pub(super) async fn notify_started(&mut self, remote: &P::Remote) -> Result<(), P::Error> {
         self.program.begun(remote).await
     }
 }

@@ -22,7 +22,7 @@ pub struct LeadershipTerm {
     pub(super) fence: Fence,
     pub(super) is_new_framework: bool,
     pub(super) router: Router,
-    pub(super) open: Vec<&'static str>,
+    pub(super) open_paths: Vec<&'static str>,
     pub(super) background_tasks: JoinSet<()>,
 }
 
@@ -78,12 +78,12 @@ impl LeadershipTerm {
     /// Opens a path and everything below it to unauthenticated callers on this host, even in a closed cluster.
     /// `/health` and `/metrics` are always open.
     pub fn open(&mut self, path: &'static str) {
-        self.open.push(path);
+        self.open_paths.push(path);
     }
 
     /// Spawns a background task that is aborted when the term ends.
-    pub fn spawn(&mut self, background_tasks: impl Future<Output = ()> + Send + 'static) {
-        self.background_tasks.spawn(background_tasks);
+    pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.background_tasks.spawn(task);
     }
 }
 

@@ -105,7 +105,7 @@ impl Watch {
                     }
                     continue;
                 }
-                Ok(None) => (None, "the master ended the watch".to_owned()),
+                Ok(None) => (None, "the master closed the watch on the framework state".to_owned()),
                 Err(status) => (leader_of(&status), status.message().to_owned()),
             };
             let connection = connection.clone();

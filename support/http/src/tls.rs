@@ -98,7 +98,7 @@ impl Connector {
 /// Formats a connection error. `server` names the server, such as `the master at 10.0.0.1:5050`.
 pub fn reason(server: &str, error: &(dyn Error + 'static)) -> String {
     match client::is_other_cluster(error) {
-        true => format!("{server} is {}", client::OtherCluster),
+        true => format!("failed to verify {server}: {}", client::OtherCluster),
         false => with_causes(error),
     }
 }

@@ -68,7 +68,10 @@ pub fn agent_name() -> ServerName<'static> {
 
 /// The server does not belong to the credential's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not of this credential's cluster, or another server answers there. Nothing was sent")]
+#[error(
+    "the server does not belong to this credential's cluster: the address is wrong, or the credential is for \
+ another cluster. Nothing was sent"
+)]
 pub struct OtherCluster;
 
 /// Returns true if a connection failed because the server belongs to another cluster.

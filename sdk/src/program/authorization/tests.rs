@@ -12,7 +12,7 @@ struct Port {
     framework: watch::Sender<FrameworkInfo>,
 }
 
-fn me(name: &str, rights: &[(Right, &str)]) -> Me {
+fn identity(name: &str, rights: &[(Right, &str)]) -> Me {
     let grant = |(right, role): &(Right, &str)| Grant {
         right: (*right).into(),
         roles: vec![(*role).to_owned()],
@@ -44,15 +44,15 @@ impl Port {
         }
         let framework = watch::Sender::new(framework.build());
         let guard = Guard::new(config, Vec::new(), framework.subscribe(), publisher);
-        guard.update_cluster(&me("things", &[(Right::Run, "web"), (Right::Run, "db")]));
+        guard.update_cluster(&identity("things", &[(Right::Run, "web"), (Right::Run, "db")]));
         Self { guard, framework }
     }
 
     /// Returns the status, and either the handler's view of the caller or the rejection reason.
     async fn ask(&self, caller: Option<&Me>, method: &str, path: &str) -> (u16, String) {
         let mut request = Request::builder().method(method).uri(path);
-        if let Some(me) = caller {
-            let entry = (Instant::now(), me.clone());
+        if let Some(identity) = caller {
+            let entry = (Instant::now(), identity.clone());
             self.guard
                 .0
                 .credential_cache
@@ -80,8 +80,8 @@ fn ok(text: &str) -> (u16, String) {
 #[tokio::test(start_paused = true)]
 async fn requests_are_checked_by_the_role_of_their_subject_or_else_by_every_present_role() {
     let port = Port::new(Framework::new("things").role("web"));
-    let anna = me("anna", &[(Right::Run, "web")]);
-    let bert = me("bert", &[(Right::Run, "db")]);
+    let anna = identity("anna", &[(Right::Run, "web")]);
+    let bert = identity("bert", &[(Right::Run, "db")]);
     assert_eq!(
         port.ask(Some(&anna), "PUT", "/new").await,
         ok("anna reads=true db=false")
@@ -95,7 +95,7 @@ async fn requests_are_checked_by_the_role_of_their_subject_or_else_by_every_pres
         assert_eq!(hidden.0, 403);
         assert_eq!(hidden, port.ask(Some(&anna), method, "/missing").await);
     }
-    let lena = me("lena", &[(Right::List, "all")]);
+    let lena = identity("lena", &[(Right::List, "all")]);
     assert_eq!(port.ask(Some(&lena), "GET", "/").await, ok("lena reads=false db=false"));
     assert_eq!(port.ask(Some(&lena), "PUT", "/shop").await.0, 403);
 }
@@ -103,14 +103,14 @@ async fn requests_are_checked_by_the_role_of_their_subject_or_else_by_every_pres
 #[tokio::test(start_paused = true)]
 async fn a_shared_scheduler_gets_the_callers_of_the_roles_that_it_serves() {
     let port = Port::new(Framework::new("things").role("web").shared());
-    let bert = me("bert", &[(Right::Run, "db")]);
+    let bert = identity("bert", &[(Right::Run, "db")]);
     assert_eq!(
         port.ask(Some(&bert), "PUT", "/shop").await,
         ok("bert reads=false db=true")
     );
-    let carl = me("carl", &[(Right::Run, "mail")]);
+    let carl = identity("carl", &[(Right::Run, "mail")]);
     assert_eq!(port.ask(Some(&carl), "GET", "/").await.0, 403);
-    let administrator = me(ADMINISTRATOR, &[(Right::Run, "all")]);
+    let administrator = identity(ADMINISTRATOR, &[(Right::Run, "all")]);
     assert_eq!(
         port.ask(Some(&administrator), "GET", "/").await,
         ok("- reads=true db=true")
@@ -122,8 +122,11 @@ async fn only_an_open_cluster_gives_permissions_to_callers_without_a_token() {
     let port = Port::new(Framework::new("things").role("web"));
     assert_eq!(port.ask(None, "GET", "/shop").await.0, 401);
     assert_eq!(port.ask(None, "GET", "/health").await, ok("- reads=false db=false"));
-    port.guard.0.cluster.send_modify(|cluster| cluster.is_closed = false);
+    port.guard
+        .0
+        .cluster
+        .send_modify(|cluster| cluster.requires_authentication = false);
     assert_eq!(port.ask(None, "PUT", "/store").await, ok("- reads=true db=true"));
-    let anna = me("anna", &[(Right::Run, "web")]);
+    let anna = identity("anna", &[(Right::Run, "web")]);
     assert_eq!(port.ask(Some(&anna), "PUT", "/store").await.0, 403);
 }

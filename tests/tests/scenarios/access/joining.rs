@@ -139,7 +139,7 @@ async fn a_token_goes_to_no_other_cluster() -> anyhow::Result<()> {
     let token = agent_token(&Authority::generate());
     let agent = ExtraAgent::start(&mut cluster, "elsewhere", &masters, &token).await?;
     agent
-        .wait_for_log("is not of this credential's cluster, or another server answers there. Nothing was sent")
+        .wait_for_log("the server does not belong to this credential's cluster: the address is wrong, or the credential is for another cluster. Nothing was sent")
         .await?;
 
     // Record what a fake master receives.

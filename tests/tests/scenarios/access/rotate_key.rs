@@ -97,7 +97,8 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     };
     ensure!(staged.await.is_err());
     let late = ExtraAgent::start(&mut cluster, "late", &address, &agent_token(&earlier)).await?;
-    late.wait_for_log("not of this credential's cluster").await?;
+    late.wait_for_log("does not belong to this credential's cluster")
+        .await?;
     late.stop().await;
 
     // Agents still have the old join token in their environment. The one that was offline needs a new one.

@@ -284,7 +284,10 @@ async fn a_second_cluster(site: &Site, anna: &Shell, root: &Shell, first: &str) 
             REFUSED,
         )
         .await?;
-    ensure!(message.contains("not of this credential's cluster"), "{message}");
+    ensure!(
+        message.contains("does not belong to this credential's cluster"),
+        "{message}"
+    );
 
     // Root stays the administrator of the masters whose files it can read.
     let login = format!("proffer login -m {}", site.ip("m2"));
