@@ -7,7 +7,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use proffer_images::{Ids, WritableLayer};
+use proffer_images::{IdRange, WritableLayer};
 use proffer_proto::v1::capability_info::Capability;
 use serde::{Deserialize, Serialize};
 
@@ -191,7 +191,7 @@ pub struct ImageRoot {
     #[serde(default)]
     pub has_places: bool,
     /// The host's ID range for the image's users; `None` without a user namespace.
-    pub ids: Option<Ids>,
+    pub ids: Option<IdRange>,
     /// True if the program is process 1 of a pid namespace.
     #[serde(default)]
     pub is_pid_1: bool,
@@ -243,7 +243,7 @@ impl ContainerSpec {
     }
 
     /// Returns the host's ID range for the container's user namespace, if it has one.
-    pub(crate) fn ids(&self) -> Option<Ids> {
+    pub(crate) fn ids(&self) -> Option<IdRange> {
         self.image.as_ref()?.ids
     }
 

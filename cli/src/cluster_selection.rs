@@ -30,7 +30,7 @@ const REFRESH_GRACE: Duration = Duration::from_millis(100);
 /// The value of `--context` before the subcommand.
 pub(crate) static GLOBAL_CONTEXT: OnceLock<String> = OnceLock::new();
 /// The context whose token this process uses.
-static IN_USE: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
+static ACTIVE_CONTEXT: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
 
 /// The flags and variables that select a cluster.
 #[derive(Debug, Clone, Default)]
@@ -108,7 +108,7 @@ impl ClusterSelection {
             Some(context) => masters.with_credential(credential(context)?),
             None => masters,
         };
-        *IN_USE.lock() = context.map(|used| (used.clone(), masters.clone()));
+        *ACTIVE_CONTEXT.lock() = context.map(|used| (used.clone(), masters.clone()));
         Ok((masters, context.map(|context| context.name.clone())))
     }
 
@@ -222,13 +222,13 @@ fn credential(context: &Context) -> Result<Option<Credential>, Failure> {
     read.map_err(|error| Failure::usage(format!("invalid token in the context `{}`: {error}", context.name)))
 }
 
-fn in_use() -> Option<(Context, Masters)> {
-    IN_USE.lock().clone()
+fn active_context() -> Option<(Context, Masters)> {
+    ACTIVE_CONTEXT.lock().clone()
 }
 
 /// Warns if the token in use expires soon. The masters report one that has expired.
 pub(crate) fn warn_about_expiry() {
-    let Some((context, _)) = in_use() else { return };
+    let Some((context, _)) = active_context() else { return };
     let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     let warning_window = seconds(unix_time::now())..seconds(unix_time::now() + EXPIRY_WARNING);
     if let Some(expires) = context.expires.filter(|expires| warning_window.contains(expires)) {
@@ -243,7 +243,7 @@ pub(crate) struct AddressRefresh(JoinHandle<Option<()>>, Duration);
 
 impl AddressRefresh {
     pub(crate) fn start() -> Option<Self> {
-        let (context, masters) = in_use()?;
+        let (context, masters) = active_context()?;
         let is_stale = credentials::age().is_none_or(|age| age > REFRESH_INTERVAL);
         let task = tokio::spawn(async move {
             let group = GroupClient::new(masters).timeout(Duration::ZERO).list().await.ok();

@@ -166,7 +166,7 @@ async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>>
         }
         #[cfg(feature = "streaming")]
         NameKind::Job => {
-            let jobs = crate::commands::stream::JobsArgs::from_arg_matches(matches).ok()?;
+            let jobs = crate::commands::stream::StreamingArgs::from_arg_matches(matches).ok()?;
             let jobs = list(&jobs.scheduler(), "/v1/jobs").await?;
             jobs.keys().cloned().collect()
         }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// An unmet requirement.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Missing {
+pub struct UnmetRequirement {
     pub what: String,
     pub remedy: String,
 }
@@ -13,10 +13,10 @@ pub struct Missing {
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Checks the user id and the cgroup mounts.
-pub fn check() -> Vec<Missing> {
+pub fn check() -> Vec<UnmetRequirement> {
     let mut missing = Vec::new();
     if !rustix::process::geteuid().is_root() {
-        missing.push(Missing {
+        missing.push(UnmetRequirement {
             what: format!(
                 "root: this process runs as user id {}",
                 rustix::process::geteuid().as_raw()
@@ -32,7 +32,7 @@ pub fn check() -> Vec<Missing> {
 }
 
 /// Looks for the controllers in v1 hierarchies and in the unified one, and for the unified tree itself.
-fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<Missing> {
+fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<UnmetRequirement> {
     let mut found: Vec<String> = Vec::new();
     let mut unified = None;
     for line in mounts.lines() {
@@ -48,7 +48,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
     }
     let mut missing = Vec::new();
     match unified {
-        None => missing.push(Missing {
+        None => missing.push(UnmetRequirement {
             what: "the cgroup v2 tree is not mounted".to_owned(),
             remedy: "mount it: mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified \
                      (in a Docker container: run with --privileged --cgroupns=host)"
@@ -58,7 +58,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
     }
     for controller in CONTROLLERS {
         if !found.iter().any(|name| name == controller) {
-            missing.push(Missing {
+            missing.push(UnmetRequirement {
                 what: format!("the cgroup controller `{controller}` is neither in a v1 hierarchy nor in the v2 tree"),
                 remedy: format!(
                     "boot with the controller enabled (for memory on some boards: cgroup_enable=memory), or delegate it: \
@@ -71,7 +71,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
 }
 
 /// Formats unmet requirements with their remedies.
-pub fn describe(missing: &[Missing]) -> String {
+pub fn describe(missing: &[UnmetRequirement]) -> String {
     missing
         .iter()
         .map(|item| format!("\n  missing: {}\n  how to get it: {}", item.what, item.remedy))

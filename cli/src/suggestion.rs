@@ -20,7 +20,7 @@ struct Flags {
     /// `--master` and `--context`.
     cluster: String,
     /// The first word of the command, such as `service`.
-    family: String,
+    top_command: String,
     /// `--framework` and `--control` of `service` or `stream`.
     scheduler: String,
     /// Builds the tree of all commands, which is needed only if there is a suggestion to rewrite.
@@ -59,12 +59,14 @@ impl Flags {
         let global = GLOBAL_CONTEXT
             .get()
             .map(|name| format!(" --context {}", shell_word(name)));
-        let family = matches.subcommand_name().unwrap_or_default();
+        let top_command = matches.subcommand_name().unwrap_or_default();
         let scheduler = ["framework", "control"].map(flag).into_iter().flatten();
         Self {
             cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
-            scheduler: scheduler.filter(|_| matches!(family, "service" | "stream")).collect(),
-            family: family.to_owned(),
+            scheduler: scheduler
+                .filter(|_| matches!(top_command, "service" | "stream"))
+                .collect(),
+            top_command: top_command.to_owned(),
             command_tree,
         }
     }
@@ -79,7 +81,7 @@ impl Flags {
         }
         let all = (self.command_tree)();
         let mut words = head.split(' ').skip(1);
-        let is_same_family = words.clone().next() == Some(&self.family);
+        let is_same_top_command = words.clone().next() == Some(&self.top_command);
         let mut command = &all;
         while let Some(subcommand) = words.next().and_then(|word| command.find_subcommand(word)) {
             command = subcommand;
@@ -87,7 +89,7 @@ impl Flags {
         if !command.get_arguments().any(|flag| flag.get_id() == "context") {
             return line.to_owned();
         }
-        let scheduler = if is_same_family && !head.contains(" --framework ") {
+        let scheduler = if is_same_top_command && !head.contains(" --framework ") {
             &self.scheduler
         } else {
             ""

@@ -143,7 +143,7 @@ fn request(port: u16) -> Request {
             ..NetworkRequest::default()
         }],
         hostname: "bench".into(),
-        is_kept: true,
+        is_pinned: true,
     }
 }
 

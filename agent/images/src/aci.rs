@@ -22,7 +22,7 @@ pub(crate) struct Aci {
     /// The digest of the archive file.
     pub(crate) digest: Checksum,
     pub(crate) config: Config,
-    pub(crate) part: FileRange,
+    pub(crate) file_range: FileRange,
 }
 
 #[derive(Deserialize)]
@@ -30,7 +30,7 @@ pub(crate) struct Aci {
 #[derive(Default)]
 struct Manifest {
     ac_kind: String,
-    labels: Vec<Pair>,
+    labels: Vec<NameValue>,
     app: Option<App>,
     dependencies: Vec<Dependency>,
     path_whitelist: Vec<String>,
@@ -43,11 +43,11 @@ struct App {
     user: String,
     group: String,
     working_directory: String,
-    environment: Vec<Pair>,
+    environment: Vec<NameValue>,
 }
 
 #[derive(Deserialize)]
-struct Pair {
+struct NameValue {
     name: String,
     value: String,
 }
@@ -57,7 +57,7 @@ struct Pair {
 struct Dependency {
     image_name: String,
     #[serde(default)]
-    labels: Vec<Pair>,
+    labels: Vec<NameValue>,
 }
 
 /// Returns the path of an image: `NAME-VERSION-OS-ARCH.aci`.
@@ -68,7 +68,9 @@ pub(crate) fn archive_path(directory: &Path, name: &str, version: Option<&str>) 
     let version = version.unwrap_or("latest");
     let is_safe = |text: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'~' | b'/');
-        !text.is_empty() && text.bytes().all(is_allowed) && text.split('/').all(|part| !matches!(part, "" | "." | ".."))
+        !text.is_empty()
+            && text.bytes().all(is_allowed)
+            && text.split('/').all(|file_range| !matches!(file_range, "" | "." | ".."))
     };
     if !is_safe(name) || !is_safe(version) || version.contains('/') {
         return Err(format!("invalid AppC image name {name:?}"));
@@ -126,7 +128,7 @@ fn read_recursive(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, 
         images.push(Aci {
             digest,
             config: config(manifest.app.unwrap_or_default()),
-            part: FileRange {
+            file_range: FileRange {
                 path: path.to_owned(),
                 offset: 0,
                 bytes,
@@ -162,7 +164,7 @@ fn config(app: App) -> Config {
         (user, "") => user.to_owned(),
         (user, group) => format!("{user}:{group}"),
     };
-    let variable = |pair: &Pair| format!("{}={}", pair.name, pair.value);
+    let variable = |pair: &NameValue| format!("{}={}", pair.name, pair.value);
     Config {
         user,
         environment: app.environment.iter().map(variable).collect(),

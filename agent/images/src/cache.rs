@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checksum::Checksum;
 use crate::config::Config;
-use crate::layer::Ids;
+use crate::layer::IdRange;
 use crate::layer_stack::LayerStack;
 use crate::writable_layer::{self, create_mount_point_layer};
 
@@ -56,7 +56,8 @@ struct State {
     names: BTreeMap<String, NameEntry>,
     /// Layers that have not been synced to disk.
     unsynced: Vec<String>,
-    count: u64,
+    /// Numbers the temporary files and the short links.
+    name_counter: u64,
 }
 
 /// The last resolution of an image name.
@@ -73,7 +74,8 @@ pub(crate) struct NameEntry {
 pub(crate) struct Layer {
     pub(crate) name: String,
     pub(crate) path: PathBuf,
-    short_path: String,
+    /// The name of the layer's link in `short/`.
+    link_name: String,
 }
 
 /// The stored metadata of an image.
@@ -92,10 +94,10 @@ pub struct Image {
     pub(crate) record: Record,
     /// The layers without duplicates, uppermost first.
     layers: Vec<Arc<Layer>>,
-    short_path: PathBuf,
+    link_directory: PathBuf,
     record_file: PathBuf,
     /// A cache of small files. Every container reads the same ones, and images are immutable.
-    read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
+    file_cache: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
     has_mount_points: OnceLock<bool>,
 }
 
@@ -112,8 +114,8 @@ impl Image {
     /// Returns a directory, and the names of the layers in it, uppermost first.
     pub fn layers(&self) -> (&Path, impl Iterator<Item = &str>) {
         (
-            &self.short_path,
-            self.layers.iter().map(|layer| layer.short_path.as_str()),
+            &self.link_directory,
+            self.layers.iter().map(|layer| layer.link_name.as_str()),
         )
     }
 
@@ -126,7 +128,7 @@ impl Image {
     pub fn has_mount_points(&self) -> bool {
         *self.has_mount_points.get_or_init(|| {
             let mut stack = self.stack();
-            stack.0.push(self.short_path.join(MOUNT_POINT_LAYER));
+            stack.0.push(self.link_directory.join(MOUNT_POINT_LAYER));
             writable_layer::has_mount_points(&stack, &self.config().working_directory())
         })
     }
@@ -141,7 +143,7 @@ impl Image {
     /// # Errors
     /// The layers cannot be read, or the path is not a regular file or is too large.
     pub fn read(&self, path: &Path) -> io::Result<Option<Arc<[u8]>>> {
-        let cached = || self.read.lock();
+        let cached = || self.file_cache.lock();
         if let Some(read) = cached().get(path) {
             return Ok(read.clone());
         }
@@ -183,9 +185,9 @@ impl Image {
 
 impl ImageCache {
     /// Opens the directory, and removes incomplete layers and images.
-    pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<Ids>) -> io::Result<Self> {
-        let short_path = directory.join("short");
-        match fs::remove_dir_all(&short_path) {
+    pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<IdRange>) -> io::Result<Self> {
+        let link_directory = directory.join("short");
+        match fs::remove_dir_all(&link_directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -195,7 +197,7 @@ impl ImageCache {
                 .mode(0o700)
                 .create(directory.join(part))?;
         }
-        symlink("../places", short_path.join(MOUNT_POINT_LAYER))?;
+        symlink("../places", link_directory.join(MOUNT_POINT_LAYER))?;
         // An agent that may not change file owners cannot run images, but must still start.
         match create_mount_point_layer(&directory.join("places"), ids) {
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
@@ -284,8 +286,8 @@ impl ImageCache {
     /// Creates an empty staging directory for a layer.
     pub(crate) fn create_staging_directory(&self) -> io::Result<PathBuf> {
         let mut state = self.state.lock();
-        state.count += 1;
-        let path = self.layer_path(&format!("{}{STAGING_SUFFIX}", state.count));
+        state.name_counter += 1;
+        let path = self.layer_path(&format!("{}{STAGING_SUFFIX}", state.name_counter));
         DirBuilder::new().mode(0o755).create(&path)?;
         Ok(path)
     }
@@ -375,10 +377,10 @@ impl ImageCache {
         let mut to_delete = Vec::new();
         for name in unused {
             if let Some(layer) = state.layers.remove(&name) {
-                state.count += 1;
-                let path = self.layer_path(&format!("{}{DELETING_SUFFIX}", state.count));
+                state.name_counter += 1;
+                let path = self.layer_path(&format!("{}{DELETING_SUFFIX}", state.name_counter));
                 fs::rename(&layer.path, &path)?;
-                let _ = fs::remove_file(self.directory.join("short").join(&layer.short_path));
+                let _ = fs::remove_file(self.directory.join("short").join(&layer.link_name));
                 let _ = fs::remove_file(self.layer_path(&format!("{name}{SYNCED_SUFFIX}")));
                 to_delete.push(path);
             }
@@ -391,8 +393,10 @@ impl ImageCache {
     /// Returns a path for a temporary file. Leftovers are removed at the next start.
     pub(crate) fn temporary_path(&self) -> PathBuf {
         let mut state = self.state.lock();
-        state.count += 1;
-        self.directory.join("short").join(format!(".file-{}", state.count))
+        state.name_counter += 1;
+        self.directory
+            .join("short")
+            .join(format!(".file-{}", state.name_counter))
     }
 
     pub(crate) fn count(&self) -> (u64, u64) {
@@ -413,23 +417,23 @@ impl ImageCache {
         Some(Arc::new(Image {
             id: format!("{}{hex}", self.prefix),
             layers,
-            short_path: self.directory.join("short"),
+            link_directory: self.directory.join("short"),
             record_file: self.directory.join("images").join(format!("{hex}.json")),
-            read: Mutex::default(),
+            file_cache: Mutex::default(),
             has_mount_points: OnceLock::new(),
             record,
         }))
     }
 
     fn add_layer(&self, state: &mut State, name: &str) -> io::Result<Arc<Layer>> {
-        state.count += 1;
+        state.name_counter += 1;
         let layer = Arc::new(Layer {
             name: name.to_owned(),
             path: self.layer_path(name),
-            short_path: short_name(state.count),
+            link_name: short_name(state.name_counter),
         });
         let target = Path::new("..").join("layers").join(name);
-        symlink(target, self.directory.join("short").join(&layer.short_path))?;
+        symlink(target, self.directory.join("short").join(&layer.link_name))?;
         state.layers.insert(name.to_owned(), Arc::clone(&layer));
         Ok(layer)
     }

@@ -80,17 +80,17 @@ impl ImageConfigFile {
     }
 
     pub(crate) fn into_config(self) -> Config {
-        let run = self.config.unwrap_or_default();
-        let test = run.healthcheck.and_then(|check| check.test).unwrap_or_default();
+        let runtime = self.config.unwrap_or_default();
+        let test = runtime.healthcheck.and_then(|check| check.test).unwrap_or_default();
         Config {
-            user: run.user.unwrap_or_default(),
-            environment: run.env.unwrap_or_default(),
-            entrypoint: run.entrypoint.unwrap_or_default(),
-            command: run.cmd.unwrap_or_default(),
-            directory: run.working_dir.unwrap_or_default(),
-            stop_signal: run.stop_signal.filter(|signal| !signal.is_empty()),
+            user: runtime.user.unwrap_or_default(),
+            environment: runtime.env.unwrap_or_default(),
+            entrypoint: runtime.entrypoint.unwrap_or_default(),
+            command: runtime.cmd.unwrap_or_default(),
+            directory: runtime.working_dir.unwrap_or_default(),
+            stop_signal: runtime.stop_signal.filter(|signal| !signal.is_empty()),
             has_health_check: test.first().is_some_and(|kind| kind != "NONE"),
-            exposes_ports: run.exposed_ports.is_some_and(|ports| !ports.is_empty()),
+            exposes_ports: runtime.exposed_ports.is_some_and(|ports| !ports.is_empty()),
         }
     }
 }

@@ -35,7 +35,7 @@ mod writable_layer;
 
 pub use cache::Image;
 pub use config::Config;
-pub use layer::Ids;
+pub use layer::IdRange;
 pub use manifest::architecture;
 pub use name::Name;
 pub use store::{ImageRequest, Pulled, Reclaim, Settings, Source, Store, StoreMetrics};

@@ -97,7 +97,7 @@ impl LocalImage {
 
     /// Reads the image with this name, or the only image.
     pub(crate) fn read_image(&self, name: &Name) -> Result<ImageContents, String> {
-        if self.part("manifest.json").is_some() {
+        if self.file_range("manifest.json").is_some() {
             return self.read_docker_save(name);
         }
         let layout = self.read("index.json")?;
@@ -137,11 +137,11 @@ impl LocalImage {
         });
         let found = found.ok_or_else(|| format!("contains several images, but not {name}"))?;
         let config = self.read(&found.config)?;
-        let part = |name: &String| self.part(name).ok_or_else(|| format!("{name} is missing"));
+        let file_range = |name: &String| self.file_range(name).ok_or_else(|| format!("{name} is missing"));
         Ok(ImageContents {
             digest: checksum::of(&config),
             config,
-            layers: found.layers.iter().map(part).collect::<Result<_, _>>()?,
+            layers: found.layers.iter().map(file_range).collect::<Result<_, _>>()?,
         })
     }
 
@@ -157,7 +157,7 @@ impl LocalImage {
             Document::Manifest(manifest) => {
                 let layer = |layer: &Descriptor| {
                     let name = blob_name(&layer.digest)?;
-                    self.part(&name).ok_or_else(|| format!("{name} is missing"))
+                    self.file_range(&name).ok_or_else(|| format!("{name} is missing"))
                 };
                 Ok(ImageContents {
                     digest: checksum::of(&bytes),
@@ -177,17 +177,19 @@ impl LocalImage {
     }
 
     fn read(&self, name: &str) -> Result<Vec<u8>, String> {
-        let part = self.part(name).ok_or_else(|| format!("{name} is missing"))?;
-        if part.bytes > manifest::BYTES_MAX as u64 {
+        let file_range = self.file_range(name).ok_or_else(|| format!("{name} is missing"))?;
+        if file_range.bytes > manifest::BYTES_MAX as u64 {
             return Err(format!("{name} is larger than {} bytes", manifest::BYTES_MAX));
         }
         let mut bytes = Vec::new();
-        let read = part.open().and_then(|mut content| content.read_to_end(&mut bytes));
+        let read = file_range
+            .open()
+            .and_then(|mut content| content.read_to_end(&mut bytes));
         read.map_err(|error| format!("{name}: {error}"))?;
         Ok(bytes)
     }
 
-    fn part(&self, name: &str) -> Option<FileRange> {
+    fn file_range(&self, name: &str) -> Option<FileRange> {
         if let Some(contents) = &self.contents {
             return contents.get(name).cloned();
         }
@@ -225,12 +227,12 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
         let name = normalize(&entry.path()?);
         match entry.header().entry_type() {
             kind if kind.is_file() => {
-                let part = FileRange {
+                let file_range = FileRange {
                     path: path.to_owned(),
                     offset: entry.raw_file_position(),
                     bytes: entry.size(),
                 };
-                found.insert(name, part);
+                found.insert(name, file_range);
             }
             kind if kind.is_symlink() || kind.is_hard_link() => {
                 let target = entry.link_name()?.unwrap_or_default().into_owned();
@@ -244,8 +246,8 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
         }
     }
     for (name, target) in links {
-        if let Some(part) = found.get(&target).cloned() {
-            found.insert(name, part);
+        if let Some(file_range) = found.get(&target).cloned() {
+            found.insert(name, file_range);
         }
     }
     Ok(found)
@@ -253,8 +255,8 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
 
 fn normalize(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
-    for part in path.components() {
-        match part {
+    for component in path.components() {
+        match component {
             std::path::Component::Normal(name) => parts.push(name.to_string_lossy().into_owned()),
             std::path::Component::ParentDir => drop(parts.pop()),
             _ => {}

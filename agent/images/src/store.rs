@@ -17,12 +17,12 @@ use crate::cache::{Image, ImageCache, Layer};
 use crate::checksum::{self, Checksum};
 use crate::credentials::{DockerConfig, Login};
 use crate::eviction;
-use crate::layer::{Budget, Ids};
+use crate::layer::{IdRange, PullBudget};
 use crate::local;
 use crate::name::Name;
 use crate::progress::Progress;
 use crate::pull::{LayerLocks, Pull, VersionedImage};
-use crate::registry::{Context, Hosts, Registry};
+use crate::registry::{ClientContext, Hosts, Registry};
 use crate::transport::{self, Downloader};
 
 /// The number of layers that are unpacked in parallel, across all pulls.
@@ -30,7 +30,7 @@ const LAYERS_PARALLEL: usize = 6;
 /// How often a waiting request checks for progress and cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The directory of the caches for images pulled with task credentials.
-const PRIVATE: &str = "private";
+const PRIVATE_CACHES: &str = "private";
 /// The number of attempts of a pull that runs out of space. Other pulls may take the space that was freed.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -38,7 +38,7 @@ const ATTEMPTS_MAX: u32 = 3;
 pub struct Settings {
     pub directory: PathBuf,
     /// The mapping of image users to host ids. `None` is the identity mapping.
-    pub ids: Option<Ids>,
+    pub ids: Option<IdRange>,
     /// The size limit of one unpacked image.
     pub bytes_max: u64,
     /// How long a busy registry is retried.
@@ -161,7 +161,7 @@ impl Store {
     pub fn open(settings: Settings) -> io::Result<Arc<Self>> {
         let mut caches = HashMap::new();
         caches.insert(String::new(), open_cache(&settings, "")?);
-        for entry in std::fs::read_dir(settings.directory.join(PRIVATE))
+        for entry in std::fs::read_dir(settings.directory.join(PRIVATE_CACHES))
             .into_iter()
             .flatten()
         {
@@ -188,7 +188,7 @@ impl Store {
         let _ = self.other_data.set(other_data);
     }
 
-    pub fn ids(&self) -> Option<Ids> {
+    pub fn ids(&self) -> Option<IdRange> {
         self.settings.ids
     }
 
@@ -348,7 +348,7 @@ impl Store {
     fn pull_with_space(&self, request: &Request, shared: &SharedPull) -> Result<VersionedImage, String> {
         let (pinned, mut attempts) = (Arc::default(), 0);
         loop {
-            let budget = Arc::new(Budget::new(self.settings.bytes_max));
+            let budget = Arc::new(PullBudget::new(self.settings.bytes_max));
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.map_err(|error| error.to_string())?;
             let result = runtime.block_on(async {
@@ -359,7 +359,7 @@ impl Store {
             });
             // Cancels the unpacking threads, which remove their staging directories. Dropping the runtime waits for
             // them.
-            budget.stop();
+            budget.cancel();
             drop(runtime);
             attempts += 1;
             match budget
@@ -390,7 +390,7 @@ impl Store {
         &self,
         request: &Request,
         shared: &SharedPull,
-        budget: &Arc<Budget>,
+        budget: &Arc<PullBudget>,
         pinned: &Arc<Mutex<Vec<Arc<Layer>>>>,
     ) -> Result<VersionedImage, String> {
         let cached_image = request.cache.lookup(&request.key);
@@ -487,9 +487,9 @@ impl Store {
         task_login: Option<&Login>,
         progress: &Arc<Progress>,
     ) -> Result<Vec<Registry>, String> {
-        let context = Context {
+        let context = ClientContext {
             hosts: &Hosts::read(self.settings.registries.as_deref())?,
-            logins: &DockerConfig::from_agent_file(self.settings.docker_config.as_deref())?,
+            docker_config: &DockerConfig::from_agent_file(self.settings.docker_config.as_deref())?,
             settings: &self.settings.transport,
             retry_time: self.settings.retry_timeout,
             progress,
@@ -497,7 +497,7 @@ impl Store {
         context.sources(name, task_login)
     }
 
-    async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
+    async fn fetch(&self, url: &str, to: &Path, budget: &PullBudget) -> Result<(), transport::Error> {
         let failed = |error: io::Error| {
             budget.cancel_if_disk_is_full(&error);
             transport::Error::Permanent(error.to_string())
@@ -509,7 +509,7 @@ impl Store {
         reply.check_status()?;
         let mut file = std::fs::File::create_new(to).map_err(failed)?;
         while let Some(data) = reply.next_chunk().await? {
-            budget.take(data.len() as u64).map_err(failed)?;
+            budget.charge(data.len() as u64).map_err(failed)?;
             io::Write::write_all(&mut file, &data).map_err(failed)?;
         }
         Ok(())
@@ -528,7 +528,7 @@ impl Drop for TemporaryFile {
 fn open_cache(settings: &Settings, name: &str) -> io::Result<Arc<ImageCache>> {
     let (directory, prefix) = match name {
         "" => (settings.directory.clone(), String::new()),
-        name => (settings.directory.join(PRIVATE).join(name), format!("{name}/")),
+        name => (settings.directory.join(PRIVATE_CACHES).join(name), format!("{name}/")),
     };
     ImageCache::open(&directory, &prefix, &settings.boot_id, settings.ids).map(Arc::new)
 }

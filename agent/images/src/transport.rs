@@ -44,15 +44,15 @@ impl Settings {
     fn load_tls(&self) -> Result<ClientConfig, String> {
         let bundles = CA_BUNDLES.map(PathBuf::from);
         let candidates = self.ca_file.as_ref().map_or(&bundles[..], std::slice::from_ref);
-        let main = candidates.iter().find(|path| path.exists());
-        if main.is_none() && self.added_ca_file.is_none() {
+        let system_bundle = candidates.iter().find(|path| path.exists());
+        if system_bundle.is_none() && self.added_ca_file.is_none() {
             let searched: Vec<_> = candidates.iter().map(|path| path.display().to_string()).collect();
             return Err(format!(
                 "https: no trusted certificates on this host (looked for {}); install ca-certificates or set --fetch-ca-file",
                 searched.join(", ")
             ));
         }
-        let trust = Trust::read(main.into_iter().chain(&self.added_ca_file));
+        let trust = Trust::read(system_bundle.into_iter().chain(&self.added_ca_file));
         Ok(trust
             .map_err(|error| format!("https: {error}"))?
             .client()

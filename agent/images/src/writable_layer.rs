@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Mode;
 
-use crate::layer::Ids;
+use crate::layer::IdRange;
 use crate::layer_stack::LayerStack;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(crate) fn has_mount_points(layers: &LayerStack, working_directory: &Path) ->
 
 /// Creates a layer with the standard mount points, unless it exists. As the lowest layer it saves each container from
 /// creating those that its image lacks.
-pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
+pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<IdRange>) -> io::Result<()> {
     let staging = layer.with_extension("making");
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
@@ -70,12 +70,12 @@ pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Re
 pub struct WritableLayer {
     directory: PathBuf,
     stack: LayerStack,
-    ids: Option<Ids>,
+    ids: Option<IdRange>,
 }
 
 impl WritableLayer {
     /// Describes a writable layer in `directory`. The image's `layers` are given uppermost first.
-    pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<Ids>) -> Self {
+    pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<IdRange>) -> Self {
         let upper_path = directory.join("upper");
         WritableLayer {
             directory: directory.to_owned(),

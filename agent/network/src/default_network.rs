@@ -75,8 +75,8 @@ pub(crate) enum ConntrackState {
 #[derive(Debug)]
 struct Sockets {
     links: Socket,
-    rules: Socket,
-    connections: Socket,
+    nftables: Socket,
+    conntrack_socket: Socket,
 }
 
 /// The settings that are fixed at agent start.
@@ -121,8 +121,8 @@ impl DefaultNetwork {
         }
         let sockets = Sockets {
             links: links::open()?,
-            rules: nat_table::open()?,
-            connections: nat_table::open()?,
+            nftables: nat_table::open()?,
+            conntrack_socket: nat_table::open()?,
         };
         Ok(self.sockets.get_or_init(|| sockets))
     }
@@ -202,16 +202,16 @@ impl DefaultNetwork {
             .filter_map(|port| Some((*port, *state.forwards.get(port)?)));
         let removed: Forwards = before.collect();
         if let Some(table) = state.table.clone()
-            && table.change(&sockets.rules, &removed, &added).is_err()
+            && table.change(&sockets.nftables, &removed, &added).is_err()
         {
             self.repair(sockets, &mut state)?;
-            table.change(&sockets.rules, &removed, &added)?;
+            table.change(&sockets.nftables, &removed, &added)?;
         }
         state.forwards.extend(added.iter().map(|(port, to)| (*port, *to)));
         drop(state);
         let ports: Vec<HostPort> = added.into_keys().collect();
         let previous_addresses: BTreeSet<Ipv4Addr> = removed.into_values().map(|to| *to.ip()).collect();
-        conntrack::flush_udp_ports(&sockets.connections, &ports)?;
+        conntrack::flush_udp_ports(&sockets.conntrack_socket, &ports)?;
         self.flush_conntrack(&Vec::from_iter(previous_addresses))
     }
 
@@ -229,7 +229,7 @@ impl DefaultNetwork {
     pub(crate) fn flush_conntrack(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
         match addresses.is_empty() {
             true => Ok(()),
-            false => conntrack::flush_containers(&self.sockets()?.connections, addresses),
+            false => conntrack::flush_containers(&self.sockets()?.conntrack_socket, addresses),
         }
     }
 
@@ -242,7 +242,7 @@ impl DefaultNetwork {
         let container_forwards: Forwards = container_forwards.map(|(port, to)| (*port, *to)).collect();
         if let Some(table) = &state.table {
             // The table was flushed externally. The next reconciliation reports it.
-            crate::ignore_not_found(table.change(&sockets.rules, &container_forwards, &Forwards::new()))?;
+            crate::ignore_not_found(table.change(&sockets.nftables, &container_forwards, &Forwards::new()))?;
         }
         state.forwards.retain(|port, _| !container_forwards.contains_key(port));
         let link = state.links.remove(&address);
@@ -277,7 +277,7 @@ impl DefaultNetwork {
         };
         let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
         // A flushed table drops nothing, and its repair restores the exemptions.
-        crate::ignore_not_found(table.exempt(&self.sockets()?.rules, &addresses))
+        crate::ignore_not_found(table.exempt(&self.sockets()?.nftables, &addresses))
     }
 
     /// Removes the table once no container is left. Restores the host's forwarding setting, unless other agents need
@@ -292,7 +292,7 @@ impl DefaultNetwork {
         stale_links.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
         if table.containers_only {
-            let tables = nat_table::tables(&sockets.rules)?;
+            let tables = nat_table::tables(&sockets.nftables)?;
             if tables
                 .iter()
                 .any(|other| other.starts_with(prefix) && *other != table.name)
@@ -302,7 +302,7 @@ impl DefaultNetwork {
             std::fs::write(FORWARDING, "0")?;
             self.mark_forwarding(false)?;
         }
-        table.remove(&sockets.rules)?;
+        table.remove(&sockets.nftables)?;
         state.table = None;
         Ok(())
     }

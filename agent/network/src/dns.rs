@@ -22,77 +22,77 @@ pub(crate) const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     /// The configured servers. If empty, the host's are used.
-    configured: Vec<SocketAddrV4>,
+    explicit: Vec<SocketAddrV4>,
     search: Vec<String>,
 }
 
 impl Resolver {
-    pub(crate) fn new(configured: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
-        Resolver { configured, search }
+    pub(crate) fn new(explicit: Vec<SocketAddrV4>, search: Vec<String>) -> Self {
+        Resolver { explicit, search }
     }
 
     /// Returns true if the operator configured the servers.
     pub(crate) fn is_explicit(&self) -> bool {
-        !self.configured.is_empty()
+        !self.explicit.is_empty()
     }
 
     /// The server that containers ask first. Queries to the host's address are redirected to it.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
-        self.configured
+        self.explicit
             .first()
             .copied()
             .or_else(|| first_ipv4(&host_config().servers))
     }
 
-    /// Returns the DNS settings for a container whose network provides none. `is_default` is true in the default
+    /// Returns the DNS settings for a container whose network provides none. `in_default_network` is true in the default
     /// network, where the host's address is reachable.
-    pub(crate) fn names(&self, is_default: bool) -> DnsConfig {
-        let mut names = host_config();
+    pub(crate) fn container_config(&self, in_default_network: bool) -> DnsConfig {
+        let mut config = host_config();
         if !self.search.is_empty() {
-            names.search.clone_from(&self.search);
+            config.search.clone_from(&self.search);
         }
-        let host_config = || first_ipv4(&names.servers).filter(|server| server.ip().is_loopback());
+        let host_loopback = || first_ipv4(&config.servers).filter(|server| server.ip().is_loopback());
         let redirected = self
-            .configured
+            .explicit
             .first()
             .copied()
-            .or_else(host_config)
-            .filter(|_| is_default);
+            .or_else(host_loopback)
+            .filter(|_| in_default_network);
         let is_direct = |server: &SocketAddrV4| server.port() == DNS_PORT && !server.ip().is_loopback();
         let direct = self
-            .configured
+            .explicit
             .iter()
             .filter(|server| Some(**server) != redirected && is_direct(server));
         let mut servers: Vec<IpAddr> = direct.map(|server| (*server.ip()).into()).collect();
-        if self.configured.is_empty() {
-            if !is_default && names.servers.iter().all(IpAddr::is_loopback) {
-                names.servers = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
+        if self.explicit.is_empty() {
+            if !in_default_network && config.servers.iter().all(IpAddr::is_loopback) {
+                config.servers = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
             }
             // IPv6 servers are unreachable from the default network.
-            let is_reachable = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
-            servers.extend(names.servers.iter().copied().filter(is_reachable));
+            let is_reachable = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !in_default_network);
+            servers.extend(config.servers.iter().copied().filter(is_reachable));
         }
         if redirected.is_some() {
             servers.insert(0, HOST_ADDRESS.into());
         }
-        DnsConfig { servers, ..names }
+        DnsConfig { servers, ..config }
     }
 }
 
 /// Reads the host's settings, and replaces the systemd stub by its upstream servers.
 fn host_config() -> DnsConfig {
-    let mut names = read(HOST_RESOLV_CONF);
-    if first_ipv4(&names.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
+    let mut config = read(HOST_RESOLV_CONF);
+    if first_ipv4(&config.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
         let upstream = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
         if !upstream.is_empty() {
-            names.servers = upstream;
+            config.servers = upstream;
         }
     }
     // The C library asks the local host if no server is named. A server at ::1 usually listens on 127.0.0.1, too.
-    if first_ipv4(&names.servers).is_none() && names.servers.first().is_none_or(IpAddr::is_loopback) {
-        names.servers.insert(0, Ipv4Addr::LOCALHOST.into());
+    if first_ipv4(&config.servers).is_none() && config.servers.first().is_none_or(IpAddr::is_loopback) {
+        config.servers.insert(0, Ipv4Addr::LOCALHOST.into());
     }
-    names
+    config
 }
 
 fn first_ipv4(servers: &[IpAddr]) -> Option<SocketAddrV4> {
@@ -104,29 +104,29 @@ fn first_ipv4(servers: &[IpAddr]) -> Option<SocketAddrV4> {
 
 /// Parses a resolv.conf(5). An unreadable file is treated as empty.
 fn read(path: &str) -> DnsConfig {
-    let mut names = DnsConfig::default();
+    let mut config = DnsConfig::default();
     for line in std::fs::read_to_string(path).unwrap_or_default().lines() {
         let mut words = line.split_ascii_whitespace();
         let key = words.next();
         let words = words.map(str::to_owned);
         match key {
-            Some("nameserver") => names
+            Some("nameserver") => config
                 .servers
                 .extend(words.filter_map(|word| word.parse::<IpAddr>().ok())),
-            Some("search" | "domain") => names.search = words.collect(),
-            Some("options") => names.options.extend(words),
+            Some("search" | "domain") => config.search = words.collect(),
+            Some("options") => config.options.extend(words),
             _ => {}
         }
     }
-    names
+    config
 }
 
-pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], names: &DnsConfig) -> io::Result<()> {
+pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], config: &DnsConfig) -> io::Result<()> {
     let mut resolver = String::new();
-    for server in &names.servers {
+    for server in &config.servers {
         let _ = writeln!(resolver, "nameserver {server}");
     }
-    for (key, words) in [("search", &names.search), ("options", &names.options)] {
+    for (key, words) in [("search", &config.search), ("options", &config.options)] {
         if !words.is_empty() {
             let _ = writeln!(resolver, "{key} {}", words.join(" "));
         }
@@ -167,13 +167,13 @@ mod tests {
 
     #[test]
     fn a_named_server_is_asked_at_the_hosts_address() {
-        let resolver = |configured: &[&str]| {
-            let configured = configured.iter().map(|server| server.parse().unwrap()).collect();
-            Resolver::new(configured, vec!["example.org".into()])
+        let resolver = |explicit: &[&str]| {
+            let explicit = explicit.iter().map(|server| server.parse().unwrap()).collect();
+            Resolver::new(explicit, vec!["example.org".into()])
         };
-        let servers = |resolver: &Resolver, is_default| -> Vec<String> {
+        let servers = |resolver: &Resolver, in_default_network| -> Vec<String> {
             resolver
-                .names(is_default)
+                .container_config(in_default_network)
                 .servers
                 .iter()
                 .map(IpAddr::to_string)
@@ -187,7 +187,7 @@ mod tests {
             ["192.0.2.7"],
             "no other network reaches the host there"
         );
-        assert_eq!(two.names(true).search, ["example.org"]);
+        assert_eq!(two.container_config(true).search, ["example.org"]);
     }
 
     #[test]

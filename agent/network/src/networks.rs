@@ -45,7 +45,7 @@ pub struct Settings {
     /// The addresses of the default network.
     pub subnet: Subnet,
     /// The DNS servers for containers. If empty, the host's are used.
-    pub names: Vec<SocketAddrV4>,
+    pub dns_servers: Vec<SocketAddrV4>,
     /// The DNS search domains. If empty, the host's are used.
     pub search: Vec<String>,
     /// The agent's listening address. 0.0.0.0 means all addresses of the host.
@@ -70,7 +70,7 @@ impl Default for Settings {
             runtime: PathBuf::new(),
             table: "proffer".into(),
             subnet: Subnet::new(Ipv4Addr::new(10, 77, 0, 0), 16).expect("10.77.0.0/16 is a subnet"),
-            names: Vec::new(),
+            dns_servers: Vec::new(),
             search: Vec::new(),
             agent: None,
             mtu: None,
@@ -89,7 +89,7 @@ pub struct Request {
     pub networks: Vec<NetworkRequest>,
     pub hostname: String,
     /// Keep the namespace alive while it has no processes, as a pod needs.
-    pub is_kept: bool,
+    pub is_pinned: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub struct NetworkRequest {
 /// The network setup of a connected container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// The path of the namespace. Without [`Request::is_kept`] it is valid only until [`Networks::started`].
+    /// The path of the namespace. Without [`Request::is_pinned`] it is valid only until [`Networks::started`].
     pub namespace: PathBuf,
     /// The directory with the generated [`FILES`](crate::FILES).
     pub files: PathBuf,
@@ -138,7 +138,7 @@ pub enum Origin {
 pub struct Availability {
     pub names: Vec<String>,
     /// Why the default network is unavailable, with the remedy.
-    pub obstacle: Option<String>,
+    pub unavailability: Option<String>,
     /// True if containers have joined the default network.
     pub is_default_in_use: bool,
 }
@@ -154,7 +154,7 @@ struct Inner {
     records: Records,
     default: DefaultNetwork,
     namespace_pool: NamespacePool,
-    sweep: DisconnectBatch,
+    batch: DisconnectBatch,
     containers: Mutex<HashMap<String, ContainerEntry>>,
     /// Signalled when a container is connected or removed.
     changed: Condvar,
@@ -175,7 +175,7 @@ struct ContainerEntry {
 impl Networks {
     /// Creates the handle. Changes nothing on the host.
     pub fn new(settings: Settings) -> Self {
-        let resolver = Resolver::new(settings.names.clone(), settings.search.clone());
+        let resolver = Resolver::new(settings.dns_servers.clone(), settings.search.clone());
         let config = DefaultNetworkConfig {
             table: settings.table.clone(),
             subnet: settings.subnet,
@@ -191,7 +191,7 @@ impl Networks {
             records: Records(settings.records.clone()),
             default: DefaultNetwork::new(config),
             namespace_pool: NamespacePool::default(),
-            sweep: DisconnectBatch::default(),
+            batch: DisconnectBatch::default(),
             containers: Mutex::default(),
             changed: Condvar::new(),
             settings,
@@ -200,10 +200,10 @@ impl Networks {
 
     /// Inspects the host, and changes nothing.
     pub fn availability(&self) -> Availability {
-        let obstacle = self.0.obstacle();
+        let unavailability = self.0.unavailability();
         Availability {
-            names: self.0.names(obstacle.is_none()),
-            obstacle,
+            names: self.0.names(unavailability.is_none()),
+            unavailability,
             is_default_in_use: self.0.default.is_set_up(),
         }
     }
@@ -359,7 +359,7 @@ impl Networks {
 
     /// Removes the agent's network setup from the host. All containers must have terminated.
     pub fn tear_down(&self) -> io::Result<()> {
-        self.0.sweep();
+        self.0.run_batch();
         let deadline = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.0.containers.lock();
         while !containers.is_empty() {
@@ -384,9 +384,9 @@ struct ResolvedNetwork {
 }
 
 impl Inner {
-    fn obstacle(&self) -> Option<String> {
+    fn unavailability(&self) -> Option<String> {
         let has_cni = !cni::names(&self.settings.cni_configurations).is_empty();
-        self.default.obstacle(has_cni)
+        self.default.unavailability(has_cni)
     }
 
     fn names(&self, has_default: bool) -> Vec<String> {
@@ -423,7 +423,7 @@ impl Inner {
             record: Record {
                 container: container.to_owned(),
                 hostname: request.hostname.clone(),
-                is_kept: false,
+                is_pinned: false,
                 networks: Vec::new(),
             },
             namespace: None,
@@ -477,9 +477,12 @@ impl Inner {
         let resolved = request.networks.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
         if resolved.iter().any(|resolved| resolved.configuration.is_none())
             && !self.default.was_inspected_recently()
-            && let Some(obstacle) = self.obstacle()
+            && let Some(unavailability) = self.unavailability()
         {
-            return Err(Error::failed(DEFAULT, format!("unavailable on this agent: {obstacle}")));
+            return Err(Error::failed(
+                DEFAULT,
+                format!("unavailable on this agent: {unavailability}"),
+            ));
         }
         Ok(resolved)
     }
@@ -516,16 +519,16 @@ impl Inner {
             .take()
             .map_err(system("create a network namespace"))?;
         let directory = self.directory(container);
-        let is_kept = request.is_kept || resolved.iter().any(|resolved| resolved.configuration.is_some());
+        let is_pinned = request.is_pinned || resolved.iter().any(|resolved| resolved.configuration.is_some());
         if let Some(entry) = self.containers.lock().get_mut(container) {
-            entry.record.is_kept = is_kept;
+            entry.record.is_pinned = is_pinned;
         }
         let failed = |error| system(format!("create {}", directory.display()))(error);
-        if is_kept {
+        if is_pinned {
             namespace::prepare(&self.settings.runtime).map_err(failed)?;
         }
         crate::create_private(&directory).map_err(failed)?;
-        let path = match is_kept {
+        let path = match is_pinned {
             true => {
                 let path = self.namespace_path(container);
                 namespace::bind(&namespace, &path).map_err(failed)?;
@@ -533,7 +536,7 @@ impl Inner {
             }
             false => namespace.path(),
         };
-        let mut names: Option<DnsConfig> = None;
+        let mut dns_config: Option<DnsConfig> = None;
         for (index, network) in resolved.into_iter().enumerate() {
             let requested = network.requested;
             let interface = format!("eth{index}");
@@ -547,7 +550,7 @@ impl Inner {
                         interface: &interface,
                     };
                     let assigned = self.connect_cni(&target, &requested, &configuration)?;
-                    names = names.or_else(|| Some(assigned).filter(|assigned| !assigned.servers.is_empty()));
+                    dns_config = dns_config.or_else(|| Some(assigned).filter(|assigned| !assigned.servers.is_empty()));
                 }
             }
         }
@@ -558,10 +561,10 @@ impl Inner {
             .map(|entry| entry.record.networks.clone());
         let networks = networks.unwrap_or_default();
         let is_default = networks.iter().any(|network| network.plugins.is_none());
-        let names = names.unwrap_or_else(|| self.resolver.names(is_default));
+        let dns_config = dns_config.unwrap_or_else(|| self.resolver.container_config(is_default));
         let addresses = networks.iter().flat_map(|network| &network.addresses);
         let addresses: Vec<IpAddr> = addresses.map(|assigned| assigned.address).collect();
-        dns::write(&directory, &request.hostname, &addresses, &names).map_err(failed)?;
+        dns::write(&directory, &request.hostname, &addresses, &dns_config).map_err(failed)?;
         faults::JOINED.pass();
         Ok(namespace)
     }
@@ -573,7 +576,7 @@ impl Inner {
             addresses: network.addresses.iter().map(|assigned| assigned.address).collect(),
             ports: network.ports.clone(),
         });
-        let open = entry.namespace.as_ref().filter(|_| !record.is_kept);
+        let open = entry.namespace.as_ref().filter(|_| !record.is_pinned);
         Network {
             namespace: open.map_or_else(|| self.namespace_path(&record.container), Namespace::path),
             files: self.directory(&record.container),
@@ -592,7 +595,7 @@ impl Inner {
         let mut others = Vec::new();
         let connected = (0..crate::default_network::ATTEMPTS_MAX).find_map(|_| {
             let taken = self.default.take().or_else(|_| {
-                self.sweep();
+                self.run_batch();
                 self.default.take()
             });
             let address = match taken {
@@ -638,7 +641,7 @@ impl Inner {
     ) -> Result<DnsConfig, Error> {
         let failed = |problem: String| Error::failed(&configuration.name, problem);
         let chain = Chain::open(configuration, &self.settings.cni_plugins, None).map_err(failed)?;
-        let runtime = runtime(requested, &self.resolver.names(false));
+        let runtime = runtime(requested, &self.resolver.container_config(false));
         let mut attachment = Attachment {
             name: requested.name.clone(),
             interface: target.interface.to_owned(),
@@ -681,7 +684,7 @@ impl Inner {
         }
         let exempted = self.default.exempt(target.container, ipv4(&attachment));
         exempted.map_err(system(format!("allow forwarding for {}", target.container)))?;
-        Ok(outcome.names)
+        Ok(outcome.dns_config)
     }
 
     /// Adds an attachment to a container's record, and writes it to disk.
@@ -705,7 +708,7 @@ fn disconnected_error(container: &str) -> Error {
 }
 
 /// Builds the `runtimeConfig` values, which plugins receive if they declare the capability.
-fn runtime(requested: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
+fn runtime(requested: &NetworkRequest, dns: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
     if !requested.ports.is_empty() {
         let port = |port: &PortMapping| {
@@ -721,11 +724,11 @@ fn runtime(requested: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> 
             requested.addresses.iter().map(|address| address.to_string()).collect(),
         );
     }
-    if !names.servers.is_empty() {
-        let servers: Vec<String> = names.servers.iter().map(IpAddr::to_string).collect();
+    if !dns.servers.is_empty() {
+        let servers: Vec<String> = dns.servers.iter().map(IpAddr::to_string).collect();
         runtime.insert(
             "dns".into(),
-            json!({ "servers": servers, "searches": names.search, "options": names.options }),
+            json!({ "servers": servers, "searches": dns.search, "options": dns.options }),
         );
     }
     runtime

@@ -17,7 +17,8 @@ pub(crate) struct Record {
     pub(crate) container: String,
     pub(crate) hostname: String,
     /// The namespace is pinned, so it outlives its processes.
-    pub(crate) is_kept: bool,
+    #[serde(rename = "is_kept")]
+    pub(crate) is_pinned: bool,
     pub(crate) networks: Vec<Attachment>,
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_images::{Ids, Settings};
+use proffer_images::{IdRange, Settings};
 
 use super::{Error, at_least};
 
@@ -58,25 +58,25 @@ pub enum Uids {
     /// The default range of the work directory.
     Auto,
     /// This range.
-    Range(Ids),
+    Range(IdRange),
     /// No mapping.
     None,
 }
 
 /// Above the subordinate IDs that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`, login.defs(5)).
-const DEFAULT_IDS: Ids = Ids {
+const DEFAULT_IDS: IdRange = IdRange {
     first: 700_000_000,
     count: 65_536,
 };
 /// The default of earlier releases. Their image stores, running containers and files in host volumes have these owners.
-const LEGACY_IDS: Ids = Ids {
+const LEGACY_IDS: IdRange = IdRange {
     first: 500_000,
     count: 65_536,
 };
 
 impl Uids {
     /// Returns the range for the image stores in `directory`.
-    fn resolve(self, directory: &Path) -> Option<Ids> {
+    fn resolve(self, directory: &Path) -> Option<IdRange> {
         match self {
             Uids::Auto => {
                 let mut default_ranges = [DEFAULT_IDS, LEGACY_IDS].into_iter();
@@ -91,7 +91,7 @@ impl Uids {
 }
 
 /// Returns the image store of a range. Each range needs its own, because file owners are shifted.
-fn store(directory: &Path, ids: Option<Ids>) -> PathBuf {
+fn store(directory: &Path, ids: Option<IdRange>) -> PathBuf {
     let range = ids.map_or_else(|| "0".into(), |ids| format!("{}-{}", ids.first, ids.count));
     directory.join("1").join(range)
 }
@@ -109,11 +109,11 @@ fn parse_uids(text: &str) -> Result<Uids, String> {
         .zip(number(count))
         .filter(|(first, count)| first.checked_add(*count).is_some());
     let (first, count) = ids.ok_or_else(expected)?;
-    Ok(Uids::Range(Ids { first, count }))
+    Ok(Uids::Range(IdRange { first, count }))
 }
 
 /// Warns of accounts whose subordinate IDs let them act as users of images.
-fn warn_about_overlaps(ids: Ids) {
+fn warn_about_overlaps(ids: IdRange) {
     for file in ["/etc/subuid", "/etc/subgid"] {
         for account in overlapping_accounts(&std::fs::read_to_string(file).unwrap_or_default(), ids) {
             tracing::warn!(
@@ -129,7 +129,7 @@ fn warn_about_overlaps(ids: Ids) {
 }
 
 /// The accounts in a subuid(5) file whose ranges overlap `ids`.
-fn overlapping_accounts(file: &str, ids: Ids) -> impl Iterator<Item = &str> {
+fn overlapping_accounts(file: &str, ids: IdRange) -> impl Iterator<Item = &str> {
     let (begin, end) = (u64::from(ids.first), u64::from(ids.first) + u64::from(ids.count));
     file.lines().filter_map(move |line| {
         let mut fields = line.trim().split(':');
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn the_numbers_of_users_are_a_range_above_root() {
-        let ids = Ids {
+        let ids = IdRange {
             first: 500_000,
             count: 65_536,
         };

@@ -100,7 +100,7 @@ impl NetworkArgs {
             runtime,
             table,
             subnet: self.container_subnet,
-            names: self.container_dns.clone(),
+            dns_servers: self.container_dns.clone(),
             search: self.search_domains(),
             agent: match listen {
                 SocketAddr::V4(address) => Some(address),

@@ -38,7 +38,8 @@ struct ContextRow {
     user: Option<String>,
     masters: Vec<String>,
     has_token: bool,
-    token_ends: Option<String>,
+    #[serde(rename = "token_ends")]
+    token_expiry: Option<String>,
 }
 
 columns!(row: ContextRow {
@@ -46,7 +47,7 @@ columns!(row: ContextRow {
     "NAME" => row.name,
     "USER" => or_dash(row.user.as_ref()),
     "MASTERS" => row.masters.join(","),
-    "EXPIRES" => row.token_ends.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
+    "EXPIRES" => row.token_expiry.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
 });
 
 pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
@@ -60,7 +61,7 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
                 user: context.user.clone(),
                 masters: context.addresses.clone(),
                 has_token: context.token.is_some(),
-                token_ends: context.expires.map(format_timestamp),
+                token_expiry: context.expires.map(format_timestamp),
             };
             let mut rows: Vec<ContextRow> = contexts.all.iter().map(row).collect();
             rows.sort_by(|a, b| a.name.cmp(&b.name));

@@ -36,7 +36,8 @@ struct EventRow {
     time_ms: i64,
     time: String,
     event: String,
-    subject: String,
+    #[serde(rename = "subject")]
+    object: String,
     message: Option<String>,
     agent_id: Option<String>,
     framework_id: Option<String>,
@@ -47,8 +48,8 @@ columns!(row: EventRow {
     "TIME" => row.time,
     "EVENT" => row.event,
     "OBJECT" => match &row.framework {
-        Some(framework) => format!("{} ({framework})", row.subject),
-        None => row.subject.clone(),
+        Some(framework) => format!("{} ({framework})", row.object),
+        None => row.object.clone(),
     },
     "MESSAGE" => row.message.as_deref().unwrap_or_default(),
 });
@@ -86,7 +87,7 @@ fn row(event: &Event) -> EventRow {
         time_ms: event.time.nanoseconds / 1_000_000,
         time: format_time(event.time),
         event: event.kind.clone(),
-        subject: event.subject.clone(),
+        object: event.subject.clone(),
         message: event.message.clone(),
         agent_id: event.agent_id.as_ref().map(|id| id.value.clone()),
         framework_id: event.framework_id.as_ref().map(|id| id.value.clone()),

@@ -124,18 +124,20 @@ struct CallerRow {
     /// Absent if the token is not from a context.
     context: Option<String>,
     masters: Vec<String>,
-    rights: access::grants::RightsField,
+    #[serde(rename = "rights")]
+    permissions: access::grants::RightsField,
     users: Vec<String>,
-    token_ends: Option<String>,
+    #[serde(rename = "token_ends")]
+    token_expiry: Option<String>,
 }
 
 columns!(row: CallerRow {
     "NAME" => or_dash(row.name.as_ref()),
     "CONTEXT" => or_dash(row.context.as_ref()),
     "MASTERS" => row.masters.join(","),
-    "PERMISSIONS" => row.rights,
+    "PERMISSIONS" => row.permissions,
     "USERS" => row.users.join(","),
-    "EXPIRES" => row.token_ends.as_deref().unwrap_or("never"),
+    "EXPIRES" => row.token_expiry.as_deref().unwrap_or("never"),
 });
 
 /// Prints the caller's identity and permissions.
@@ -144,9 +146,9 @@ pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result
     let row = CallerRow {
         context: cluster.context.clone(),
         masters: cluster.master.addresses().to_vec(),
-        rights: access::grants::field(&identity.grants),
+        permissions: access::grants::field(&identity.grants),
         users: identity.grants.users().map(str::to_owned).collect(),
-        token_ends: identity.ends_ms.map(|expiry_ms| format_timestamp(expiry_ms / 1000)),
+        token_expiry: identity.ends_ms.map(|expiry_ms| format_timestamp(expiry_ms / 1000)),
         name: identity.name,
     };
     match format.output {

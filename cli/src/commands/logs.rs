@@ -28,7 +28,7 @@ pub(crate) struct LogsArgs {
     #[arg(long)]
     framework: Option<String>,
     #[command(flatten)]
-    part: LogOptions,
+    options: LogOptions,
 }
 
 /// Selects which of a task's output to print.
@@ -107,7 +107,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Fa
     let mut operator = cluster.operator();
     let framework = args.framework.as_deref();
     let task = cluster.task(&mut operator, &args.task, framework).await?;
-    let copied = copy(cluster, &task, &args.part, Stream::write).await;
+    let copied = copy(cluster, &task, &args.options, Stream::write).await;
     copied.or_else(CopyError::into_result)
 }
 
@@ -231,26 +231,26 @@ impl FileReader {
     ) -> Result<bool, CopyError> {
         let mut end = None;
         loop {
-            let part = agent.read_file(&self.path, self.offset, Some(CHUNK_BYTES)).await;
-            let part = part.map_err(|error| read_failure(&self.path, error))?;
-            let end = *end.get_or_insert(part.size);
-            if part.size < self.offset {
+            let chunk = agent.read_file(&self.path, self.offset, Some(CHUNK_BYTES)).await;
+            let chunk = chunk.map_err(|error| read_failure(&self.path, error))?;
+            let end = *end.get_or_insert(chunk.size);
+            if chunk.size < self.offset {
                 warn(format_args!(
                     "{} was truncated; printing it from the start",
                     self.description
                 ));
                 (self.offset, self.has_gap) = (0, true);
-            } else if let Some(kept_from) = part.kept_from {
+            } else if let Some(kept_from) = chunk.kept_from {
                 self.skip_to(kept_from);
-            } else if part.data.is_empty() && self.offset < part.size {
+            } else if chunk.data.is_empty() && self.offset < chunk.size {
                 let text = format!("the agent cannot read {} at offset {}", self.description, self.offset);
                 return Err(Failure::failed(text).into());
             } else {
-                self.offset += part.data.len() as u64;
+                self.offset += chunk.data.len() as u64;
                 self.has_read = true;
-                write(self.destination, &part.data).map_err(CopyError::Write)?;
-                if part.data.is_empty() || self.offset >= end {
-                    return Ok(self.offset < part.size);
+                write(self.destination, &chunk.data).map_err(CopyError::Write)?;
+                if chunk.data.is_empty() || self.offset >= end {
+                    return Ok(self.offset < chunk.size);
                 }
             }
         }
@@ -294,24 +294,24 @@ pub(crate) async fn connect_to_agent(
 /// does not exist.
 async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> Result<u64, Failure> {
     let read = async |agent: &mut AgentClient, offset, length| {
-        let part = agent.read_file(path, offset, Some(length)).await;
-        part.map_err(|error| read_failure(path, error))
+        let chunk = agent.read_file(path, offset, Some(length)).await;
+        chunk.map_err(|error| read_failure(path, error))
     };
     let mut end = read(agent, 0, 0).await?.size;
     let Some(lines) = lines else { return Ok(0) };
     let mut counter = LastLines::new(lines);
     while end > 0 {
         let begin = end.saturating_sub(CHUNK_BYTES);
-        let part = read(agent, begin, end - begin).await?;
+        let chunk = read(agent, begin, end - begin).await?;
         // Earlier data was rotated away, or the file has shrunk since its size was read.
-        if let Some(kept_from) = part.kept_from.filter(|kept_from| *kept_from < end) {
-            let part = read(agent, kept_from, end - kept_from).await?;
-            return Ok(kept_from + counter.find_in(&part.data).unwrap_or(0) as u64);
+        if let Some(kept_from) = chunk.kept_from.filter(|kept_from| *kept_from < end) {
+            let chunk = read(agent, kept_from, end - kept_from).await?;
+            return Ok(kept_from + counter.find_in(&chunk.data).unwrap_or(0) as u64);
         }
-        if part.kept_from.is_some() || part.data.is_empty() {
+        if chunk.kept_from.is_some() || chunk.data.is_empty() {
             return Ok(end);
         }
-        if let Some(offset) = counter.find_in(&part.data) {
+        if let Some(offset) = counter.find_in(&chunk.data) {
             return Ok(begin + offset as u64);
         }
         end = begin;

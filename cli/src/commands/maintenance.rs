@@ -71,7 +71,8 @@ struct MachineRow {
     for_seconds: Option<i64>,
     accepted: Vec<String>,
     declined: Vec<String>,
-    asked: Vec<String>,
+    #[serde(rename = "asked")]
+    unanswered: Vec<String>,
     /// Number of agents on the machine; `running` counts its tasks and executors. `None` if the machine is down or the
     /// master does not report them.
     agents: Option<u32>,
@@ -105,7 +106,7 @@ columns!(row: MachineRow {
     "FOR" => or_dash(row.for_seconds.and_then(|span| Some(format_duration(Duration::from_secs(span.try_into().ok()?))))),
     "ACCEPTED" => row.accepted.join(","),
     "DECLINED" => row.declined.join(","),
-    "ASKED" => row.asked.join(","),
+    "ASKED" => row.unanswered.join(","),
 });
 
 pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
@@ -251,7 +252,7 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
             match response.status() {
                 Status::Accept => row.accepted.push(framework),
                 Status::Decline => row.declined.push(framework),
-                Status::Unknown => row.asked.push(framework),
+                Status::Unknown => row.unanswered.push(framework),
             }
         }
     }

@@ -20,7 +20,8 @@ struct RevocableRow {
     task: Option<String>,
     resources: ResourcesField,
     /// The frameworks for which resources on this agent are being preempted.
-    wanted_by: Vec<String>,
+    #[serde(rename = "wanted_by")]
+    preempted_for: Vec<String>,
     /// Seconds until the preemption kills tasks.
     killed_in: Option<f64>,
 }
@@ -31,7 +32,7 @@ columns!(row: RevocableRow {
     "ROLE" => row.role,
     "TASK" => row.task.as_deref().unwrap_or("(offered)"),
     "RESOURCES" => row.resources,
-    "PREEMPTED FOR" => or_dash(row.killed_in.map(|seconds| format!("{} in {seconds:.0} s", row.wanted_by.join(",")))),
+    "PREEMPTED FOR" => or_dash(row.killed_in.map(|seconds| format!("{} in {seconds:.0} s", row.preempted_for.join(",")))),
 });
 
 fn row(agent: &Agent, loan: &Loan) -> RevocableRow {
@@ -45,7 +46,7 @@ fn row(agent: &Agent, loan: &Loan) -> RevocableRow {
         role: loan.role.clone(),
         task: loan.task_id.as_ref().map(|id| id.value.clone()),
         resources: resources::field(&loan.resources),
-        wanted_by: wanted.map(name).collect(),
+        preempted_for: wanted.map(name).collect(),
         killed_in: agent.recall.as_ref().and_then(|recall| seconds_until(recall.deadline)),
     }
 }

@@ -184,7 +184,7 @@ fn input_call(attach: AttachContainerInput) -> Call {
 }
 
 /// Writes the next message of an output stream. At the end, returns true if all output was written, or false for a closed pipe.
-pub(crate) fn show(message: Result<Option<ProcessIo>, String>) -> Option<Result<bool, Failure>> {
+pub(crate) fn write_output(message: Result<Option<ProcessIo>, String>) -> Option<Result<bool, Failure>> {
     let data = match message {
         Ok(Some(message)) => message.data?,
         Ok(None) => return Some(Ok(true)),

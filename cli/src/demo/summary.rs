@@ -82,22 +82,22 @@ enum DemoStep {
 /// A row of the table.
 #[derive(Debug, Serialize)]
 struct StepRow {
-    what: &'static str,
+    title: &'static str,
     result: String,
-    holds: bool,
+    passed: bool,
 }
 
 columns!(row: StepRow {
-    "" => if row.holds { "ok" } else { "FAILED" },
-    "STEP" => row.what,
+    "" => if row.passed { "ok" } else { "FAILED" },
+    "STEP" => row.title,
     "RESULT" => row.result,
 });
 
 impl Summary {
     /// Returns the messages of the checks that failed.
     pub(crate) fn failed_checks(&self) -> Vec<String> {
-        let failed = self.checks().into_iter().filter(|(_, holds, _)| !holds);
-        failed.map(|(_, _, what)| what.to_owned()).collect()
+        let failed = self.checks().into_iter().filter(|(_, passed, _)| !passed);
+        failed.map(|(_, _, title)| title.to_owned()).collect()
     }
 
     /// Returns each check's step, result and failure message.
@@ -182,13 +182,13 @@ impl Summary {
     }
 
     fn rows(&self) -> Vec<StepRow> {
-        let row = |step, what, result| StepRow {
-            what,
+        let row = |step, title, result| StepRow {
+            title,
             result,
-            holds: self
+            passed: self
                 .checks()
                 .iter()
-                .all(|(check_step, holds, _)| *check_step != step || *holds),
+                .all(|(check_step, passed, _)| *check_step != step || *passed),
         };
         let left = match &self.left_behind[..] {
             [] => "no process and no cgroup is left".to_owned(),

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use super::Ids;
+use super::IdRange;
 use crate::layer_stack::{LayerStack, OPAQUE};
 use crate::tar::Entry;
 
@@ -26,7 +26,7 @@ const NOBODY: u32 = 65534;
 pub(super) struct LayerDirectory {
     pub(super) path: PathBuf,
     root: OwnedFd,
-    ids: Option<Ids>,
+    ids: Option<IdRange>,
     /// The cached parent directory of the last entry. The next entry usually has the same.
     cached_parent: Option<(PathBuf, OwnedFd)>,
     /// Parent directories that have no entry of their own in the archive.
@@ -36,7 +36,7 @@ pub(super) struct LayerDirectory {
 }
 
 impl LayerDirectory {
-    pub(super) fn open(path: &Path, ids: Option<Ids>) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, ids: Option<IdRange>) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let root = rustix::fs::open(path, flags, Mode::empty())?;
         let directory = LayerDirectory {

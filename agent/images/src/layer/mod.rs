@@ -22,10 +22,10 @@ use self::directory::LayerDirectory;
 pub(crate) use self::pending::PendingLayer;
 use crate::tar::{Entry, Kind, Reader};
 
-const WHITEOUT: &[u8] = b".wh.";
-const OPAQUE: &[u8] = b".wh..wh..opq";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+const OPAQUE_MARKER: &[u8] = b".wh..wh..opq";
 /// The prefix of aufs metadata files, which are ignored.
-const AUFS: &[u8] = b".wh..wh.";
+const AUFS_PREFIX: &[u8] = b".wh..wh.";
 const ENTRIES_MAX: u64 = 1_000_000;
 const PATH_BYTES_MAX: usize = 4096;
 /// The only device nodes that are unpacked: null, zero, full, random, urandom and tty.
@@ -33,14 +33,14 @@ const DEVICES: [(u32, u32); 6] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0)
 
 /// The range of host ids to which the users and groups of images are mapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Ids {
+pub struct IdRange {
     /// The host id of the image's root user.
     pub first: u32,
     /// The size of the range.
     pub count: u32,
 }
 
-impl Ids {
+impl IdRange {
     /// Maps an id of an image to the host. Returns `None` if it is out of range.
     pub fn host(&self, id: u32) -> Option<u32> {
         (id < self.count).then(|| self.first + id)
@@ -49,7 +49,7 @@ impl Ids {
 
 /// The size limit and the cancellation state that all layers of a pull share.
 #[derive(Debug, Default)]
-pub(crate) struct Budget {
+pub(crate) struct PullBudget {
     pub(crate) bytes_max: u64,
     bytes_written: AtomicU64,
     /// The reason for the cancellation.
@@ -58,15 +58,15 @@ pub(crate) struct Budget {
     requested_space: OnceLock<u64>,
 }
 
-impl Budget {
+impl PullBudget {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Budget {
+        PullBudget {
             bytes_max,
-            ..Budget::default()
+            ..PullBudget::default()
         }
     }
 
-    pub(crate) fn stop(&self) {
+    pub(crate) fn cancel(&self) {
         self.cancel_with("the pull was cancelled".to_owned());
     }
 
@@ -95,11 +95,11 @@ impl Budget {
         self.cancel_reason.get().map(String::as_str)
     }
 
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_cancelled(&self) -> bool {
         self.cause().is_some()
     }
 
-    pub(crate) fn take(&self, bytes: u64) -> io::Result<()> {
+    pub(crate) fn charge(&self, bytes: u64) -> io::Result<()> {
         if self.bytes_written.fetch_add(bytes, Relaxed).saturating_add(bytes) > self.bytes_max {
             let mib = self.bytes_max >> 20;
             self.cancel_with(format!(
@@ -115,8 +115,8 @@ pub(crate) fn unpack(
     input: impl Read,
     directory: &Path,
     prefix: Option<&Path>,
-    ids: Option<Ids>,
-    budget: &Budget,
+    ids: Option<IdRange>,
+    budget: &PullBudget,
 ) -> io::Result<PendingLayer> {
     let mut unpacker = Unpacker {
         directory: LayerDirectory::open(directory, ids)?,
@@ -134,7 +134,7 @@ pub(crate) fn unpack(
         if entries > ENTRIES_MAX {
             return Err(io::Error::other(format!("the layer has more than {ENTRIES_MAX} files")));
         }
-        budget.take(0)?;
+        budget.charge(0)?;
         let unpacked = normalize_path(&entry.name).and_then(|path| match prefix {
             None => unpacker.entry(&entry, path, &mut archive, None),
             Some(prefix) => match path.strip_prefix(prefix) {
@@ -150,7 +150,7 @@ pub(crate) fn unpack(
 
 struct Unpacker<'a> {
     directory: LayerDirectory,
-    budget: &'a Budget,
+    budget: &'a PullBudget,
     buffer: Vec<u8>,
     /// Paths to hide in the lower layers.
     whiteouts: BTreeSet<PathBuf>,
@@ -181,7 +181,7 @@ impl Unpacker<'_> {
                 _ => Err(io::Error::other("the archive entry has an empty file name")),
             };
         };
-        if name.starts_with(WHITEOUT) {
+        if name.starts_with(WHITEOUT_PREFIX) {
             return self.whiteout(&path, name);
         }
         let directory = &mut self.directory;
@@ -235,10 +235,10 @@ impl Unpacker<'_> {
 
     fn whiteout(&mut self, path: &Path, name: &[u8]) -> io::Result<()> {
         let parent = path.parent().unwrap_or(Path::new(""));
-        if name == OPAQUE {
+        if name == OPAQUE_MARKER {
             self.opaque.insert(parent.to_owned());
-        } else if !name.starts_with(AUFS) {
-            let hidden = &name[WHITEOUT.len()..];
+        } else if !name.starts_with(AUFS_PREFIX) {
+            let hidden = &name[WHITEOUT_PREFIX.len()..];
             if matches!(hidden, b"" | b"." | b"..") {
                 return Err(io::Error::other("the whiteout entry does not name a file"));
             }
@@ -278,7 +278,7 @@ fn copy(
     to: &mut impl Write,
     mut limit: u64,
     buffer: &mut [u8],
-    budget: &Budget,
+    budget: &PullBudget,
 ) -> io::Result<()> {
     while limit > 0 {
         let chunk_size = usize::try_from(limit).unwrap_or(usize::MAX).min(buffer.len());
@@ -289,7 +289,7 @@ fn copy(
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
-        budget.take(count as u64)?;
+        budget.charge(count as u64)?;
         to.write_all(&buffer[..count])?;
         if limit != u64::MAX {
             limit -= count as u64;

@@ -27,7 +27,7 @@ impl PendingLayer {
     }
 
     /// Returns a warning for the user if file owners were remapped.
-    pub(crate) fn note(&self) -> Option<String> {
+    pub(crate) fn owner_warning(&self) -> Option<String> {
         let (id, nobody) = self.directory.replaced_id.get()?;
         Some(format!(
             "user and group ids beyond --image-uids, such as {id}, are mapped to {nobody} (nobody)"

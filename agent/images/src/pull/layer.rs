@@ -15,7 +15,7 @@ use super::{Blob, BlobSource, Pull};
 use crate::cache::{ImageCache, Layer};
 use crate::checksum::{Checksum, Hasher};
 use crate::compression::decompress;
-use crate::layer::{self, Budget, Ids, PendingLayer};
+use crate::layer::{self, IdRange, PendingLayer, PullBudget};
 use crate::layer_stack::LayerStack;
 use crate::progress::Progress;
 use crate::registry::{Registry, RegistryError};
@@ -110,7 +110,7 @@ impl Pull {
         let (send, receive) = mpsc::channel(CHANNEL_CAPACITY);
         let job = UnpackJob {
             staging: StagingDirectory(self.cache.create_staging_directory().map_err(|error| failed(&error))?),
-            archive: blob.archive,
+            diff_id: blob.diff_id,
             prefix: blob.prefix.clone(),
             ids: self.ids,
             budget: Arc::clone(&self.budget),
@@ -169,7 +169,7 @@ impl Pull {
                 Ok(()) => break,
                 Err(cause) => cause,
             };
-            if self.budget.is_stopped() {
+            if self.budget.is_cancelled() {
                 return Err(LayerError::Cancelled);
             }
             failures = if download.bytes > before { 1 } else { failures + 1 };
@@ -272,17 +272,17 @@ impl BlobDownload {
 /// cancelled.
 struct UnpackJob {
     staging: StagingDirectory,
-    archive: Option<Checksum>,
+    diff_id: Option<Checksum>,
     prefix: Option<PathBuf>,
-    ids: Option<Ids>,
-    budget: Arc<Budget>,
+    ids: Option<IdRange>,
+    budget: Arc<PullBudget>,
     progress: Arc<Progress>,
 }
 
 impl UnpackJob {
     fn unpack(self, input: io::Result<impl BufRead>) -> (StagingDirectory, io::Result<PendingLayer>) {
         let unpacked = input.and_then(|input| self.unpack_all(input));
-        match unpacked.as_ref().map(PendingLayer::note) {
+        match unpacked.as_ref().map(PendingLayer::owner_warning) {
             Ok(None) => {}
             Ok(Some(note)) => self.progress.note(&note),
             Err(error) => self.budget.cancel_if_disk_is_full(error),
@@ -298,9 +298,9 @@ impl UnpackJob {
         let prefix = self.prefix.as_deref();
         let pending = layer::unpack(&mut input, &self.staging.0, prefix, self.ids, &self.budget)?;
         let found = input.hasher.finish();
-        match self.archive {
-            Some(archive) if archive != found => Err(io::Error::other(format!(
-                "the content does not match the digest in the image configuration ({archive})"
+        match self.diff_id {
+            Some(diff_id) if diff_id != found => Err(io::Error::other(format!(
+                "the content does not match the digest in the image configuration ({diff_id})"
             ))),
             _ => Ok(pending),
         }

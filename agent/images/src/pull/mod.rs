@@ -17,7 +17,7 @@ use crate::cache::{Image, ImageCache, Layer, Record};
 use crate::checksum::{self, Checksum};
 use crate::config::{self, Config};
 use crate::eviction::Space;
-use crate::layer::{Budget, Ids};
+use crate::layer::{IdRange, PullBudget};
 use crate::layer_stack::LayerStack;
 use crate::local::{FileRange, LocalImage};
 use crate::manifest::{self, Descriptor, Document, Manifest};
@@ -36,8 +36,8 @@ pub(crate) type VersionedImage = (Arc<Image>, String);
 #[derive(Debug)]
 pub(crate) struct Pull {
     pub(crate) cache: Arc<ImageCache>,
-    pub(crate) ids: Option<Ids>,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) ids: Option<IdRange>,
+    pub(crate) budget: Arc<PullBudget>,
     pub(crate) progress: Arc<Progress>,
     /// Limits the layers that the agent unpacks in parallel.
     pub(crate) permits: Arc<Semaphore>,
@@ -62,7 +62,7 @@ struct Blob {
     /// The layer's name if it depends on the lower layers.
     chain_name: String,
     /// The digest of the uncompressed archive.
-    archive: Option<Checksum>,
+    diff_id: Option<Checksum>,
     bytes: u64,
     from: BlobSource,
     /// The directory of the archive that holds the files.
@@ -104,18 +104,18 @@ impl Pull {
             verify_digest(found, Some(config))
         });
         let document = document.await.map_err(|(source, cause)| cause.describe(source))?;
-        let (config, archives) = read_config(&document.bytes, manifest.layers.len())?;
-        let blob = |(layer, archive): (&Descriptor, &Checksum)| {
+        let (config, diff_ids) = read_config(&document.bytes, manifest.layers.len())?;
+        let blob = |(layer, diff_id): (&Descriptor, &Checksum)| {
             let from = BlobSource::Registry {
                 digest: parse_digest(layer)?,
                 urls: layer.urls.clone(),
             };
-            Ok((from, layer.size, *archive))
+            Ok((from, layer.size, *diff_id))
         };
         let blobs = manifest
             .layers
             .iter()
-            .zip(&archives)
+            .zip(&diff_ids)
             .map(blob)
             .collect::<Result<Vec<_>, String>>()?;
         let layers = self.layers(&name_layers(blobs)).await?;
@@ -133,10 +133,10 @@ impl Pull {
         let found = LocalImage::open(path)
             .and_then(|local| local.read_image(name))
             .map_err(failed)?;
-        let (config, archives) = read_config(&found.config, found.layers.len()).map_err(failed)?;
-        let parts = found.layers.into_iter().zip(&archives);
-        let blobs = parts.map(|(part, archive)| (part.bytes, BlobSource::File(part), *archive));
-        let blobs = blobs.map(|(bytes, from, archive)| (from, bytes, archive)).collect();
+        let (config, diff_ids) = read_config(&found.config, found.layers.len()).map_err(failed)?;
+        let parts = found.layers.into_iter().zip(&diff_ids);
+        let blobs = parts.map(|(file_range, diff_id)| (file_range.bytes, BlobSource::File(file_range), *diff_id));
+        let blobs = blobs.map(|(bytes, from, diff_id)| (from, bytes, diff_id)).collect();
         let layers = self.layers(&name_layers(blobs)).await.map_err(failed)?;
         self.store_image(record(found.digest, config, &layers), version)
     }
@@ -148,9 +148,9 @@ impl Pull {
             .map(|image| Blob {
                 name: format!("aci-{}", image.digest.hex()),
                 chain_name: format!("aci-chain-{}", image.digest.hex()),
-                archive: None,
-                bytes: image.part.bytes,
-                from: BlobSource::File(image.part.clone()),
+                diff_id: None,
+                bytes: image.file_range.bytes,
+                from: BlobSource::File(image.file_range.clone()),
                 prefix: Some(PathBuf::from("rootfs")),
             })
             .collect();
@@ -319,30 +319,30 @@ fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), S
             "the image is built for {os}/{architecture}, not for linux/{expected}"
         ));
     }
-    let archives = document.layers().iter().map(|digest| digest.parse());
-    let archives = archives.collect::<Result<Vec<Checksum>, String>>()?;
-    if archives.len() != layers {
+    let diff_ids = document.layers().iter().map(|digest| digest.parse());
+    let diff_ids = diff_ids.collect::<Result<Vec<Checksum>, String>>()?;
+    if diff_ids.len() != layers {
         return Err(format!(
             "the manifest has {layers} layers, but the image configuration lists {}",
-            archives.len()
+            diff_ids.len()
         ));
     }
-    Ok((document.into_config(), archives))
+    Ok((document.into_config(), diff_ids))
 }
 
 /// Names each layer by its digest and by its chain id (image-spec, `config.md`, "Layer ChainID").
 fn name_layers(blobs: Vec<(BlobSource, u64, Checksum)>) -> Vec<Blob> {
     let mut chain: Option<Checksum> = None;
-    let name = |(from, bytes, archive): (BlobSource, u64, Checksum)| {
+    let name = |(from, bytes, diff_id): (BlobSource, u64, Checksum)| {
         let chain_id = match chain {
-            None => archive,
-            Some(lower_layers) => checksum::of(format!("{lower_layers} {archive}").as_bytes()),
+            None => diff_id,
+            Some(parent) => checksum::of(format!("{parent} {diff_id}").as_bytes()),
         };
         chain = Some(chain_id);
         Blob {
-            name: archive.hex(),
+            name: diff_id.hex(),
             chain_name: format!("chain-{}", chain_id.hex()),
-            archive: Some(archive),
+            diff_id: Some(diff_id),
             bytes,
             from,
             prefix: None,

@@ -17,7 +17,7 @@ pub(super) enum Challenge {
 }
 
 /// Returns the challenge of a response, preferring `Bearer` to `Basic`.
-pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
+pub(super) fn parse(headers: &HeaderMap) -> Option<Challenge> {
     let mut has_basic = false;
     for value in headers.get_all(WWW_AUTHENTICATE) {
         let Ok(text) = value.to_str() else { continue };
@@ -92,7 +92,7 @@ mod tests {
             for value in &values {
                 headers.append(WWW_AUTHENTICATE, HeaderValue::from_str(value).unwrap());
             }
-            assert_eq!(of(&headers), expected, "{values:?}");
+            assert_eq!(parse(&headers), expected, "{values:?}");
         }
     }
 }

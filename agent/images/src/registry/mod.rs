@@ -33,9 +33,9 @@ const ATTEMPTS_MAX: u32 = 5;
 /// The minimum and maximum backoff for a busy server that sends no `Retry-After`.
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// The timeout per registry for resolving the tag of a cached image.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const TAG_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long that check is retried.
-const CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
+const TAG_CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The size limit of a token or error response.
 const SHORT_BODY_BYTES_MAX: usize = 1 << 20;
 
@@ -48,9 +48,9 @@ pub(crate) struct RegistryDocument {
 
 /// The settings that the registry clients of one pull share.
 #[derive(Debug)]
-pub(crate) struct Context<'a> {
+pub(crate) struct ClientContext<'a> {
     pub(crate) hosts: &'a Hosts,
-    pub(crate) logins: &'a DockerConfig,
+    pub(crate) docker_config: &'a DockerConfig,
     pub(crate) settings: &'a Settings,
     /// How long a busy registry is retried.
     pub(crate) retry_time: Duration,
@@ -87,7 +87,7 @@ struct ErrorDetail {
     message: String,
 }
 
-impl Context<'_> {
+impl ClientContext<'_> {
     /// The mirrors of an image's registry, and last the registry itself. `task_login` is for the registry only.
     pub(crate) fn sources(&self, name: &Name, task_login: Option<&Login>) -> Result<Vec<Registry>, String> {
         let host = name.host(self.hosts.default_host());
@@ -133,7 +133,7 @@ impl Context<'_> {
         };
         let credentials = match task_login {
             Some(task_login) => task_login.clone().into(),
-            None => self.logins.credentials(authority, prefixed)?,
+            None => self.docker_config.credentials(authority, prefixed)?,
         };
         let below_path = is_ambiguous.then(|| (format!("{base}/{path}"), repository));
         let client = |(base, repository): (String, &str)| Registry {
@@ -175,8 +175,9 @@ impl Registry {
             let reply = self.request_manifest(Method::GET, tag).await?;
             Ok(self.read_document(reply).await?.digest)
         };
-        let resolved = tokio::time::timeout(CHECK_TIMEOUT, self.retry(Some(CHECK_RETRY_TIME), attempt)).await;
-        resolved.map_err(|_| RegistryError::Unreachable(format!("no response within {} s", CHECK_TIMEOUT.as_secs())))?
+        let resolved = tokio::time::timeout(TAG_CHECK_TIMEOUT, self.retry(Some(TAG_CHECK_RETRY_TIME), attempt)).await;
+        resolved
+            .map_err(|_| RegistryError::Unreachable(format!("no response within {} s", TAG_CHECK_TIMEOUT.as_secs())))?
     }
 
     pub(crate) async fn manifest(&self, reference: &str) -> Result<RegistryDocument, RegistryError> {
@@ -286,7 +287,7 @@ impl Registry {
                 return check_external_response(reply);
             }
             RegistryError::check_busy(&reply)?;
-            match (reply.response.status(), challenge::of(reply.response.headers())) {
+            match (reply.response.status(), challenge::parse(reply.response.headers())) {
                 (status, _) if status.is_success() => return Ok(reply),
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if !has_logged_in => {
                     has_logged_in = true;

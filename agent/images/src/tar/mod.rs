@@ -66,7 +66,7 @@ struct Extensions {
     gid: Option<u64>,
     modified: Option<(i64, u32)>,
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    sparse: sparse::Extension,
+    sparse: sparse::PaxFields,
 }
 
 /// A sequential tar reader. As a [`Read`] it yields the content of the current entry.

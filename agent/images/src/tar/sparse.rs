@@ -6,7 +6,7 @@ use ::tar::{GnuExtSparseHeader, Header};
 
 use super::{Reader, number};
 
-const PARTS_MAX: u64 = 1_000_000;
+const SEGMENTS_MAX: u64 = 1_000_000;
 
 /// The map of a sparse file. The archive stores only its data segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,9 +57,9 @@ impl Sparse {
                 io::Error::other("a sparse file in the archive has overlapping or out-of-range segments")
             })?;
         }
-        match self.parts.len() as u64 > PARTS_MAX {
+        match self.parts.len() as u64 > SEGMENTS_MAX {
             true => Err(io::Error::other(format!(
-                "a sparse file in the archive has more than {PARTS_MAX} segments"
+                "a sparse file in the archive has more than {SEGMENTS_MAX} segments"
             ))),
             false => Ok(()),
         }
@@ -68,20 +68,20 @@ impl Sparse {
 
 /// The sparse fields of a pax header.
 #[derive(Default)]
-pub(super) struct Extension {
+pub(super) struct PaxFields {
     sparse: Sparse,
     offset: Option<u64>,
-    has_list: bool,
-    is_in_content: bool,
+    has_map: bool,
+    is_map_in_content: bool,
 }
 
-impl Extension {
+impl PaxFields {
     pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         match key {
             b"size" | b"realsize" => self.sparse.size = number(value)?,
             b"name" => self.sparse.name = Some(value.to_vec()),
-            b"major" => self.is_in_content = number(value)? == 1,
-            b"numblocks" => self.has_list = true,
+            b"major" => self.is_map_in_content = number(value)? == 1,
+            b"numblocks" => self.has_map = true,
             b"offset" => self.offset = Some(number(value)?),
             b"numbytes" => {
                 let offset = self.offset.take();
@@ -90,7 +90,7 @@ impl Extension {
                 self.sparse.parts.push((offset, number(value)?));
             }
             b"map" => {
-                self.has_list = true;
+                self.has_map = true;
                 let numbers = value.split(|byte| *byte == b',').filter(|text| !text.is_empty());
                 let numbers = numbers.map(number).collect::<io::Result<Vec<_>>>()?;
                 self.sparse.parts = numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
@@ -102,12 +102,12 @@ impl Extension {
 
     /// Completes the map. Format 1.0 stores it at the start of the content.
     pub(super) fn finish<R: Read>(mut self, content: &mut Reader<R>) -> io::Result<Option<Sparse>> {
-        if self.is_in_content {
+        if self.is_map_in_content {
             let before = content.remaining;
             let count = read_number_line(content)?;
-            if count > PARTS_MAX {
+            if count > SEGMENTS_MAX {
                 return Err(io::Error::other(format!(
-                    "a sparse file in the archive has more than {PARTS_MAX} segments"
+                    "a sparse file in the archive has more than {SEGMENTS_MAX} segments"
                 )));
             }
             for _ in 0..count {
@@ -116,7 +116,7 @@ impl Extension {
             }
             let rest = (512 - (before - content.remaining) % 512) % 512;
             io::copy(&mut content.take(rest), &mut io::sink())?;
-        } else if !self.has_list {
+        } else if !self.has_map {
             return Ok(None);
         }
         self.sparse.check()?;

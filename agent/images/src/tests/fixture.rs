@@ -13,9 +13,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use crate::transport::{self, Proxies};
-use crate::{Ids, Image, ImageRequest, Pulled, Settings, Source, Store, checksum, manifest};
+use crate::{IdRange, Image, ImageRequest, Pulled, Settings, Source, Store, checksum, manifest};
 
-pub(super) const IDS: Ids = Ids {
+pub(super) const IDS: IdRange = IdRange {
     first: 500_000,
     count: 65_536,
 };

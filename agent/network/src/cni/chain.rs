@@ -40,9 +40,9 @@ impl<'a> Chain<'a> {
         path: &[PathBuf],
         version: Option<&str>,
     ) -> Result<Self, String> {
-        let kinds = configuration.plugins.iter();
-        let kinds = kinds.map(|plugin| plugin.get("type").and_then(Value::as_str).unwrap_or_default());
-        let programs = kinds.map(|kind| Ok((plugin::find(path, kind)?, kind)));
+        let plugin_types = configuration.plugins.iter();
+        let plugin_types = plugin_types.map(|plugin| plugin.get("type").and_then(Value::as_str).unwrap_or_default());
+        let programs = plugin_types.map(|plugin_type| Ok((plugin::find(path, plugin_type)?, plugin_type)));
         let programs = programs.collect::<Result<Vec<_>, String>>()?;
         let path = std::env::join_paths(path).map_err(|error| error.to_string())?;
         let mut chain = Chain {
@@ -63,14 +63,14 @@ impl<'a> Chain<'a> {
         let configured = &self.configuration.versions;
         let request = json!({ "cniVersion": configured[0] });
         let mut supported: Vec<(String, Vec<String>)> = Vec::new();
-        for (program, kind) in &self.programs {
-            if supported.iter().any(|(checked, _)| checked == kind) {
+        for (program, plugin_type) in &self.programs {
+            if supported.iter().any(|(checked, _)| checked == plugin_type) {
                 continue;
             }
             let environment = [("CNI_COMMAND", "VERSION".into())];
             let response = plugin::run(program, &environment, &request, self.timeout);
             let versions = response.map_or_else(|_| version::oldest(), |response| version::read(&response));
-            supported.push(((*kind).to_owned(), versions));
+            supported.push(((*plugin_type).to_owned(), versions));
         }
         version::choose(configured, &supported).map(str::to_owned)
     }
@@ -79,17 +79,17 @@ impl<'a> Chain<'a> {
     pub(crate) fn add(
         &self,
         target: &AttachTarget<'_>,
-        runtime: &Map<String, Value>,
+        runtime_values: &Map<String, Value>,
         arguments: &Value,
     ) -> Result<Value, String> {
         let mut result = None;
         for index in 0..self.programs.len() {
-            match self.run("ADD", index, target, (runtime, arguments), result.as_ref()) {
+            match self.run("ADD", index, target, (runtime_values, arguments), result.as_ref()) {
                 // Empty output keeps the previous result.
                 Ok(response) if response.is_empty() && result.is_some() => {}
                 Ok(response) => result = Some(Value::Object(response)),
                 Err(problem) => {
-                    if let Err(rollback_error) = self.delete(target, runtime, arguments, result.as_ref()) {
+                    if let Err(rollback_error) = self.delete(target, runtime_values, arguments, result.as_ref()) {
                         tracing::warn!(
                             container_id = target.container,
                             problem = rollback_error,
@@ -110,14 +110,14 @@ impl<'a> Chain<'a> {
     pub(crate) fn delete(
         &self,
         target: &AttachTarget<'_>,
-        runtime: &Map<String, Value>,
+        runtime_values: &Map<String, Value>,
         arguments: &Value,
         result: Option<&Value>,
     ) -> Result<(), String> {
         let result = result.filter(|_| version::passes_result_to_delete(&self.version));
         let mut outcome = Ok(());
         for index in (0..self.programs.len()).rev() {
-            let deleted = self.run("DEL", index, target, (runtime, arguments), result);
+            let deleted = self.run("DEL", index, target, (runtime_values, arguments), result);
             outcome = outcome.and(deleted.map(drop));
         }
         outcome
@@ -128,15 +128,17 @@ impl<'a> Chain<'a> {
         command: &str,
         index: usize,
         target: &AttachTarget<'_>,
-        (runtime, arguments): (&Map<String, Value>, &Value),
+        (runtime_values, arguments): (&Map<String, Value>, &Value),
         result: Option<&Value>,
     ) -> Result<Map<String, Value>, String> {
-        let (program, kind) = &self.programs[index];
+        let (program, plugin_type) = &self.programs[index];
         let mut input = self.configuration.plugins[index].clone();
         input.insert("name".into(), self.configuration.name.clone().into());
         input.insert("cniVersion".into(), self.version.clone().into());
         let capabilities = input.remove("capabilities").unwrap_or_default();
-        let runtime_config = runtime.iter().filter(|(name, _)| capabilities[name.as_str()] == true);
+        let runtime_config = runtime_values
+            .iter()
+            .filter(|(name, _)| capabilities[name.as_str()] == true);
         let runtime_config: Map<String, Value> = runtime_config
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
@@ -162,6 +164,6 @@ impl<'a> Chain<'a> {
         ];
         let response = plugin::run(program, &environment, &Value::Object(input), self.timeout);
         faults::PLUGIN_FINISHED.pass();
-        response.map_err(|problem| format!("{kind}: {problem}"))
+        response.map_err(|problem| format!("{plugin_type}: {problem}"))
     }
 }

@@ -20,13 +20,16 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const EXCERPT_CHARS_MAX: usize = 300;
 
 /// Finds the executable of a plugin.
-pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
+pub(super) fn find(path: &[PathBuf], plugin_type: &str) -> Result<PathBuf, String> {
     // The type must be a plain file name, so that it cannot escape the plugin directories.
-    let is_name = !kind.is_empty() && !kind.contains('/') && kind != "." && kind != "..";
-    let mut files = path.iter().filter(|_| is_name).map(|directory| directory.join(kind));
+    let is_name = !plugin_type.is_empty() && !plugin_type.contains('/') && plugin_type != "." && plugin_type != "..";
+    let mut files = path
+        .iter()
+        .filter(|_| is_name)
+        .map(|directory| directory.join(plugin_type));
     files.find(|file| file.is_file()).ok_or_else(|| {
         let directories: Vec<_> = path.iter().map(|directory| directory.display().to_string()).collect();
-        format!("plugin {kind:?} not found in {}", directories.join(":"))
+        format!("plugin {plugin_type:?} not found in {}", directories.join(":"))
     })
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CniResult {
     pub(crate) addresses: Vec<IpAddr>,
-    pub(crate) names: DnsConfig,
+    pub(crate) dns_config: DnsConfig,
 }
 
 /// The contents of a `resolv.conf`.
@@ -50,7 +50,7 @@ impl CniResult {
                 .chain(legacy)
                 .filter_map(|address| ip(address.as_str()?))
                 .collect(),
-            names: DnsConfig {
+            dns_config: DnsConfig {
                 servers: strings(&dns["nameservers"])
                     .iter()
                     .filter_map(|server| server.parse().ok())
@@ -99,8 +99,11 @@ mod tests {
     #[test]
     fn results_include_dns_settings() {
         let result = json!({"dns": {"nameservers": ["10.1.0.1"], "domain": "example.org", "options": ["ndots:2"]}});
-        let names = CniResult::read(&result).names;
-        assert_eq!(names.search, ["example.org"]);
-        assert_eq!((names.servers.len(), names.options), (1, vec!["ndots:2".to_owned()]));
+        let dns_config = CniResult::read(&result).dns_config;
+        assert_eq!(dns_config.search, ["example.org"]);
+        assert_eq!(
+            (dns_config.servers.len(), dns_config.options),
+            (1, vec!["ndots:2".to_owned()])
+        );
     }
 }

@@ -18,7 +18,7 @@ const REUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    obstacle: Option<String>,
+    unavailability: Option<String>,
     /// A problem that does not block launches.
     warning: Option<String>,
     /// The MTU of the host's uplinks.
@@ -28,17 +28,17 @@ pub(super) struct Inspection {
 
 impl DefaultNetwork {
     /// Returns why the default network is unavailable, with the remedy. Logs each change.
-    pub(crate) fn obstacle(&self, has_cni: bool) -> Option<String> {
+    pub(crate) fn unavailability(&self, has_cni: bool) -> Option<String> {
         let mut previous = self.inspection.lock();
         let start = Instant::now();
         let mut inspection = Inspection::default();
-        inspection.obstacle = self
+        inspection.unavailability = self
             .inspect(has_cni, &mut inspection)
             .unwrap_or_else(|error| Some(format!("failed to inspect the host network: {error}")));
         let reuse = (start.elapsed() * REUSE_FACTOR).min(REUSE_MAX);
-        inspection.reused_until = inspection.obstacle.is_none().then(|| Instant::now() + reuse);
-        match &inspection.obstacle {
-            same if *same == previous.obstacle => {}
+        inspection.reused_until = inspection.unavailability.is_none().then(|| Instant::now() + reuse);
+        match &inspection.unavailability {
+            same if *same == previous.unavailability => {}
             Some(reason) => tracing::warn!(reason, "the default network is unavailable on this host"),
             None => tracing::info!("the default network is available again"),
         }
@@ -50,7 +50,7 @@ impl DefaultNetwork {
             tracing::warn!(reason, "the default network may not work");
         }
         *previous = inspection;
-        previous.obstacle.clone()
+        previous.unavailability.clone()
     }
 
     /// Returns true if a successful inspection is recent enough for a launch to reuse.
@@ -69,7 +69,7 @@ impl DefaultNetwork {
     /// Returns the obstacle, and stores the warning and the MTU in `inspection`.
     fn inspect(&self, has_cni: bool, inspection: &mut Inspection) -> io::Result<Option<String>> {
         let sockets = self.sockets()?;
-        match nat_table::check_support(&sockets.rules) {
+        match nat_table::check_support(&sockets.nftables) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Ok(Some("the agent lacks CAP_NET_ADMIN; start it as root".to_owned()));
@@ -88,11 +88,11 @@ impl DefaultNetwork {
                 "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
             )));
         }
-        let name_servers = self.config.resolver.names(true).servers;
+        let name_servers = self.config.resolver.container_config(true).servers;
         if name_servers.is_empty() {
             inspection.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
         }
-        match firewall::check(&sockets.rules, &self.traffic(&routes, name_servers.first())) {
+        match firewall::check(&sockets.nftables, &self.traffic(&routes, name_servers.first())) {
             Ok(None) => {}
             Ok(block) if self.config.enforces_firewall_check => return Ok(block),
             Ok(block) => inspection.warning = block,
@@ -112,7 +112,7 @@ impl DefaultNetwork {
             true => (Protocol::Tcp, SocketAddrV4::new(HOST_ADDRESS, agent.port()), false),
             false => (Protocol::Tcp, agent, true),
         });
-        let names = match name_server {
+        let dns_endpoint = match name_server {
             Some(IpAddr::V4(HOST_ADDRESS)) => self
                 .config
                 .resolver
@@ -121,11 +121,11 @@ impl DefaultNetwork {
             Some(IpAddr::V4(server)) => Some((Protocol::Udp, SocketAddrV4::new(*server, DNS_PORT), false)),
             _ => None,
         };
-        let names = names.filter(|(_, server, _)| routes.is_local(*server.ip()));
+        let dns_endpoint = dns_endpoint.filter(|(_, server, _)| routes.is_local(*server.ip()));
         Traffic {
             subnet: self.config.subnet,
             uplinks: &routes.uplinks,
-            servers: agent.into_iter().chain(names).collect(),
+            servers: agent.into_iter().chain(dns_endpoint).collect(),
         }
     }
 }

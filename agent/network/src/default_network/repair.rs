@@ -19,7 +19,7 @@ impl DefaultNetwork {
         // The marker may predate a reboot, unless a container has survived with it.
         let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
-        let table_exists = || matches!(self.table(false).forwards(&sockets.rules), Ok(Some(_)));
+        let table_exists = || matches!(self.table(false).forwards(&sockets.nftables), Ok(Some(_)));
         match has_containers || table_exists() {
             true => self.set_up(sockets, &mut state, is_marked),
             false => Ok(()),
@@ -32,7 +32,7 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         match &state.table {
             None => self.set_up(sockets, &mut state, false),
-            Some(current) if self.table(current.containers_only).is_intact(&sockets.rules)? && is_forwarding()? => {
+            Some(current) if self.table(current.containers_only).is_intact(&sockets.nftables)? && is_forwarding()? => {
                 Ok(())
             }
             Some(_) => self.repair(sockets, &mut state),
@@ -49,7 +49,7 @@ impl DefaultNetwork {
         let sockets = self.sockets()?;
         self.repair(sockets, &mut state)?;
         if !state.has_reported_drops
-            && let Some(packets @ 1..) = table.dropped_packets(&sockets.rules)?
+            && let Some(packets @ 1..) = table.dropped_packets(&sockets.nftables)?
         {
             state.has_reported_drops = true;
             tracing::warn!(
@@ -79,7 +79,7 @@ impl DefaultNetwork {
     }
 
     fn set_up(&self, sockets: &Sockets, state: &mut State, is_marked: bool) -> io::Result<()> {
-        let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.rules)?.is_some();
+        let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.nftables)?.is_some();
         let containers_only = was_off && !self.config.forwards_for_others;
         self.mark_forwarding(containers_only)?;
         self.apply(sockets, state, self.table(containers_only))?;
@@ -109,20 +109,20 @@ impl DefaultNetwork {
 
     /// Makes the kernel's table match `table`. Returns true if it differed.
     fn apply(&self, sockets: &Sockets, state: &mut State, table: Table) -> io::Result<bool> {
-        let differs = match table.forwards(&sockets.rules)? {
-            Some(actual) if table.is_intact(&sockets.rules)? => {
+        let differs = match table.forwards(&sockets.nftables)? {
+            Some(actual) if table.is_intact(&sockets.nftables)? => {
                 let only_in = |left: &Forwards, right: &Forwards| -> Forwards {
                     let other = left.iter().filter(|(port, to)| right.get(port) != Some(to));
                     other.map(|(port, to)| (*port, *to)).collect()
                 };
                 let (removed, added) = (only_in(&actual, &state.forwards), only_in(&state.forwards, &actual));
-                table.change(&sockets.rules, &removed, &added)?;
+                table.change(&sockets.nftables, &removed, &added)?;
                 let stale_ports: Vec<HostPort> = removed.into_keys().collect();
-                conntrack::flush_udp_ports(&sockets.connections, &stale_ports)?;
+                conntrack::flush_udp_ports(&sockets.conntrack_socket, &stale_ports)?;
                 !stale_ports.is_empty() || !added.is_empty()
             }
             _ => {
-                table.create(&sockets.rules, &state.forwards)?;
+                table.create(&sockets.nftables, &state.forwards)?;
                 true
             }
         };
@@ -132,7 +132,7 @@ impl DefaultNetwork {
         }
         if differs && !state.links.is_empty() {
             conntrack::flush_untranslated(
-                &sockets.connections,
+                &sockets.conntrack_socket,
                 |address| state.links.contains_key(&address),
                 |port| state.forwards.contains_key(&port),
             )?;

@@ -46,12 +46,12 @@ impl Networks {
         }
         // The batch retries and logs a failure.
         let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
-        if !self.0.sweep.is_scheduled.swap(true, Ordering::SeqCst) {
+        if !self.0.batch.is_scheduled.swap(true, Ordering::SeqCst) {
             let this = self.clone();
             thread::spawn(move || {
                 thread::sleep(BATCH_WINDOW);
-                this.0.sweep.is_scheduled.store(false, Ordering::SeqCst);
-                this.0.sweep();
+                this.0.batch.is_scheduled.store(false, Ordering::SeqCst);
+                this.0.run_batch();
             });
         }
     }
@@ -87,8 +87,8 @@ impl Inner {
     }
 
     /// Disconnects all containers of the batch.
-    pub(super) fn sweep(&self) {
-        let _guard = self.sweep.running.lock();
+    pub(super) fn run_batch(&self) {
+        let _guard = self.batch.running.lock();
         let containers = self.containers.lock();
         let waiting = containers.values().filter(|entry| entry.is_batched);
         let records: Vec<Record> = waiting.map(|entry| entry.record.clone()).collect();

@@ -209,7 +209,7 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
 fn generated_files_have_the_containers_name() {
     on_host(|host| {
         let mut settings = host.settings();
-        settings.names = vec!["127.0.0.1:8053".parse().unwrap()];
+        settings.dns_servers = vec!["127.0.0.1:8053".parse().unwrap()];
         settings.search = vec!["example.org".into()];
         let networks = proffer_network::Networks::new(settings);
         let web = networks.connect("web", &wanted(&[])).unwrap();
@@ -269,7 +269,7 @@ fn many_containers_leave_nothing() {
             let names: Vec<String> = (0..50).map(|number| format!("c{round}-{number}")).collect();
             for (number, name) in names.iter().enumerate() {
                 let request = Request {
-                    is_kept: number % 2 == 0,
+                    is_pinned: number % 2 == 0,
                     ..wanted(&[port(Protocol::Tcp, 31000 + number as u16, 80)])
                 };
                 networks.connect(name, &request).unwrap();

@@ -23,7 +23,7 @@ impl<'a> Scene<'a> {
     fn new(host: &'a Host) -> Self {
         let networks = Networks::new(Settings {
             agent: Some("0.0.0.0:5051".parse().unwrap()),
-            names: vec!["127.0.0.1:8053".parse().unwrap()],
+            dns_servers: vec!["127.0.0.1:8053".parse().unwrap()],
             ..host.settings()
         });
         let web = networks
@@ -55,7 +55,7 @@ impl<'a> Scene<'a> {
     }
 
     fn assert_works(&self, case: &str) {
-        assert_eq!(self.networks.availability().obstacle, None, "{case}");
+        assert_eq!(self.networks.availability().unavailability, None, "{case}");
         assert!(self.all_connections(|to| !ask(to).is_empty()), "{case}");
         let socket = inside(&self.web.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap());
         assert_eq!(ask_udp(&socket, &format!("{HOST_ADDRESS}:53")), "names", "{case}");
@@ -63,13 +63,13 @@ impl<'a> Scene<'a> {
 
     /// Asserts that the firewall is reported and that the suggested fix works. Returns the report.
     fn repair(&self, case: &str) -> String {
-        let obstacle = self.networks.availability().obstacle;
-        let obstacle = obstacle.unwrap_or_else(|| panic!("not noticed: {case}"));
+        let unavailability = self.networks.availability().unavailability;
+        let unavailability = unavailability.unwrap_or_else(|| panic!("not noticed: {case}"));
         let error = self.networks.connect("next", &wanted(&[])).unwrap_err();
-        assert!(error.to_string().ends_with(&obstacle), "{error}");
-        sh(obstacle.split_once("; run: ").unwrap().1);
-        self.assert_works(&obstacle);
-        obstacle
+        assert!(error.to_string().ends_with(&unavailability), "{error}");
+        sh(unavailability.split_once("; run: ").unwrap().1);
+        self.assert_works(&unavailability);
+        unavailability
     }
 
     fn assert_blocked(&self, case: &str) {

@@ -209,7 +209,7 @@ pub(crate) fn wanted(ports: &[PortMapping]) -> Request {
             ..NetworkRequest::default()
         }],
         hostname: "box".into(),
-        is_kept: true,
+        is_pinned: true,
     }
 }
 

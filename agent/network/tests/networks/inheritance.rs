@@ -142,7 +142,7 @@ fn another_agent_of_the_host_does_not_override_a_named_server() {
         packages::isolate_files(host);
         let _server = serve(Path::new("/proc/thread-self/ns/net"), 8053, "named");
         let named = Networks::new(Settings {
-            names: vec!["127.0.0.1:8053".parse().unwrap()],
+            dns_servers: vec!["127.0.0.1:8053".parse().unwrap()],
             table: "proffer-named".into(),
             ..host.settings()
         });

@@ -7,21 +7,21 @@ use crate::log;
 fn a_route_within_the_subnet_is_in_the_way() {
     on_host(|host| {
         let networks = host.networks();
-        assert_eq!(networks.availability().obstacle, None);
+        assert_eq!(networks.availability().unavailability, None);
         assert_eq!(networks.availability().names, ["default"]);
         ip("route add 10.0.0.0/8 dev wide");
-        assert_eq!(networks.availability().obstacle, None, "a wider one is not");
+        assert_eq!(networks.availability().unavailability, None, "a wider one is not");
         ip("route add 10.77.0.64/26 dev wide");
-        let obstacle = networks.availability().obstacle.unwrap();
+        let unavailability = networks.availability().unavailability.unwrap();
         assert!(
-            obstacle.contains("10.77.0.64/26 on wide; start the agent with another"),
-            "{obstacle}"
+            unavailability.contains("10.77.0.64/26 on wide; start the agent with another"),
+            "{unavailability}"
         );
         assert!(networks.availability().names.is_empty());
         let error = networks.connect("web", &wanted(&[])).unwrap_err();
         assert_eq!(
             error.to_string(),
-            format!("network default: unavailable on this agent: {obstacle}")
+            format!("network default: unavailable on this agent: {unavailability}")
         );
         assert!(!error.is_invalid_request());
         assert_eq!(crate::host::run("nft", &["list", "ruleset"]), "", "nothing was changed");
@@ -37,7 +37,7 @@ fn a_route_that_appears_later_is_reported_until_it_is_removed() {
         ip("route add blackhole 10.77.0.128/25");
         for _ in 0..2 {
             let found = networks.availability();
-            assert!(found.is_default_in_use && found.obstacle.unwrap().contains("10.77.0.128/25"));
+            assert!(found.is_default_in_use && found.unavailability.unwrap().contains("10.77.0.128/25"));
         }
         assert_eq!(log::count("the default network is unavailable"), 1);
         networks.connect("second", &wanted(&[])).unwrap_err();
@@ -58,7 +58,7 @@ fn with_other_networks_the_operator_decides_about_forwarding() {
         assert!(
             networks
                 .availability()
-                .obstacle
+                .unavailability
                 .unwrap()
                 .ends_with("sysctl -w net.ipv4.ip_forward=1")
         );

@@ -38,7 +38,7 @@ fn request(networks: Vec<NetworkRequest>) -> Request {
     Request {
         networks,
         hostname: "box".into(),
-        is_kept: false,
+        is_pinned: false,
     }
 }
 

@@ -123,7 +123,7 @@ fn a_container_that_has_just_exited_is_no_lost_link() {
         log::capture();
         let networks = host.networks();
         let request = Request {
-            is_kept: false,
+            is_pinned: false,
             ..wanted(&[])
         };
         networks.connect("short", &request).unwrap();

@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
-use proffer_images::Ids;
+use proffer_images::IdRange;
 use proffer_shim::plan::USERS_ARGUMENT;
 
 /// A cache of user namespaces by ID range. An agent normally has one.
 #[derive(Debug)]
 pub(super) struct UserNamespaces {
     shim: PathBuf,
-    namespaces: Mutex<Vec<(Ids, OwnedFd)>>,
+    namespaces: Mutex<Vec<(IdRange, OwnedFd)>>,
 }
 
 impl UserNamespaces {
@@ -30,7 +30,7 @@ impl UserNamespaces {
     }
 
     /// Returns the path through which the shim opens the namespace: one of the agent's descriptors in `/proc`.
-    pub(super) fn path(&self, ids: Ids) -> io::Result<CString> {
+    pub(super) fn path(&self, ids: IdRange) -> io::Result<CString> {
         let mut namespaces = self.namespaces.lock();
         let number = match namespaces.iter().find(|(cached_ids, _)| *cached_ids == ids) {
             Some((_, namespace)) => namespace.as_raw_fd(),
@@ -44,7 +44,7 @@ impl UserNamespaces {
         Ok(CString::new(format!("/proc/{}/fd/{number}", std::process::id()))?)
     }
 
-    fn create(&self, ids: Ids) -> io::Result<File> {
+    fn create(&self, ids: IdRange) -> io::Result<File> {
         let mut child = Command::new(&self.shim)
             .arg(USERS_ARGUMENT)
             .env_clear()
@@ -61,7 +61,7 @@ impl UserNamespaces {
 }
 
 /// user_namespaces(7), "User and group ID mappings".
-fn map(child: &mut std::process::Child, ids: Ids) -> io::Result<File> {
+fn map(child: &mut std::process::Child, ids: IdRange) -> io::Result<File> {
     let mut errno = [0; 4];
     let stdout = child.stdout.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
     stdout.read_exact(&mut errno)?;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_images::{Config, Ids, Image, Settings, Store, StoreMetrics};
+use proffer_images::{Config, IdRange, Image, Settings, Store, StoreMetrics};
 use proffer_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -51,7 +51,7 @@ pub(crate) struct ImageSettings {
     pub(crate) user_name: String,
     pub(crate) home: String,
     config: Config,
-    ids: Option<Ids>,
+    ids: Option<IdRange>,
 }
 
 /// A container's image settings, and the reference that pins the image.

@@ -26,8 +26,8 @@ pub(crate) fn attributes(configured: &[v1::Attribute], networks: &Networks) -> V
         set: Some(v1::value::Set { item: available.names }),
         ..v1::Attribute::default()
     });
-    if let Some(obstacle) = available.obstacle {
-        add(text(NO_DEFAULT_ATTRIBUTE, obstacle));
+    if let Some(unavailability) = available.unavailability {
+        add(text(NO_DEFAULT_ATTRIBUTE, unavailability));
         if available.is_default_in_use {
             add(text(DEFAULT_FAILED_ATTRIBUTE, "true".into()));
         }

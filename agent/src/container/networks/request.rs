@@ -62,7 +62,7 @@ pub(crate) fn group_request(
     Ok(Some(Request {
         networks,
         hostname: container.hostname().to_owned(),
-        is_kept: false,
+        is_pinned: false,
     }))
 }
 

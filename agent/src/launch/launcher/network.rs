@@ -30,7 +30,7 @@ fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a C
             request.hostname = last_part.unwrap_or_default().to_owned();
         }
         // A pod has no process to keep its namespace alive.
-        request.is_kept = **container != launch.container;
+        request.is_pinned = **container != launch.container;
     }
     Ok(all_requests)
 }

@@ -63,7 +63,8 @@ struct JoinRow {
     token: String,
     command: String,
     /// Expiry time, if any.
-    ends: Option<String>,
+    #[serde(rename = "ends")]
+    expiry: Option<String>,
     /// Number of machines that may use the token; `None` for no limit.
     uses: Option<u16>,
 }
@@ -82,11 +83,11 @@ fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
         true => (Kind::Master, MASTER_TOKEN_TTL, Some(1)),
         false => (Kind::Agent, AGENT_TOKEN_TTL, None),
     };
-    let ends = args
+    let expiry = args
         .ttl
         .unwrap_or(Some(default_ttl))
         .and_then(|ttl| now.checked_add(ttl));
-    let token = JoinToken::new(kind, ends, args.uses.or(uses));
+    let token = JoinToken::new(kind, expiry, args.uses.or(uses));
     let text = token.sign(authority).to_string();
     let masters = args.master.to_string();
     JoinRow {
@@ -95,7 +96,7 @@ fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
             false => agent_line(&text, &masters),
         },
         token: text,
-        ends: token.ends.map(format_expiry),
+        expiry: token.ends.map(format_expiry),
         uses: token.uses,
     }
 }

@@ -12,20 +12,22 @@ use crate::output::{self, columns, dash_if_empty};
 #[derive(Debug, Serialize)]
 struct PrincipalRow {
     name: String,
-    rights: grants::RightsField,
+    #[serde(rename = "rights")]
+    permissions: grants::RightsField,
     users: Vec<String>,
     namespaces: Vec<String>,
     has_token: bool,
     /// Expiry time of the latest token, if it expires.
-    token_ends: Option<String>,
+    #[serde(rename = "token_ends")]
+    token_expiry: Option<String>,
 }
 
 columns!(row: PrincipalRow {
     "NAME" => row.name,
-    "PERMISSIONS" => row.rights,
+    "PERMISSIONS" => row.permissions,
     "USERS" => dash_if_empty(row.users.join(",")),
     "NAMESPACES" => dash_if_empty(row.namespaces.join(",")),
-    "EXPIRES" => row.token_ends.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
+    "EXPIRES" => row.token_expiry.as_deref().unwrap_or(if row.has_token { "never" } else { "no token" }),
 });
 
 impl From<&Principal> for PrincipalRow {
@@ -33,11 +35,11 @@ impl From<&Principal> for PrincipalRow {
         let latest = principal.tokens.last();
         Self {
             name: principal.name.clone(),
-            rights: grants::field(&principal.grants),
+            permissions: grants::field(&principal.grants),
             users: principal.grants.users.clone(),
             namespaces: principal.grants.namespaces.clone(),
             has_token: latest.is_some(),
-            token_ends: latest
+            token_expiry: latest
                 .and_then(|token| token.ends_ms)
                 .map(|ends| format_timestamp(ends / 1000)),
         }

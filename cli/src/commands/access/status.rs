@@ -12,10 +12,12 @@ use crate::suggestion;
 #[derive(Debug, Serialize)]
 struct StatusObject {
     /// True if authentication is required.
-    closed: bool,
+    #[serde(rename = "closed")]
+    requires_auth: bool,
     principals: usize,
     /// Unauthenticated callers of the last 24 hours.
-    unknown: Vec<UnauthenticatedRow>,
+    #[serde(rename = "unknown")]
+    unauthenticated: Vec<UnauthenticatedRow>,
     /// Agents whose certificate was signed with a previous cluster key.
     outdated: Vec<OutdatedRow>,
 }
@@ -60,18 +62,18 @@ pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
     let state = cluster.access().show().await.or_fail(cluster)?;
     let outdated = state.outdated.into_iter();
     let status = StatusObject {
-        closed: state.closed,
+        requires_auth: state.closed,
         principals: state.principals.len(),
-        unknown: state.unknown.into_iter().map(UnauthenticatedRow::from).collect(),
+        unauthenticated: state.unknown.into_iter().map(UnauthenticatedRow::from).collect(),
         outdated: outdated
             .map(|OutdatedAgent { id, hostname }| OutdatedRow { id, hostname })
             .collect(),
     };
     match output.output {
         Format::Table => {
-            output::text(&suggestion::text(mode(status.closed)))?;
-            if !status.unknown.is_empty() {
-                output::print(Format::Table, &status.unknown)?;
+            output::text(&suggestion::text(mode(status.requires_auth)))?;
+            if !status.unauthenticated.is_empty() {
+                output::print(Format::Table, &status.unauthenticated)?;
             }
             if !status.outdated.is_empty() {
                 output::print(Format::Table, &status.outdated)?;
@@ -83,8 +85,8 @@ pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
     }
 }
 
-fn mode(closed: bool) -> &'static str {
-    match closed {
+fn mode(requires_auth: bool) -> &'static str {
+    match requires_auth {
         true => "closed: authentication is required\n",
         false => "open: unauthenticated callers have all permissions; `proffer access require-auth` changes that\n",
     }

@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// input for complete.
 ///
 /// A broken connection is retried only before the first byte, because afterwards it is unknown how much arrived.
-pub(super) async fn forward_stdin(access: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
+pub(super) async fn forward_stdin(endpoint: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
     let mut input = stdio::read_input();
     let mut has_sent = false;
     loop {
@@ -38,8 +38,8 @@ pub(super) async fn forward_stdin(access: AgentEndpoint, container: ContainerId)
             Ok::<(), Failure>(())
         };
         let call = async {
-            let mut agent = AgentClient::connect_with(&access.address, access.tokens.clone()).await?;
-            if let Some(token) = &access.token {
+            let mut agent = AgentClient::connect_with(&endpoint.address, endpoint.tokens.clone()).await?;
+            if let Some(token) = &endpoint.token {
                 agent = agent.token(token)?;
             }
             agent.input(ReceiverStream::new(outbound)).await

@@ -396,13 +396,19 @@ impl<'a> Run<'a> {
             (None, _) => None,
         };
         let address = location.address.clone();
-        let access = AgentEndpoint { address, tokens, token };
+        let endpoint = AgentEndpoint { address, tokens, token };
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let source = OutputStream::new(location, &container, stream, access.clone(), self.has_ended.subscribe());
+            let source = OutputStream::new(
+                location,
+                &container,
+                stream,
+                endpoint.clone(),
+                self.has_ended.subscribe(),
+            );
             self.streams.spawn(source.copy());
         }
         if has_input {
-            self.input.spawn(input::forward_stdin(access, container));
+            self.input.spawn(input::forward_stdin(endpoint, container));
         }
         self.is_following = true;
         Ok(())

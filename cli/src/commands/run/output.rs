@@ -53,7 +53,7 @@ pub(super) struct CopyResult {
 /// One output stream of a task.
 #[derive(Clone)]
 pub(super) struct OutputStream {
-    access: AgentEndpoint,
+    endpoint: AgentEndpoint,
     path: String,
     stream: Stream,
     /// The offset of the next byte.
@@ -101,7 +101,7 @@ impl OutputStream {
         location: &TaskLocation,
         container: &ContainerId,
         stream: Stream,
-        access: AgentEndpoint,
+        endpoint: AgentEndpoint,
         has_task_ended: watch::Receiver<bool>,
     ) -> Self {
         let run = match container.value.as_str() {
@@ -109,7 +109,7 @@ impl OutputStream {
             id => id,
         };
         OutputStream {
-            access,
+            endpoint,
             path: format!(
                 "/frameworks/{}/executors/{}/runs/{run}/{stream}",
                 location.framework_id, location.task_id
@@ -125,7 +125,7 @@ impl OutputStream {
         // A separate task, because the lease must be renewed while a write blocks. Dropping the set aborts it.
         let mut acknowledger = JoinSet::new();
         acknowledger.spawn(self.clone().acknowledge());
-        let (stream, address) = (self.stream, &self.access.address);
+        let (stream, address) = (self.stream, &self.endpoint.address);
         let mut has_loss = false;
         // Start of the current outage, and whether it was reported.
         let mut outage = None;
@@ -203,7 +203,7 @@ impl OutputStream {
     }
 
     async fn open(&self) -> Result<client::Stream, StreamError> {
-        let connector = self.access.tokens.connector().await?;
+        let connector = self.endpoint.tokens.connector().await?;
         let route = format!("/files/follow?path={}&offset={}&exact=true", self.path, self.offset());
         let mut response = self.request("GET", route, connector).await?.open().await?;
         let status = response.status;
@@ -230,7 +230,7 @@ impl OutputStream {
             let _ = timeout(ACKNOWLEDGEMENT_DELAY, progress.wait_for(|offset| *offset >= step)).await;
             let offset = self.offset();
             if connector.is_none() {
-                connector = self.access.tokens.connector().await.ok();
+                connector = self.endpoint.tokens.connector().await.ok();
             }
             let sent = async {
                 let route = format!("/files/acknowledge?path={}&offset={offset}", self.path);
@@ -255,7 +255,7 @@ impl OutputStream {
         route: String,
         connector: Option<Connector>,
     ) -> Result<Request, CallError> {
-        let AgentEndpoint { address, tokens, token } = &self.access;
+        let AgentEndpoint { address, tokens, token } = &self.endpoint;
         let token = match token {
             Some(token) => Some(token.clone()),
             None => tokens.token(Right::Read).await?,

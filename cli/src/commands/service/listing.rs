@@ -75,15 +75,18 @@ struct InstanceRow<'a> {
     state: Dual<String>,
     crash_looping: bool,
     /// True if the instance's agent does not respond.
-    silent: bool,
+    #[serde(rename = "silent")]
+    is_unresponsive: bool,
     ready: bool,
     version: Count,
     host: OptionalText,
     ports: Dual<BTreeMap<String, Option<u64>>>,
     task: OptionalText,
-    last_end: OptionalText,
+    #[serde(rename = "last_end")]
+    last_exit: OptionalText,
     /// Seconds since the instance last ended.
-    last_end_ago: Dual<Option<u64>>,
+    #[serde(rename = "last_end_ago")]
+    last_exit_ago: Dual<Option<u64>>,
     waits_for: OptionalText,
     check_output: OptionalText,
     /// The service's version and update status, repeated in every row.
@@ -93,15 +96,15 @@ struct InstanceRow<'a> {
 
 columns!(row: InstanceRow<'_> {
     "INDEX" => row.index,
-    "STATE" => if row.silent { "silent".to_owned() } else { row.state.to_string() },
+    "STATE" => if row.is_unresponsive { "silent".to_owned() } else { row.state.to_string() },
     "READY" => yes_or_no(row.ready),
     "VERSION" => row.version,
     "HOST" => row.host,
     "PORTS" => row.ports,
     "TASK" => row.task,
-    "LAST EXIT" => match row.last_end_ago.to_string().as_str() {
-        "" => row.last_end.to_string(),
-        ago => format!("{ago}: {}", row.last_end),
+    "LAST EXIT" => match row.last_exit_ago.to_string().as_str() {
+        "" => row.last_exit.to_string(),
+        ago => format!("{ago}: {}", row.last_exit),
     },
 });
 
@@ -112,8 +115,8 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         let numbers = ports.clone().map(|port| (text(&port["name"]), port["port"].as_u64()));
         let ports = ports.map(|port| format!("{}:{}", text(&port["name"]), port["port"]));
         let state = text(&instance["state"]);
-        let (is_crash_looping, silent) = (instance["crash_looping"] == true, instance["silent"] == true);
-        let last_end_ago = seconds_since(&instance["last_end_ms"]);
+        let (is_crash_looping, is_unresponsive) = (instance["crash_looping"] == true, instance["silent"] == true);
+        let last_exit_ago = seconds_since(&instance["last_end_ms"]);
         InstanceRow {
             index: instance["index"].as_u64().into(),
             state: Dual::new(
@@ -121,16 +124,16 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
                 state + if is_crash_looping { " (crash loop)" } else { "" },
             ),
             crash_looping: is_crash_looping,
-            silent,
+            is_unresponsive,
             ready: instance["ready"].as_bool() == Some(true),
             version: instance["version"].as_u64().into(),
             host: optional(text(&instance["host"])),
             ports: Dual::new(numbers.collect(), ports.collect::<Vec<_>>().join(",")),
             task: optional(text(&instance["task_id"])),
-            last_end: optional(text(&instance["last_end"])),
-            last_end_ago: Dual::new(
-                last_end_ago.map(|seconds| seconds as u64),
-                last_end_ago.map(compact_ago).unwrap_or_default(),
+            last_exit: optional(text(&instance["last_end"])),
+            last_exit_ago: Dual::new(
+                last_exit_ago.map(|seconds| seconds as u64),
+                last_exit_ago.map(compact_ago).unwrap_or_default(),
             ),
             service_version: &service["version"],
             update: &service["update"],

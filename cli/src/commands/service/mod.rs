@@ -29,7 +29,7 @@ pub(crate) enum ServiceCommand {
     /// Create or change a service from a file.
     Run {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Specification of the service, or a Marathon application; `-` reads standard input.
         file: PathBuf,
         #[command(flatten)]
@@ -40,7 +40,7 @@ pub(crate) enum ServiceCommand {
     /// Show what a file would change, without changing it.
     Plan {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Specification of the service, or a Marathon application; `-` reads standard input.
@@ -51,14 +51,14 @@ pub(crate) enum ServiceCommand {
     /// List services.
     Ls {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Show a service and its instances.
     Show {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Id of the service.
@@ -67,7 +67,7 @@ pub(crate) enum ServiceCommand {
     /// List the versions of a service.
     Versions {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Id of the service.
@@ -76,26 +76,26 @@ pub(crate) enum ServiceCommand {
     /// Change individual fields of a service, or replace its specification from a file.
     Update {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         args: update::UpdateArgs,
     },
     /// Print the output of one instance or of all instances.
     Logs {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Service (`web`) or instance (`web.2`).
         #[arg(value_name = "ID[.N]")]
         instance: InstanceSelector,
         #[command(flatten)]
         member: MemberArgs,
         #[command(flatten)]
-        part: LogOptions,
+        options: LogOptions,
     },
     /// Run a program in the container of an instance.
     Exec {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Instance, such as `web.2`, or a service with a single instance.
         #[arg(value_name = "ID.N")]
         instance: InstanceSelector,
@@ -110,7 +110,7 @@ pub(crate) enum ServiceCommand {
     /// Change the number of instances.
     Scale {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Id of the service.
         id: String,
         /// Number of instances.
@@ -121,7 +121,7 @@ pub(crate) enum ServiceCommand {
     /// Restart all instances with a rolling update.
     Restart {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Id of the service.
         id: String,
         #[command(flatten)]
@@ -130,7 +130,7 @@ pub(crate) enum ServiceCommand {
     /// Roll back to an earlier version.
     Rollback {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Id of the service.
         id: String,
         /// Version to roll back to; by default the latest one that differs.
@@ -142,14 +142,14 @@ pub(crate) enum ServiceCommand {
     /// Stop and delete a service.
     Stop {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         /// Id of the service.
         id: String,
     },
     /// Render a template with the addresses of instances, such as a proxy configuration.
     Render {
         #[command(flatten)]
-        services: SchedulerArgs,
+        scheduler: SchedulerArgs,
         #[command(flatten)]
         args: render::RenderArgs,
     },
@@ -210,97 +210,99 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
     let result = match command {
         // `exec` returns the exit code of its program.
         ServiceCommand::Exec {
-            services,
+            scheduler,
             instance,
             member,
             token_file,
             program,
-        } => return exec_in(&services, &instance, &member, token_file, &program).await,
-        ServiceCommand::Update { services, args } => update::run(&SchedulerClient::find(&services).await?, &args).await,
+        } => return exec_in(&scheduler, &instance, &member, token_file, &program).await,
+        ServiceCommand::Update { scheduler, args } => {
+            update::run(&SchedulerClient::find(&scheduler).await?, &args).await
+        }
         ServiceCommand::Logs {
-            services,
+            scheduler,
             instance,
             member,
-            part,
-        } => logs::run(&services, &instance, &member, &part).await,
+            options,
+        } => logs::run(&scheduler, &instance, &member, &options).await,
         ServiceCommand::Run {
-            services,
+            scheduler,
             file,
             role,
             change,
         } => {
             let spec = role.apply(local::spec(&file)?);
-            let client = SchedulerClient::find(&services).await?;
+            let client = SchedulerClient::find(&scheduler).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             run::change(&client, &spec.id, "PUT", "", Some(body), &change).await
         }
         ServiceCommand::Plan {
-            services,
+            scheduler,
             output,
             file,
             role,
         } => {
             let spec = role.apply(local::spec(&file)?);
-            let client = SchedulerClient::find(&services).await?;
+            let client = SchedulerClient::find(&scheduler).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             let plan = client
                 .request("POST", &format!("{}/plan", path(&spec.id)), Some(body))
                 .await?;
             listing::plan(&output, &spec, &plan)
         }
-        ServiceCommand::Ls { services, output } => {
-            let all = SchedulerClient::find(&services)
+        ServiceCommand::Ls { scheduler, output } => {
+            let all = SchedulerClient::find(&scheduler)
                 .await?
                 .request("GET", "/v1/services", None)
                 .await?;
             listing::services(&output, &all)
         }
-        ServiceCommand::Show { services, output, id } => {
+        ServiceCommand::Show { scheduler, output, id } => {
             let path = path(&id);
-            let service = SchedulerClient::find(&services)
+            let service = SchedulerClient::find(&scheduler)
                 .await?
                 .request("GET", &path, None)
                 .await?;
             listing::instances(&output, &service)
         }
-        ServiceCommand::Versions { services, output, id } => {
+        ServiceCommand::Versions { scheduler, output, id } => {
             let path = format!("{}/versions", path(&id));
-            let versions = SchedulerClient::find(&services)
+            let versions = SchedulerClient::find(&scheduler)
                 .await?
                 .request("GET", &path, None)
                 .await?;
             listing::versions(&output, &versions)
         }
         ServiceCommand::Scale {
-            services,
+            scheduler,
             id,
             instances,
             change,
         } => {
-            let client = SchedulerClient::find(&services).await?;
+            let client = SchedulerClient::find(&scheduler).await?;
             let body = json!({ "instances": instances });
             run::change(&client, &id, "POST", "/scale", Some(body), &change).await
         }
-        ServiceCommand::Restart { services, id, change } => {
-            let client = SchedulerClient::find(&services).await?;
+        ServiceCommand::Restart { scheduler, id, change } => {
+            let client = SchedulerClient::find(&scheduler).await?;
             run::change(&client, &id, "POST", "/restart", None, &change).await
         }
         ServiceCommand::Rollback {
-            services,
+            scheduler,
             id,
             to,
             change,
         } => {
-            let client = SchedulerClient::find(&services).await?;
+            let client = SchedulerClient::find(&scheduler).await?;
             let body: Option<Value> = to.map(|version| json!({ "version": version }));
             run::change(&client, &id, "POST", "/rollback", body, &change).await
         }
-        ServiceCommand::Stop { services, id } => {
-            let client = SchedulerClient::find(&services).await?;
+        ServiceCommand::Stop { scheduler, id } => {
+            let client = SchedulerClient::find(&scheduler).await?;
             client.request("DELETE", &path(&id), None).await?;
             Ok(())
         }
-        ServiceCommand::Render { services, args } => render::run(&services, &args).await,
+        ServiceCommand::Render { scheduler, args } => render::run(&scheduler, &args).await,
         ServiceCommand::Template { name } => render::show(&name),
         ServiceCommand::Schema(format) => local::schema(format.output),
         ServiceCommand::Check { format, file } => Ok(output::document(format.output, &local::spec(&file)?)?),
@@ -316,25 +318,25 @@ fn path(id: &str) -> String {
 
 /// Shows what the instances of a service wait for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
-    let services = SchedulerArgs {
+    let scheduler = SchedulerArgs {
         cluster: cluster.clone(),
         framework: "services".to_owned(),
         control: std::env::var("PROFFER_SERVICES").ok(),
         program: "proffer services",
         noun: "service",
     };
-    let client = SchedulerClient::find_registered(&services).await?;
+    let client = SchedulerClient::find_registered(&scheduler).await?;
     listing::why(output, &client.request("GET", &path(id), None).await?)
 }
 
 async fn exec_in(
-    services: &SchedulerArgs,
+    scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
     member: &MemberArgs,
     token_file: Option<PathBuf>,
     program: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
-    let tasks = instances::tasks(services, selector, member).await?;
+    let tasks = instances::tasks(scheduler, selector, member).await?;
     let task = match &tasks.iter().collect::<Vec<_>>()[..] {
         [(_, task)] => *task,
         several => {
@@ -351,7 +353,7 @@ async fn exec_in(
         framework: Some(task.framework_id.value.clone()),
         token_file,
     };
-    exec::run_in(&services.cluster, &target, program).await
+    exec::run_in(&scheduler.cluster, &target, program).await
 }
 
 #[cfg(test)]

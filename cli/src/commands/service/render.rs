@@ -77,11 +77,11 @@ pub(super) fn show(name: &str) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(), Failure> {
+pub(super) async fn run(scheduler: &SchedulerArgs, args: &RenderArgs) -> Result<(), Failure> {
     let params: BTreeMap<_, _> = args.params.iter().cloned().collect();
     let template = Template::open(&args.template, params).map_err(|error| template_failure(&error))?;
     if !args.watch {
-        return render_once(services, args, template).await;
+        return render_once(scheduler, args, template).await;
     }
     if args.out == Path::new("-") {
         return Err(Failure::rejected("--watch needs a file for --out"));
@@ -90,14 +90,14 @@ pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(
     tokio::select! {
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
-        () = watch(services, args, template) => Ok(()),
+        () = watch(scheduler, args, template) => Ok(()),
     }
 }
 
-async fn render_once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
+async fn render_once(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // Index 0 waits for the first data, which a scheduler that has just started does not have yet.
     let directory = directory(
-        &SchedulerClient::find(services).await?,
+        &SchedulerClient::find(scheduler).await?,
         args,
         Some(0),
         Duration::from_secs(20),
@@ -118,7 +118,7 @@ async fn render_once(services: &SchedulerArgs, args: &RenderArgs, template: Temp
 }
 
 /// Renders after every change until it is cancelled. Failures are printed and retried.
-async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) {
+async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template) {
     let mut renderer = renderer(args, template);
     let (mut client, mut index) = (None, None);
     // A previous process may have changed the file and died before the reload.
@@ -132,7 +132,7 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
         } else {
             RETRY_POLL_TIMEOUT
         };
-        let directory = match ask(services, args, &mut client, index, wait).await {
+        let directory = match ask(scheduler, args, &mut client, index, wait).await {
             Ok(directory) => directory,
             Err(failure) => {
                 client = None;
@@ -162,14 +162,14 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
 }
 
 async fn ask(
-    services: &SchedulerArgs,
+    scheduler: &SchedulerArgs,
     args: &RenderArgs,
     client: &mut Option<SchedulerClient>,
     index: Option<u64>,
     wait: Duration,
 ) -> Result<Value, Failure> {
     if client.is_none() {
-        *client = Some(SchedulerClient::find(services).await?);
+        *client = Some(SchedulerClient::find(scheduler).await?);
     }
     match client {
         Some(client) => directory(client, args, index.or(Some(0)), wait).await,

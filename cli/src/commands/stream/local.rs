@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::listing::print;
 use super::spec::{ParameterArgs, name_of, text};
-use super::summary::{SourcesAndSinks, all_rejected, summary};
+use super::summary::{Connectors, all_rejected, summary};
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
@@ -77,8 +77,8 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     }
     let mut local = Local::new(name_of(&args.file), usize::from(args.workers));
     local.store.clone_from(&args.store);
-    let endpoints = SourcesAndSinks::of(&plan);
-    if endpoints.sinks.is_empty() {
+    let connectors = Connectors::of(&plan);
+    if connectors.sinks.is_empty() {
         eprintln!(
             "warning: the script writes nothing: a SELECT prints its rows, and INSERT INTO writes them to a sink"
         );
@@ -90,14 +90,14 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
         let graph = move || plan.graph().expect("the same plan produced a graph above");
         tokio::task::spawn_blocking(move || local.run(graph, &handle))
     };
-    let mut monitor = RunMonitor::new(&handle, &endpoints, args.store.is_some());
+    let mut monitor = RunMonitor::new(&handle, &connectors, args.store.is_some());
     let result = monitor.wait_for_end(running).await;
     eprint!(
         "{}",
-        printable(&summary(&endpoints, &handle.measures(), &handle.losses()))
+        printable(&summary(&connectors, &handle.measures(), &handle.losses()))
     );
     match result? {
-        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&endpoints, &handle.measures()) {
+        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&connectors, &handle.measures()) {
             Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
             None => Ok(()),
         },
@@ -110,7 +110,7 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
 /// Monitors a local run: prints problems, and stops the run when it is stuck.
 struct RunMonitor<'a> {
     handle: &'a Handle,
-    endpoints: &'a SourcesAndSinks,
+    connectors: &'a Connectors,
     /// True if a later run can resume from this one's snapshots.
     resumes: bool,
     reported: usize,
@@ -125,10 +125,10 @@ struct RunMonitor<'a> {
 }
 
 impl<'a> RunMonitor<'a> {
-    fn new(handle: &'a Handle, endpoints: &'a SourcesAndSinks, resumes: bool) -> RunMonitor<'a> {
+    fn new(handle: &'a Handle, connectors: &'a Connectors, resumes: bool) -> RunMonitor<'a> {
         RunMonitor {
             handle,
-            endpoints,
+            connectors,
             resumes,
             reported: 0,
             troubles: BTreeMap::new(),
@@ -200,8 +200,8 @@ impl<'a> RunMonitor<'a> {
             found.is_some_and(|(_, measures)| measures.rows_in >= *row_limits)
         };
         if !self.has_all_rows
-            && self.endpoints.row_limits.len() == self.endpoints.sinks.len()
-            && self.endpoints.row_limits.iter().all(written)
+            && self.connectors.row_limits.len() == self.connectors.sinks.len()
+            && self.connectors.row_limits.iter().all(written)
         {
             self.has_all_rows = true;
             self.handle.stop();
@@ -210,13 +210,13 @@ impl<'a> RunMonitor<'a> {
             self.progress = (rows, Instant::now());
         }
         let has_read_rows = |step: &String| {
-            let is_source = self.endpoints.sources.contains(step);
+            let is_source = self.connectors.sources.contains(step);
             let found = measures.iter().find(|(name, _)| name == step);
             is_source && found.is_some_and(|(_, measures)| measures.rows_in + measures.rejected > 0)
         };
         let permanent = self.handle.lasting_trouble();
         // An unbounded source may still recover.
-        let may_recover = || self.troubles.keys().any(|step| self.endpoints.endless.contains(step));
+        let may_recover = || self.troubles.keys().any(|step| self.connectors.endless.contains(step));
         let stuck = || {
             let is_interrupted = self.interrupted.is_some();
             let is_overdue = self.progress.1.elapsed() >= STALL_TIMEOUT && (is_interrupted || !may_recover());

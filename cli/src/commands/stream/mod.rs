@@ -26,7 +26,7 @@ pub(crate) enum StreamCommand {
     /// Run a job, and show its progress until it ends.
     Run {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         spec: SpecArgs,
         /// Return as soon as the job is accepted.
@@ -45,14 +45,14 @@ pub(crate) enum StreamCommand {
     /// List jobs.
     Ls {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Show a job: workers, snapshots, problems and the last failure.
     Show {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job.
@@ -61,17 +61,17 @@ pub(crate) enum StreamCommand {
     /// Print the output of one worker or of all workers of a job.
     Logs {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Job (`clicks`) or worker (`clicks.2`).
         #[arg(value_name = "NAME[.N]")]
         worker: InstanceSelector,
         #[command(flatten)]
-        part: LogOptions,
+        options: LogOptions,
     },
     /// Show live metrics for each step of a job.
     Top {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job; by default all jobs.
@@ -80,7 +80,7 @@ pub(crate) enum StreamCommand {
     /// Change the number of workers. The job continues from a savepoint.
     Rescale {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Number of workers.
@@ -91,7 +91,7 @@ pub(crate) enum StreamCommand {
     /// Take a savepoint of a job.
     Savepoint {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         format: FormatArgs,
         /// Name of the job.
@@ -100,7 +100,7 @@ pub(crate) enum StreamCommand {
     /// List the savepoints of a job.
     Savepoints {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Name of the job.
@@ -109,7 +109,7 @@ pub(crate) enum StreamCommand {
     /// Restart a job from its latest snapshot, also after it failed or was stopped.
     Restart {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Start from the savepoint of this epoch instead.
@@ -121,7 +121,7 @@ pub(crate) enum StreamCommand {
     /// Change a job. Steps that do not change keep their state.
     Update {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         #[command(flatten)]
         spec: SpecArgs,
         #[command(flatten)]
@@ -130,7 +130,7 @@ pub(crate) enum StreamCommand {
     /// Process the input that is available now, then finish the job.
     Drain {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Name of the job.
         name: String,
         #[command(flatten)]
@@ -139,7 +139,7 @@ pub(crate) enum StreamCommand {
     /// Take a savepoint and stop a job; `restart` resumes it.
     Stop {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Name of the job.
         name: String,
         #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) enum StreamCommand {
     /// Cancel a job immediately. Committed results are kept, and `restart` resumes from them.
     Cancel {
         #[command(flatten)]
-        jobs: JobsArgs,
+        jobs: StreamingArgs,
         /// Name of the job.
         name: String,
         /// Also delete the job.
@@ -159,7 +159,7 @@ pub(crate) enum StreamCommand {
 
 /// Selects the streaming scheduler.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct JobsArgs {
+pub(crate) struct StreamingArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Name or id of the scheduler's framework.
@@ -178,7 +178,7 @@ pub(crate) struct WaitArgs {
     wait: Option<u64>,
 }
 
-impl JobsArgs {
+impl StreamingArgs {
     pub(crate) fn scheduler(&self) -> SchedulerArgs {
         SchedulerArgs {
             cluster: self.cluster.clone(),
@@ -218,8 +218,8 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             listing::jobs(&output, &all)
         }
         StreamCommand::Show { jobs, output, name } => listing::job(&output, &jobs.job(&name).await?),
-        StreamCommand::Logs { jobs, worker, part } => {
-            logs::run(&jobs.scheduler(), &worker, &MemberArgs::default(), &part).await
+        StreamCommand::Logs { jobs, worker, options } => {
+            logs::run(&jobs.scheduler(), &worker, &MemberArgs::default(), &options).await
         }
         StreamCommand::Top { jobs, output, name } => top::run(&jobs.find().await?, &output, name.as_deref()).await,
         StreamCommand::Savepoints { jobs, output, name } => listing::savepoints(&output, &jobs.job(&name).await?),
@@ -272,7 +272,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
 
 /// Shows what a job waits for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
-    let jobs = JobsArgs {
+    let jobs = StreamingArgs {
         cluster: cluster.clone(),
         framework: proffer_streaming::scheduler::NAME.to_owned(),
         control: std::env::var("PROFFER_STREAMING").ok(),
@@ -287,7 +287,7 @@ fn job_path(name: &str) -> String {
 }
 
 async fn change(
-    jobs: &JobsArgs,
+    jobs: &StreamingArgs,
     name: &str,
     action: &str,
     body: Option<Value>,

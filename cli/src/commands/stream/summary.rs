@@ -8,7 +8,7 @@ use proffer_stream_engine::plan::{Kind, Plan};
 
 /// The sources and sinks of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SourcesAndSinks {
+pub(super) struct Connectors {
     pub(super) sources: Vec<String>,
     /// The unbounded sources.
     pub(super) endless: Vec<String>,
@@ -17,8 +17,8 @@ pub(super) struct SourcesAndSinks {
     pub(super) row_limits: Vec<(String, u64)>,
 }
 
-impl SourcesAndSinks {
-    pub(super) fn of(plan: &Plan) -> SourcesAndSinks {
+impl Connectors {
+    pub(super) fn of(plan: &Plan) -> Connectors {
         let names = |predicate: fn(&Kind) -> bool| {
             let nodes = plan.nodes.iter().filter(|node| predicate(&node.kind));
             nodes.map(|node| node.name.clone()).collect()
@@ -27,7 +27,7 @@ impl SourcesAndSinks {
             Kind::Sink(spec) => Some((node.name.clone(), spec.rows_wanted()?)),
             _ => None,
         });
-        SourcesAndSinks {
+        Connectors {
             row_limits: row_limits.collect(),
             sources: names(|kind| matches!(kind, Kind::Source(_))),
             endless: names(|kind| matches!(kind, Kind::Source(spec) if !has_end(&spec.options))),
@@ -37,13 +37,13 @@ impl SourcesAndSinks {
 }
 
 /// Returns a line for each source and sink, and one for each reason that rows were dropped.
-pub(super) fn summary(endpoints: &SourcesAndSinks, measures: &[(String, Measures)], losses: &[Loss]) -> String {
+pub(super) fn summary(connectors: &Connectors, measures: &[(String, Measures)], losses: &[Loss]) -> String {
     let mut text = String::new();
     for (step, measures) in measures {
-        if endpoints.sources.contains(step) {
+        if connectors.sources.contains(step) {
             let _ = writeln!(text, "{step}: read {}", rows(measures.rows_in));
-        } else if endpoints.sinks.contains(step) {
-            let row_limits = endpoints.row_limits.iter().find(|(sink, _)| sink == step);
+        } else if connectors.sinks.contains(step) {
+            let row_limits = connectors.row_limits.iter().find(|(sink, _)| sink == step);
             let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(measures.rows_in);
             let _ = writeln!(text, "{step}: wrote {}", rows(written));
         }
@@ -66,8 +66,8 @@ pub(super) fn summary(endpoints: &SourcesAndSinks, measures: &[(String, Measures
 }
 
 /// Returns a source that rejected all of its records.
-pub(super) fn all_rejected<'a>(endpoints: &SourcesAndSinks, measures: &'a [(String, Measures)]) -> Option<&'a str> {
-    let mut sources = measures.iter().filter(|(step, _)| endpoints.sources.contains(step));
+pub(super) fn all_rejected<'a>(connectors: &Connectors, measures: &'a [(String, Measures)]) -> Option<&'a str> {
+    let mut sources = measures.iter().filter(|(step, _)| connectors.sources.contains(step));
     let found = sources.find(|(_, measures)| measures.rows_in == 0 && measures.rejected > 0);
     found.map(|(step, _)| step.as_str())
 }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn dropped_rows_follow_their_step_with_the_reason() {
-        let endpoints = SourcesAndSinks {
+        let connectors = Connectors {
             sources: vec!["orders".to_owned()],
             endless: Vec::new(),
             sinks: vec!["out".to_owned()],
@@ -111,11 +111,11 @@ mod tests {
                         orders: 1 row rejected, not UTF-8, the first at /t.csv:7\n\
                         out.window: 2 rows too late, the first {\"id\":1}\n\
                         out: wrote 1 row\n";
-        assert_eq!(summary(&endpoints, &steps, &losses), expected);
+        assert_eq!(summary(&connectors, &steps, &losses), expected);
         let rejecting = |rows_in| {
             let mut steps = [("orders".to_owned(), measures(rows_in))];
             steps[0].1.rejected = 2;
-            all_rejected(&endpoints, &steps).map(str::to_owned)
+            all_rejected(&connectors, &steps).map(str::to_owned)
         };
         assert_eq!([rejecting(0), rejecting(1)], [Some("orders".to_owned()), None]);
     }

@@ -49,28 +49,28 @@ pub(crate) struct MemberArgs {
 
 /// Returns the task of each selected instance by index: the active one, or else the most recent.
 pub(crate) async fn tasks(
-    services: &SchedulerArgs,
+    scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
     member: &MemberArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
-    let cluster = &services.cluster;
+    let cluster = &scheduler.cluster;
     let mut operator = cluster.operator();
     let mut frameworks = operator.get_frameworks().await.or_fail(cluster)?.frameworks;
-    frameworks.retain(|framework| scheduler_choice::is_named(framework, &services.framework));
+    frameworks.retain(|framework| scheduler_choice::is_named(framework, &scheduler.framework));
     let caller = match scheduler_choice::depends_on_caller(&frameworks) {
         true => Some(cluster.whoami().await?),
         false => None,
     };
     // Any team can create a framework with this name and these task ids, so choose a trusted one.
-    let choice = scheduler_choice::choose(&frameworks, &services.framework, caller.as_ref())?;
+    let choice = scheduler_choice::choose(&frameworks, &scheduler.framework, caller.as_ref())?;
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
     let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
     let found = latest(selector, member, existing);
     if found.is_empty() {
         let description = match selector.index {
-            Some(index) => format!("instance {index} of the {} `{}`", services.noun, selector.service),
-            None => format!("the {} `{}`", services.noun, selector.service),
+            Some(index) => format!("instance {index} of the {} `{}`", scheduler.noun, selector.service),
+            None => format!("the {} `{}`", scheduler.noun, selector.service),
         };
         let description = match &member.member {
             Some(name) => format!("the sidecar `{name}` of {description}"),
@@ -78,7 +78,7 @@ pub(crate) async fn tasks(
         };
         let text = format!(
             "no task found for {description} in the framework `{}`",
-            services.framework
+            scheduler.framework
         );
         return Err(Failure::not_found(text));
     }

@@ -21,15 +21,15 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Prints the output of the selected instances. With `--follow` it also prints that of their replacements, until it is
 /// interrupted.
 pub(crate) async fn run(
-    services: &SchedulerArgs,
+    scheduler: &SchedulerArgs,
     selector: &InstanceSelector,
     member: &MemberArgs,
-    part: &LogOptions,
+    options: &LogOptions,
 ) -> Result<(), Failure> {
     let mut seen_tasks = BTreeSet::new();
     let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
-    let mut part = part.clone();
-    let mut found = tasks(services, selector, member).await?;
+    let mut options = options.clone();
+    let mut found = tasks(scheduler, selector, member).await?;
     loop {
         for (index, task) in found {
             if seen_tasks.insert(task.task_id.value.clone()) {
@@ -38,14 +38,14 @@ pub(crate) async fn run(
                     .index
                     .is_none()
                     .then(|| format!("{}.{index}", selector.service));
-                copies.spawn(copy_task(services.clone(), task, part.clone(), name));
+                copies.spawn(copy_task(scheduler.clone(), task, options.clone(), name));
             }
         }
-        if !part.follow {
+        if !options.follow {
             return join_all(&mut copies).await;
         }
         // Tasks that start later are printed from their beginning.
-        part.tail = None;
+        options.tail = None;
         tokio::time::sleep(POLL_INTERVAL).await;
         while let Some(copied) = copies.try_join_next() {
             match copied {
@@ -54,7 +54,7 @@ pub(crate) async fn run(
                 _ => {}
             }
         }
-        found = match tasks(services, selector, member).await {
+        found = match tasks(scheduler, selector, member).await {
             Ok(found) => found,
             Err(failure) => {
                 warn(failure);
@@ -78,20 +78,20 @@ async fn join_all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Fai
 }
 
 async fn copy_task(
-    services: SchedulerArgs,
+    scheduler: SchedulerArgs,
     task: Task,
-    part: LogOptions,
+    options: LogOptions,
     name: Option<String>,
 ) -> Result<(), CopyError> {
     let Some(name) = name else {
-        return copy(&services.cluster, &task, &part, Stream::write).await;
+        return copy(&scheduler.cluster, &task, &options, Stream::write).await;
     };
     let (mut output, mut errors) = (LinePrefixer::new(name.clone()), LinePrefixer::new(name));
     let write = |stream: Stream, bytes: &[u8]| match stream {
         Stream::Stdout => stream.write(&output.take(bytes)),
         Stream::Stderr => stream.write(&errors.take(bytes)),
     };
-    let copied = copy(&services.cluster, &task, &part, write).await;
+    let copied = copy(&scheduler.cluster, &task, &options, write).await;
     Stream::Stdout.write(&output.end()).map_err(CopyError::Write)?;
     Stream::Stderr.write(&errors.end()).map_err(CopyError::Write)?;
     copied

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 
 /// The scheduler to which a command sends its requests.
 #[derive(Debug)]
-pub(crate) struct Choice<'a> {
+pub(crate) struct SchedulerChoice<'a> {
     pub(crate) framework: &'a Framework,
     /// Set if the scheduler must not be sent a specification. It may still be queried.
     pub(crate) distrust_reason: Option<String>,
@@ -24,8 +24,8 @@ pub(crate) fn is_named(framework: &Framework, text: &str) -> bool {
 }
 
 /// Returns true if the choice among these frameworks depends on the caller's identity.
-pub(crate) fn depends_on_caller(named: &[Framework]) -> bool {
-    !named.iter().all(serves_all)
+pub(crate) fn depends_on_caller(candidates: &[Framework]) -> bool {
+    !candidates.iter().all(serves_all)
 }
 
 /// Returns true if the caller's token may be sent to the framework's control port.
@@ -39,13 +39,13 @@ pub(crate) fn may_get_token(framework: &Framework, caller: Option<&Me>) -> bool 
 /// # Errors
 /// Several connected schedulers are equally suitable.
 pub(crate) fn choose<'a>(
-    named: &'a [Framework],
+    candidates: &'a [Framework],
     text: &str,
     caller: Option<&Me>,
-) -> Result<Option<Choice<'a>>, Failure> {
+) -> Result<Option<SchedulerChoice<'a>>, Failure> {
     let distrust_reason = None;
-    if let Some(framework) = named.iter().find(|framework| id(framework) == text) {
-        return Ok(Some(Choice {
+    if let Some(framework) = candidates.iter().find(|framework| id(framework) == text) {
+        return Ok(Some(SchedulerChoice {
             framework,
             distrust_reason,
         }));
@@ -53,8 +53,11 @@ pub(crate) fn choose<'a>(
     let is_usable = |framework: &Framework| caller.is_none_or(|caller| can_run(caller, framework));
     let is_trusted = |framework: &Framework| caller.is_none_or(|caller| trusts(caller, framework));
     let rank = |framework: &Framework| (is_usable(framework), is_trusted(framework), framework.connected);
-    let best = named.iter().map(rank).max();
-    let candidates: Vec<&Framework> = named.iter().filter(|framework| Some(rank(framework)) == best).collect();
+    let best = candidates.iter().map(rank).max();
+    let candidates: Vec<&Framework> = candidates
+        .iter()
+        .filter(|framework| Some(rank(framework)) == best)
+        .collect();
     let framework = match candidates[..] {
         [] => return Ok(None),
         [first, _, ..] if first.connected => {
@@ -79,7 +82,7 @@ pub(crate) fn choose<'a>(
             options(&candidates)
         )),
     };
-    Ok(Some(Choice {
+    Ok(Some(SchedulerChoice {
         framework,
         distrust_reason,
     }))
@@ -166,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// A connected scheduler named `services`, whose id is `id-PRINCIPAL`.
+    /// A connected scheduler named `scheduler`, whose id is `id-PRINCIPAL`.
     fn scheduler(principal: &str, role: &str) -> Framework {
         Framework {
             framework_info: FrameworkInfo {
@@ -182,7 +185,7 @@ mod tests {
     }
 
     /// The id of the choice with its objection, or the error.
-    fn chosen(named: &[Framework], text: &str, caller: &str, role: &str) -> String {
+    fn chosen(candidates: &[Framework], text: &str, caller: &str, role: &str) -> String {
         let rights = vec![Grant {
             right: Right::Run.into(),
             roles: vec![role.to_owned()],
@@ -196,8 +199,8 @@ mod tests {
             closed: true,
             ..Me::default()
         };
-        match choose(named, text, Some(&caller)).map(Option::unwrap) {
-            Ok(Choice {
+        match choose(candidates, text, Some(&caller)).map(Option::unwrap) {
+            Ok(SchedulerChoice {
                 framework,
                 distrust_reason,
             }) => format!("{}{}", id(framework), distrust_reason.unwrap_or_default()),
@@ -207,31 +210,31 @@ mod tests {
 
     #[test]
     fn each_team_gets_its_own_scheduler_and_the_administrator_must_choose() {
-        let named = [scheduler("anna", "a"), scheduler("ours", "b")];
-        assert_eq!(chosen(&named, "services", "alex", "a"), "id-anna");
-        assert_eq!(chosen(&named, "services", "bert", "b/staging"), "id-ours");
+        let candidates = [scheduler("anna", "a"), scheduler("ours", "b")];
+        assert_eq!(chosen(&candidates, "services", "alex", "a"), "id-anna");
+        assert_eq!(chosen(&candidates, "services", "bert", "b/staging"), "id-ours");
         assert_eq!(
-            chosen(&named, "services", "root", ALL),
+            chosen(&candidates, "services", "root", ALL),
             "2 schedulers are named `services`; choose one:\n  --framework id-anna  # started by anna, serves a\n  \
              --framework id-ours  # started by ours, serves b"
         );
-        assert_eq!(chosen(&named, "id-anna", "root", ALL), "id-anna");
+        assert_eq!(chosen(&candidates, "id-anna", "root", ALL), "id-anna");
     }
 
     #[test]
     fn a_team_members_scheduler_gets_no_specification_of_others() {
-        let named = [scheduler("anna", "a")];
-        assert!(chosen(&named, "services", "root", ALL).contains("belongs to another user"));
-        let told = chosen(&named, "services", "bert", "*");
+        let candidates = [scheduler("anna", "a")];
+        assert!(chosen(&candidates, "services", "root", ALL).contains("belongs to another user"));
+        let told = chosen(&candidates, "services", "bert", "*");
         assert!(told.ends_with("\"proffer access grant services run '*'\""), "{told}");
     }
 
     #[test]
     fn a_restarting_official_scheduler_is_not_replaced() {
         for (principal, role) in [("services", "b"), ("shared", ALL), ("", ALL)] {
-            let mut named = [scheduler("anna", "a"), scheduler(principal, role)];
-            named[1].connected = false;
-            assert_eq!(chosen(&named, "services", "root", ALL), format!("id-{principal}"));
+            let mut candidates = [scheduler("anna", "a"), scheduler(principal, role)];
+            candidates[1].connected = false;
+            assert_eq!(chosen(&candidates, "services", "root", ALL), format!("id-{principal}"));
         }
     }
 }
